@@ -19,7 +19,7 @@ from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.ticks import until_tick_s
-from ledgerd.traffic.alarms.recent_calls import LegCalls, RecentCalls
+from ledgerd.traffic.alarms.recent_calls import LegCalls
 from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.leg_reader import Source, Sources, current_sources, read_until_ms
 from ledgerd.traffic.summing import QUIET_S, Summer
@@ -49,7 +49,6 @@ class _PausedError(Exception):
 class _Opened(NamedTuple):
     database: TrafficDatabase
     summer: Summer
-    recent: RecentCalls
 
 
 class TrafficService:
@@ -68,7 +67,8 @@ class TrafficService:
         self.problem = ""
         self._opened: _Opened | None = None
         # A thread that needs several of these locks takes them in this order.
-        self._writing, self._checking, self._reading, self._opening = Lock(), Lock(), Lock(), Lock()
+        self._writing, self._checking, self._reading = Lock(), Lock(), Lock()
+        self._comparing, self._opening = Lock(), Lock()
         self._closed_sources: dict[Path, Source | None] = {}
         self._seen: Hashable = None
         self._announced: Hashable = None
@@ -135,9 +135,12 @@ class TrafficService:
 
         def run() -> T:
             with self._checking:
-                (database, _, recent), sources = self._open(), self._list_sources()
-                with database.reading_legs(sources, self._check_paused) as legs, recent.source(legs) as calls:
-                    return check(calls, len(current_sources(sources)) == len(sources))
+                database, summer = self._open()
+                sources = self._compare(summer)
+                summer.sum_hours(sources, self._check_paused)
+                hours_from_ms, self._used_s = summer.hours_from_ms, self._used_s or time.monotonic()
+                with database.transaction(sources, self._check_paused) as table:
+                    return check(LegCalls(table, hours_from_ms), len(current_sources(sources)) == len(sources))
 
         return await self._in_thread(run)
 
@@ -190,23 +193,30 @@ class TrafficService:
         if self._opened is not None and self._opened.database.is_damaged:
             self._close(is_deleted=True)
         with self._writing:
-            (database, summer, _), sources, rates = self._open(), self._list_sources(), self.read_rates()
-            self._seen = tuple((name, source and source[1:]) for name, source in sources.items())
-            state = self._seen, rates.rates
-            if state != self._compared and not (is_finishing and self._compared):
-                self._used_s = time.monotonic()
-                summer.find_outdated(sources, rates, now_ms())
-                self._compared = state
+            database, summer = self._open()
+            sources = self._list_sources() if is_finishing and self._compared else self._compare(summer)
             quiet = [] if is_wanted or self.missing_chains else summer.find_quiet(now_ms())
             if quiet or (is_wanted and not summer.is_current):
                 self._used_s = time.monotonic()
                 summer.sum_latest(sources, quiet, self._check_paused)
                 return not summer.is_current
-            if self._used_s is not None and time.monotonic() - self._used_s > 2 * QUIET_S:
-                with self._reading:
+            is_idle = self._used_s is not None and time.monotonic() - self._used_s > 2 * QUIET_S
+            if is_idle and not self._checking.locked():
+                with self._checking, self._reading:
                     database.release_memory()
                     self._used_s = None
             return False
+
+    def _compare(self, summer: Summer) -> Sources:
+        """Find the outdated periods, if the chains or the exchange rates have changed. Return the chains."""
+        with self._comparing:
+            sources, rates = self._list_sources(), self.read_rates()
+            self._seen = tuple((name, source and source[1:]) for name, source in sources.items())
+            if (state := (self._seen, rates.rates)) != self._compared:
+                self._used_s = time.monotonic()
+                summer.find_outdated(sources, rates, now_ms())
+                self._compared = state
+            return sources
 
     def _list_sources(self) -> Sources:
         sources = dict[str, Source | None]()
@@ -231,7 +241,7 @@ class TrafficService:
             self._check_paused()
             if self._opened is None:
                 database = TrafficDatabase(self._path)
-                self._opened = _Opened(database, Summer(database), RecentCalls(Path(f"{self._path}.tmp-recent")))
+                self._opened = _Opened(database, Summer(database))
             return self._opened
 
     def _close(self, *, is_deleted: bool) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -63,8 +64,10 @@ def list_calls(table: TrafficTable, selection: Selection, *, offset: int, is_ans
     if (extent := selection.read_extent(table, "answered" if is_answered else "attempts")) is None:
         return []
     seed, condition = selection.seed(table), selection.condition + (" AND seconds > 0" if is_answered else "")
-    spans = _widening(extent, offset + PAGE_CALLS + 1)
-    parts = (part for span in spans for part in table.legs.latest_first(span, seed))
+    wanted, days_until_ms = offset + PAGE_CALLS + 1, table.read_days_until_ms()
+    recent = _read_recent(table, condition, selection.values, wanted) if extent.span.until_ms > days_until_ms else []
+    spans = _widening(extent._replace(span=extent.span.within(Span(0, days_until_ms))), wanted)
+    parts = chain(recent, (part for span in spans for part in table.legs.latest_first(span, seed)))
     return _read_page(table, parts, condition, selection.values, offset)
 
 
@@ -78,6 +81,21 @@ def find_calls(table: TrafficTable, selection: Selection, records: Collection[st
     parts = table.legs.latest_first(Span.of_days(selection.days), seed)
     condition = f"{selection.condition} AND (customer_record IN {wanted} OR supplier_record IN {wanted})"
     return _read_page(table, parts, condition, selection.values, offset)
+
+
+def _read_recent(table: TrafficTable, condition: str, values: Mapping[str, str], wanted: int) -> list[str]:
+    """Return a subquery with the latest recent attempts that meet a condition, if any. Only legs have their records."""
+    query = f"SELECT start_ms FROM recent_call WHERE {condition} ORDER BY start_ms DESC LIMIT {wanted:d}"
+    table.fetch_rows(f"CREATE OR REPLACE TEMP TABLE listed AS {query}", values)
+    ((first_ms, last_ms),) = table.fetch_rows("SELECT min(start_ms), max(start_ms) FROM listed")
+    if first_ms is None:
+        return []
+    span, seeds = Span(first_ms, last_ms + 1), "SELECT start_ms, NULL::BIGINT AS block FROM listed"
+    calls = table.legs.calls_around(span, table.legs.share(table.cursor, seeds), with_records=True)
+    if table.fetch_rows(f"FROM {calls} WHERE is_loose LIMIT 1"):
+        seeds += f" UNION ALL SELECT start_ms, block FROM {calls} WHERE is_loose"
+        calls = table.legs.calls_around(span, table.legs.share(table.cursor, seeds), with_records=True)
+    return [f"(FROM {calls} SEMI JOIN listed USING (start_ms))"]
 
 
 def _widening(extent: Extent, wanted: int) -> Iterator[Span]:

@@ -33,6 +33,7 @@ STEP_LEGS: Final = 200_000
 """About so many legs are paired at once."""
 SLOT_MS: Final = 10 * MINUTE_MS
 """An attempt depends only on the legs that began in its own slot of time, or in an adjacent one."""
+_NO_SEEDS: Final = "(SELECT NULL::BIGINT AS start_ms, NULL::BIGINT AS block LIMIT 0)"
 _LEGS_PER_SEED: Final = 2
 _RANGES_MAX: Final = 24
 _GAP_SLOTS_MIN: Final = 36
@@ -79,6 +80,7 @@ class _Step(NamedTuple):
     legs: list[Span]
     seeds: str
     """A subquery of their starts and blocks; empty if all legs are read."""
+    has_blocks: bool
 
 
 class Source(NamedTuple):
@@ -140,8 +142,14 @@ class LegReader:
         self._sources = {chain: source for chain, source in sources.items() if source is not None}
         self.spellings, self._folder, self.before_step = spellings, folder, before_step
         self._numbers = count()
+        self._db: DuckDBPyConnection | None = None
 
-    def read_chains(self, span: Span, read: Callable[[str, DatabaseReader], T]) -> dict[str, T]:
+    def close(self) -> None:
+        """Release the memory."""
+        if self._db is not None:
+            self._db.close()
+
+    def _read_chains(self, span: Span, read: Callable[[str, DatabaseReader], T]) -> dict[str, T]:
         """Return ``read(chain, tables)`` for each chain that may have legs in a span."""
         results = {}
         for chain, source in self._sources.items():
@@ -155,36 +163,54 @@ class LegReader:
         rows = list(self._query([span], lambda _, legs: f"SELECT count(*), count(price) FROM {legs}").values())
         return sum(own[0][0] for own in rows), sum(own[0][1] for own in rows)
 
+    def find(self, span: Span, condition_of: Callable[[str], str]) -> str:
+        """Return a subquery with ``start_ms`` and ``block`` of the legs that meet their chain's condition."""
+        files = self._export(
+            [span], lambda chain, legs: f"SELECT start_ms, facts.block FROM {legs} WHERE {condition_of(chain)}"
+        )
+        return files_sql(files) if files else _NO_SEEDS
+
+    def share(self, db: DuckDBPyConnection, query: str) -> str:
+        """Return a subquery by which any instance of DuckDB can read the result of a query."""
+        db.execute(copy_sql(query, file := self._new_path()))
+        return files_sql([file])
+
     def calls_sql(self, span: Span, seed: str = "") -> str:
         """Return a subquery with the attempts of a span, without their records. Any instance of DuckDB can read it."""
-        files = [self._pair(step, with_records=False) for step in reversed(self._plan(span, seed))]
+        return self.calls_around(span, self._find_seeds(span, seed))
+
+    def calls_around(self, span: Span, seeds: str, *, with_records: bool = False) -> str:
+        """Do the same for seeds such as ``find`` returns. Where the block is NULL, loose attempts may be wrong."""
+        files = [self._pair(step, with_records=with_records) for step in reversed(self._plan(span, seeds))]
         return files_sql(files) if files else NO_CALLS
 
     def latest_first(self, span: Span, seed: str = "") -> Iterator[str]:
         """Yield such subqueries for the parts of a span, with the records. Each is read only when it is needed."""
-        for step in self._plan(span, seed):
+        for step in self._plan(span, self._find_seeds(span, seed)):
             yield files_sql([self._pair(step, with_records=True)])
 
-    def _plan(self, span: Span, seed: str) -> list[_Step]:
-        """Return the steps in which to read a span, the latest first."""
-        by_slot = f"SELECT start_ms // {SLOT_MS}, count(*) FROM {{}} GROUP BY 1"
-        sizes, seeds = Counter[int](), ""
-        if not seed:
-            for rows in self._query([span], lambda _, legs: by_slot.format(legs)).values():
+    def _find_seeds(self, span: Span, seed: str) -> str:
+        return seed and self.find(span.with_margin, lambda _: seed)
+
+    def _plan(self, span: Span, seeds: str) -> list[_Step]:
+        """Return the steps in which to read a span, the latest first. seeds: empty for all legs."""
+        slot_sql, sizes, has_blocks = f"start_ms // {SLOT_MS}", Counter[int](), False
+        if not seeds:
+            by_chain = self._query([span], lambda _, legs: f"SELECT {slot_sql}, count(*) FROM {legs} GROUP BY 1")
+            for rows in by_chain.values():
                 sizes.update(dict(rows))
-        elif files := self._export(
-            [span.with_margin], lambda _, legs: f"SELECT start_ms, facts.block FROM {legs} WHERE {seed}"
-        ):
-            seeds = files_sql(files)
-            with self.working() as db:
-                sizes.update({slot: _LEGS_PER_SEED * legs for slot, legs in db.sql(by_slot.format(seeds)).fetchall()})
+        else:
+            with self._working() as db:
+                rows = db.execute(f"SELECT {slot_sql}, count(*), count(block) FROM {seeds} GROUP BY 1").fetchall()
+            sizes.update({slot: _LEGS_PER_SEED * legs for slot, legs, _ in rows})
+            has_blocks = any(blocks for _, _, blocks in rows)
             # A failover begins after the call whose leg is the seed, and a call before its outgoing leg.
             sizes.update(dict.fromkeys((slot + step for slot in list(sizes) for step in (-1, 1)), 0))
         steps = []
         for slots in _split(sizes):
             calls = Span(slots[0] * SLOT_MS, (slots[-1] + 1) * SLOT_MS).within(span)
             if calls.from_ms < calls.until_ms:
-                steps.append(_Step(calls, _ranges_of(slots) if seeds else [calls.with_margin], seeds))
+                steps.append(_Step(calls, _ranges_of(slots) if seeds else [calls.with_margin], seeds, has_blocks))
         return steps
 
     def _pair(self, step: _Step, *, with_records: bool) -> Path:
@@ -199,9 +225,10 @@ class LegReader:
             self.before_step()
             chosen = self._choose_near_seeds(step) if step.seeds else "true"
             files = self._export(step.legs, legs_of)
-            with self.working() as db:
+            with self._working() as db:
                 if files:
-                    db.execute(f"CREATE TABLE leg AS SELECT row_number() OVER () AS number, * FROM {files_sql(files)}")
+                    legs = files_sql(files)
+                    db.execute(f"CREATE TEMP TABLE leg AS SELECT row_number() OVER () AS number, * FROM {legs}")
                     self._respell(db)
                 db.execute(copy_sql(f"FROM ({ATTEMPTS if files else NO_CALLS}) WHERE {step.calls.condition}", result))
         for file in files:
@@ -220,7 +247,8 @@ class LegReader:
             own = f"(SELECT start_ms, facts.block, start_ms // {SLOT_MS} AS slot FROM {legs})"
             return f"SELECT start_ms FROM {own} leg SEMI JOIN {slots} near USING (block, slot)"
 
-        sources = [seeds, files_sql(files)] if (files := self._export(step.legs, near)) else [seeds]
+        files = self._export(step.legs, near) if step.has_blocks else []
+        sources = [seeds, files_sql(files)] if files else [seeds]
         return f"start_ms IN ({' UNION ALL '.join(f'SELECT start_ms FROM {source}' for source in sources)})"
 
     def _respell(self, db: DuckDBPyConnection) -> None:
@@ -245,16 +273,17 @@ class LegReader:
             legs = " UNION ALL ".join(f"FROM {tables.legs_sql} WHERE {span.condition}" for span in spans)
             return tables.fetch_rows(query_of(chain, f"({legs})"))
 
-        return self.read_chains(min(spans), fetch)
+        return self._read_chains(min(spans), fetch)
 
     @contextmanager
-    def working(self) -> Iterator[DuckDBPyConnection]:
-        """Yield a new instance of DuckDB in memory."""
+    def _working(self) -> Iterator[DuckDBPyConnection]:
+        """Yield a new connection to the reader's own instance of DuckDB, which is in memory."""
         import duckdb
 
         limits = {"threads": str(THREADS), "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": str(self._new_path())}
         try:
-            with duckdb.connect(config={**limits, "autoinstall_known_extensions": False}) as db:
+            self._db = self._db or duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
+            with self._db.cursor() as db:
                 yield db
         except duckdb.Error as error:
             raise StoreError(f"cannot read the calls: {first_line(error)}") from None

@@ -21,9 +21,11 @@ CALL_COLUMNS: Final = {
     "post_dial_ms": "INTEGER", "revenue": "BIGINT", "revenue_currency": "VARCHAR", "cost": "BIGINT",
     "cost_currency": "VARCHAR", "mos_milli": "SMALLINT", "mos_scale": "VARCHAR", "energy_mj": "BIGINT",
     "co2_ug": "BIGINT", "energy_method": "VARCHAR", "is_customer_moved": "BOOLEAN", "is_supplier_moved": "BOOLEAN",
+    "block": "BIGINT", "is_loose": "BOOLEAN",
 }  # fmt: skip
 """Of an attempt. Texts are never NULL. Amounts are in 10^-4 of their currency, and NULL without a price. A side is
-moved if it was first recorded for another partner."""
+moved if it was first recorded for another partner. An attempt is loose if it may depend on legs with other starts,
+which then have its block of numbers."""
 NO_CALLS: Final = f"(SELECT {', '.join(f'NULL::{kind} AS {name}' for name, kind in CALL_COLUMNS.items())} LIMIT 0)"
 NAME: Final = "coalesce(nullif(destination, ''), facts.destination)"
 """A leg's name for its destination."""
@@ -61,6 +63,7 @@ _JOINED: Final = f"""joined AS MATERIALIZED (
             coalesce(a.start_ms, b.start_ms) AS start_ms,
             (coalesce(a.start_ms, b.start_ms) // {DAY_MS})::INTEGER AS day,
             coalesce(a.span_ms, b.span_ms, 0) AS span_ms, coalesce(a.block, b.block) AS block,
+            is_separate OR sold IS NULL OR bought IS NULL AS is_loose,
             coalesce(a.name, b.name, '+' || left(a.prefix, a.code_digits), '+' || left(b.prefix, b.code_digits),
                 '+' || left(coalesce(a.prefix, b.prefix), 3), '') AS destination,
             coalesce(if(length(b.prefix) > length(a.prefix), b.prefix, a.prefix), b.prefix, '') AS prefix,
@@ -93,21 +96,23 @@ _CALL_OF_FAILOVER: Final = f"""failed AS MATERIALIZED (
         SELECT number, call_id, block, start_ms, is_failover, (start_ms + 1) * {_TIES} - 1 AS turn
         FROM joined WHERE {_HAS_FAILED}
     ), whole AS MATERIALIZED (
-        SELECT call_id, block, start_ms, start_ms + span_ms - 1000 * (seconds - 1) AS answer_ms,
+        SELECT call_id, block, start_ms, start_ms + span_ms - 1000 * (seconds - 1) AS answer_ms, is_loose,
             {", ".join(_INHERITED)}, start_ms * {_TIES} + (hash({", ".join(_INHERITED)}) % {_TIES})::BIGINT AS turn
         FROM joined WHERE NOT {_HAS_FAILED} AND supplier <> ''
     ), same_id AS MATERIALIZED (
-        SELECT DISTINCT ON (number) number, {_OF_WHOLE} FROM failed JOIN whole USING (call_id, start_ms)
-        WHERE is_failover ORDER BY whole.turn
+        SELECT DISTINCT ON (number) number, {_OF_WHOLE}, is_loose FROM failed JOIN whole USING (call_id, start_ms)
+        WHERE is_failover AND (NOT is_loose OR failed.block = whole.block) ORDER BY is_loose, whole.turn
     ), inherited AS (
         FROM same_id UNION ALL
-        SELECT number, {_OF_WHOLE}
+        SELECT number, {_OF_WHOLE},
+            whole.start_ms <> failed.start_ms OR (failed.start_ms, block) IN (SELECT start_ms, block FROM single)
         FROM (FROM failed ANTI JOIN same_id USING (number)) failed ASOF JOIN whole USING (block, turn)
         WHERE failed.start_ms - whole.start_ms <= {SETUP_MS_MAX}
             AND (is_failover OR whole.customer <> '' AND failed.start_ms <= answer_ms)
     )"""
 _RESULT: Final = {name: f"joined.{name}" for name in CALL_COLUMNS} | {
     "is_failover": "is_failover OR inherited.number IS NOT NULL",
+    "is_loose": "coalesce(inherited.is_loose, joined.is_loose)",
     **{name: f"coalesce(inherited.{name}, joined.{name})" for name in _INHERITED},
 }
 ATTEMPTS: Final = f"""WITH {pairs_sql(with_shifted=False)}, {_SIDES}, {_MOVED}, {_JOINED}, {_CALL_OF_FAILOVER}

@@ -22,6 +22,7 @@ from ledgerd.rating.schedule.tariff_rates import TariffRates
 from ledgerd.traffic.conversion import MARGIN, WITH_FACTORS, format_sum, prepare_cost_factors, prepare_factors
 from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.leg_reader import Span
+from ledgerd.traffic.report import Omission
 from ledgerd.traffic.selection import Selection
 from ledgerd.traffic.sums import losses_sql
 from ledgerd.traffic.table import TrafficTable
@@ -69,6 +70,7 @@ class TrafficLosses(msgspec.Struct, frozen=True):
     currency: str
     destinations: list[LosingDestination]
     destination_count: int
+    left_out: list[Omission] = []
 
 
 class _LosingCall(NamedTuple):

@@ -9,7 +9,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.traffic.leg_reader import SLOT_MS, Span
 
-_CHECKSUMS: Final = 2**63
+CHECKSUMS: Final = 2**63
 _STAMPS: Final = f"""SELECT time_ms - time_ms % length_ms, length_ms, sum(if(step = 0, legs, 0)), sum(checksum) FROM (
         SELECT *, (slot + step) * {SLOT_MS} AS time_ms,
             if(time_ms < {{hours_from_ms:d}}, {DAY_MS}, {HOUR_MS}) AS length_ms
@@ -29,33 +29,31 @@ class Stamp(NamedTuple):
 
     def plus(self, other: Stamp) -> Stamp:
         """Return the stamp of the legs of both."""
-        return Stamp(self.legs + other.legs, (self.checksum + other.checksum) % _CHECKSUMS)
+        return Stamp(self.legs + other.legs, (self.checksum + other.checksum) % CHECKSUMS)
 
 
 def read_stamps(tables: DatabaseReader, condition: str, hours_from_ms: int) -> dict[Span, Stamp]:
     """Return the stamps of the legs that meet a condition: by day, and from some midnight on by hour."""
     rows = tables.fetch_rows(_STAMPS.format(legs=tables.legs_sql, condition=condition, hours_from_ms=hours_from_ms))
     return {
-        Span(from_ms, from_ms + length_ms): Stamp(legs, checksum % _CHECKSUMS)
+        Span(from_ms, from_ms + length_ms): Stamp(legs, checksum % CHECKSUMS)
         for from_ms, length_ms, legs, checksum in rows
     }
 
 
-def latest_run(outdated: Collection[Span], sizes: Mapping[Span, int], *, legs_max: int, gap_legs_max: int) -> Span:
+def latest_run(outdated: Collection[Span], sizes: Mapping[Span, int], legs_max: int) -> Span:
     """Return the span of the latest outdated periods that are best read together.
 
     Args:
         outdated: at least one period.
         sizes: the legs of all periods.
         legs_max: limits a span of several periods.
-        gap_legs_max: limits the legs of current periods between two outdated ones.
     """
     run = max(outdated)
-    total, gap = sizes.get(run, 0), 0
+    total = sizes.get(run, 0)
     for period in sorted((each for each in {*outdated, *sizes} if each < run), reverse=True):
-        legs = sizes.get(period, 0)
-        total, gap = total + legs, 0 if period in outdated else gap + legs
-        if total > legs_max or gap > gap_legs_max:
+        total += sizes.get(period, 0)
+        if total > legs_max:
             break
         if period in outdated:
             run = Span(period.from_ms, run.until_ms)

@@ -1,26 +1,30 @@
 """Sums the periods whose legs are not those that were summed last.
 
-A period is a day or, since yesterday, an hour, so that a new call does not outdate the whole of a busy day.
+A period is a day or, on the last two or three days, an hour. The attempts of these hours are kept, so that new legs
+can be added to them, and for the alarms.
 """
 
 from __future__ import annotations
 
 import time
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Mapping
+from threading import Lock
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.billing.legs.bulk_insert import json_rows
+from ledgerd.traffic.additions import add_new_legs, hours_sql
+from ledgerd.traffic.alarms.findings import RECENT_MS
 from ledgerd.traffic.conversion import prepare_cost_factors
 from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.leg_reader import STEP_LEGS, Source, Sources, Span, current_sources
-from ledgerd.traffic.stamps import Stamp, latest_run, read_stamps
-from ledgerd.traffic.sums import SUM_TABLES, losses_sql, moves_sql, summing_sql
+from ledgerd.traffic.stamps import CHECKSUMS, Stamp, latest_run, read_stamps
+from ledgerd.traffic.sums import ADDED, SUM_TABLES, keys_of, losses_sql, moves_sql, summing_sql
 from ledgerd.traffic.table import TrafficDatabase, TrafficTable
 
 QUIET_S: Final = 60.0
-"""Unless a view needs it, a period is summed only when its legs have not changed for this long."""
+"""Unless a view or a check needs it, a period is summed only when its legs have not changed for this long."""
 _STAMP_COLUMNS: Final = {
     "start_ms": "BIGINT", "until_ms": "BIGINT", "chain": "VARCHAR", "legs": "BIGINT", "checksum": "BIGINT",
 }  # fmt: skip
@@ -36,18 +40,39 @@ class _Stamped(NamedTuple):
     hours_from_ms: int
     last_id: int
     stamps: Mapping[Span, Stamp]
+    summed_id: int
+    """What ``last_id`` was when the sums were last updated."""
+    added: Mapping[Span, Stamp]
+    """Of the legs since then."""
+
+
+class _Comparison(NamedTuple):
+    """What the sums were last compared with."""
+
+    chains: Mapping[str, _Stamped]
+    stamps: Mapping[Span, _ByChain]
+    rates: ExchangeRates
+    hours_from_ms: int
 
 
 class Summer:
-    """Keeps the sums of a database current. One thread at a time may use it. Its methods raise StoreError."""
+    """Keeps the sums of a database current. Its methods raise StoreError.
+
+    One thread at a time may call ``sum_latest``. While it sums days, which can take minutes, another can update hours.
+    """
 
     def __init__(self, database: TrafficDatabase) -> None:
-        self._database = database
-        self._chains: dict[str, _Stamped] = {}
-        self._stamps: dict[Span, _ByChain] = {}
+        self._database, self._lock = database, Lock()
+        self._known = _Comparison({}, {}, ExchangeRates(), 0)
         self._outdated: dict[Span, float] = {}
         """When the legs of each last changed."""
-        self._rates, self._hours_from_ms = ExchangeRates(), 0
+        self._growing = set[Span]()
+        """The outdated hours that lack only the added legs."""
+
+    @property
+    def hours_from_ms(self) -> int:
+        """The midnight from which periods are hours."""
+        return self._known.hours_from_ms
 
     @property
     def is_current(self) -> bool:
@@ -56,12 +81,18 @@ class Summer:
 
     def find_outdated(self, sources: Sources, rates: ExchangeRates, now_ms: int) -> None:
         """Compare the sums with the legs. A chain that is missing or not current outdates none of them."""
+        with self._lock:
+            self._compare(sources, rates, now_ms)
+
+    def _compare(self, sources: Sources, rates: ExchangeRates, now_ms: int) -> None:
+        known = self._known
         with self._database.transaction({}) as table:
-            hours_from_ms = max((now_ms // DAY_MS - 1) * DAY_MS, table.read_days_until_ms())
+            hours_from_ms = max((now_ms - RECENT_MS) // DAY_MS * DAY_MS, table.read_days_until_ms())
+            _merge_hours(table, hours_from_ms)
             summed = table.fetch_rows("FROM stamp")
             factors = table.fetch_rows("SELECT start_ms, cost_currency, revenue_currency, day, factor FROM used_factor")
         chains = {
-            chain: _stamp(chain, source, self._chains.get(chain), hours_from_ms)
+            chain: _stamp(chain, source, known.chains.get(chain), hours_from_ms)
             for chain, source in current_sources(sources).items()
         }
         stamps, stored = defaultdict[Span, _ByChain](dict), defaultdict[Span, _ByChain](dict)
@@ -72,13 +103,19 @@ class Summer:
             if chain in chains or chain not in sources:
                 stored[Span(start_ms, until_ms)][chain] = Stamp(legs, checksum)
         starts = [period.from_ms for period in {*stamps, *stored} if stamps.get(period) != stored.get(period)]
-        starts += [start_ms for start_ms, *pair, factor in factors if rates.factor(*pair) != factor]
+        converted = {start_ms for start_ms, *pair, factor in factors if rates.factor(*pair) != factor}
         found_s = time.monotonic()
         self._outdated = {
-            period: self._outdated.get(period, found_s) if stamps.get(period) == self._stamps.get(period) else found_s
-            for period in {_period_of(start_ms, hours_from_ms) for start_ms in starts}
+            period: self._outdated.get(period, found_s) if stamps.get(period) == known.stamps.get(period) else found_s
+            for period in {_period_of(start_ms, hours_from_ms) for start_ms in (*starts, *converted)}
         }
-        self._chains, self._stamps, self._rates, self._hours_from_ms = chains, dict(stamps), rates, hours_from_ms
+        self._growing = {
+            period
+            for period in self._outdated
+            if period.from_ms >= hours_from_ms and period.from_ms not in converted
+            if _is_growing(period, stored[period], chains)
+        }
+        self._known = _Comparison(chains, dict(stamps), rates, hours_from_ms)
 
     def find_quiet(self, now_ms: int) -> list[Span]:
         """Return the outdated periods that are unlikely to change again."""
@@ -89,51 +126,143 @@ class Summer:
             if changed_s <= quiet_s and period.until_ms <= now_ms - HOUR_MS
         ]
 
+    def sum_hours(self, sources: Sources, before_step: Callable[[], None] = lambda: None) -> None:
+        """Update all outdated hours."""
+        with self._lock:
+            self._add_new_legs(sources, before_step)
+            while hours := self._select_hours(self._outdated):
+                self._note_summed(self._sum_run(self._known, hours, sources, before_step))
+
     def sum_latest(
         self, sources: Sources, periods: Collection[Span] = (), before_step: Callable[[], None] = lambda: None
     ) -> None:
-        """Sum the latest of some outdated periods, and as many earlier ones as fit in a step. Defaults to all."""
-        sizes = Counter({period: sum(each.legs for each in own.values()) for period, own in self._stamps.items()})
-        span = latest_run(periods or self._outdated, sizes, legs_max=STEP_LEGS, gap_legs_max=STEP_LEGS)
+        """Sum the latest of some outdated periods, and as many earlier ones as fit in a step. Defaults to all.
+
+        First, the new legs are added to all hours that lack nothing else.
+        """
+        with self._lock:
+            self._add_new_legs(sources, before_step)
+            known, periods = self._known, self._outdated.keys() & (periods or self._outdated)
+            if hours := self._select_hours(periods):
+                self._note_summed(self._sum_run(known, hours, sources, before_step))
+            if hours or not periods:
+                return
+        days = self._sum_run(known, periods, sources, before_step)
+        with self._lock:
+            now = self._known
+            changed = {
+                day
+                for day in days
+                if (known.stamps.get(day), known.rates.rates) != (now.stamps.get(day), now.rates.rates)
+            }
+            others = {period: since for period, since in self._outdated.items() if period not in days}
+            self._outdated = others | dict.fromkeys(changed, time.monotonic())
+
+    def _select_hours(self, periods: Collection[Span]) -> set[Span]:
+        return {period for period in periods if period.from_ms >= self.hours_from_ms}
+
+    def _add_new_legs(self, sources: Sources, before_step: Callable[[], None]) -> None:
+        if not (hours := self._growing):
+            return
+        after_ids = {chain: stamped.summed_id for chain, stamped in self._known.chains.items()}
+        unsummed = f"start_ms < {self.hours_from_ms} OR {hours_sql(self._select_hours(self._outdated) - hours)}"
         with self._database.transaction(sources, before_step) as table:
-            self._replace_sums(table, span)
-            self._store_stamps(table, span, sources)
-        self._outdated = {period: since for period, since in self._outdated.items() if not span.contains(period)}
+            add_new_legs(table, hours, after_ids, self._known.rates, unsummed=unsummed)
+            _store_factors_and_spellings(table, hours_sql(hours))
+            _store_stamps(table, self._known, hours, hours_sql(hours), sources=sources)
+        self._note_summed(hours)
 
-    def _replace_sums(self, table: TrafficTable, span: Span) -> None:
-        calls, hours_from_ms = table.legs.calls_sql(span), self._hours_from_ms
-        for name in (*SUM_TABLES, "loss_sums", "moved_sums", "used_factor", "stamp"):
-            table.fetch_rows(f"DELETE FROM {name} WHERE {span.condition}")
-        for name in reversed(SUM_TABLES):
-            table.fetch_rows(f"INSERT INTO {name} {summing_sql(name, calls, span.condition, hours_from_ms)}")
-        prepare_cost_factors(table, span.condition, self._rates)
-        table.fetch_rows(f"""INSERT INTO loss_sums {losses_sql(calls, hours_from_ms)};
-            INSERT INTO moved_sums {moves_sql(calls)};
-            INSERT INTO used_factor SELECT DISTINCT start_ms, cost_factor.*
-                FROM sums JOIN cost_factor USING (day, revenue_currency, cost_currency)
-                WHERE {span.condition} AND revenue_currency <> cost_currency""")
-        ((known,),) = table.fetch_rows("SELECT count(*) FROM spelling")
-        if names := [{"position": at, "name": name} for at, name in enumerate(table.legs.spellings.names())][known:]:
-            with json_rows({"position": "BIGINT", "name": "VARCHAR"}, names) as rows:
-                table.fetch_rows(f"INSERT INTO spelling FROM {rows}")
+    def _sum_run(
+        self, known: _Comparison, periods: Collection[Span], sources: Sources, before_step: Callable[[], None]
+    ) -> set[Span]:
+        """Sum the latest periods that fit in a step, and return them with those between them."""
+        sizes = {period: sum(each.legs for each in own.values()) for period, own in known.stamps.items()}
+        span = latest_run(periods, sizes, STEP_LEGS)
+        summed = set(filter(span.contains, {*sizes, *periods, *self._outdated}))
+        with self._database.transaction(sources, before_step) as table:
+            _replace_sums(table, known, span)
+            _store_factors_and_spellings(table, span.condition)
+            _store_stamps(table, known, summed, span.condition, sources=sources)
+        return summed
 
-    def _store_stamps(self, table: TrafficTable, span: Span, sources: Sources) -> None:
-        """Note what was summed. A chain that was not current gets stamps that no legs have."""
-        stamped = self._chains.keys() & current_sources(sources).keys()
-        stamps = [
-            (period, chain, stamp)
-            for period, own in self._stamps.items()
-            if span.contains(period)
-            for chain, stamp in own.items()
-            if chain in stamped
-        ]
-        if unstamped := sources.keys() - stamped:
-            starts = table.fetch_rows(f"SELECT DISTINCT start_ms FROM sums WHERE {span.condition}")
-            periods = {_period_of(start_ms, self._hours_from_ms) for (start_ms,) in starts}
-            stamps += [(period, chain, _UNKNOWN) for period in periods for chain in unstamped]
-        rows = [dict(zip(_STAMP_COLUMNS, (*period, chain, *stamp), strict=True)) for period, chain, stamp in stamps]
-        with json_rows(_STAMP_COLUMNS, rows) as source:
-            table.fetch_rows(f"INSERT INTO stamp FROM {source}")
+    def _note_summed(self, hours: Collection[Span]) -> None:
+        chains = {chain: own._replace(summed_id=own.last_id, added={}) for chain, own in self._known.chains.items()}
+        self._known, self._growing = self._known._replace(chains=chains), set()
+        self._outdated = {period: since for period, since in self._outdated.items() if period not in hours}
+
+
+def _replace_sums(table: TrafficTable, known: _Comparison, span: Span) -> None:
+    calls, hours_from_ms = table.legs.calls_sql(span), known.hours_from_ms
+    for name in (*SUM_TABLES, "loss_sums", "moved_sums", "recent_call"):
+        table.fetch_rows(f"DELETE FROM {name} WHERE {span.condition}")
+    for name in reversed(SUM_TABLES):
+        table.fetch_rows(f"INSERT INTO {name} {summing_sql(name, calls, span.condition, hours_from_ms)}")
+    prepare_cost_factors(table, span.condition, known.rates)
+    table.fetch_rows(f"""INSERT INTO loss_sums {losses_sql(calls, hours_from_ms)};
+        INSERT INTO moved_sums {moves_sql(calls)};
+        INSERT INTO recent_call FROM {calls} WHERE start_ms >= {hours_from_ms}""")
+
+
+def _store_stamps(
+    table: TrafficTable, known: _Comparison, summed: Collection[Span], condition: str, *, sources: Sources
+) -> None:
+    """Note what was summed. A chain that was not current gets stamps that no legs have."""
+    stamped = known.chains.keys() & current_sources(sources).keys()
+    stamps = [
+        (period, chain, stamp)
+        for period in summed
+        for chain, stamp in known.stamps.get(period, {}).items()
+        if chain in stamped
+    ]
+    if unstamped := sources.keys() - stamped:
+        starts = table.fetch_rows(f"SELECT DISTINCT start_ms FROM sums WHERE {condition}")
+        periods = {_period_of(start_ms, known.hours_from_ms) for (start_ms,) in starts}
+        stamps += [(period, chain, _UNKNOWN) for period in periods for chain in unstamped]
+    rows = [dict(zip(_STAMP_COLUMNS, (*period, chain, *stamp), strict=True)) for period, chain, stamp in stamps]
+    with json_rows(_STAMP_COLUMNS, rows) as source:
+        table.fetch_rows(f"DELETE FROM stamp WHERE {condition}; INSERT INTO stamp FROM {source}")
+
+
+def _store_factors_and_spellings(table: TrafficTable, condition: str) -> None:
+    table.fetch_rows(f"""DELETE FROM used_factor WHERE {condition};
+        INSERT INTO used_factor SELECT DISTINCT start_ms, cost_factor.*
+            FROM sums JOIN cost_factor USING (day, revenue_currency, cost_currency)
+            WHERE {condition} AND revenue_currency <> cost_currency""")
+    # Simultaneous transactions may both add a name.
+    ((known,),) = table.fetch_rows("SELECT count(DISTINCT position) FROM spelling")
+    if names := [{"position": at, "name": name} for at, name in enumerate(table.legs.spellings.names())][known:]:
+        with json_rows({"position": "BIGINT", "name": "VARCHAR"}, names) as rows:
+            table.fetch_rows(f"INSERT INTO spelling FROM {rows}")
+
+
+def _is_growing(hour: Span, stored: _ByChain, chains: Mapping[str, _Stamped]) -> bool:
+    """Return whether an hour lacks only the added legs, and these are too few to be worth summing all of it."""
+    added = {chain: stamped.added.get(hour, Stamp()) for chain, stamped in chains.items()}
+    return (
+        bool(stored)
+        and stored.keys() <= chains.keys()
+        and sum(each.legs for each in added.values()) <= max(STEP_LEGS, sum(each.legs for each in stored.values()))
+        and all(
+            stored.get(chain, Stamp()).plus(added[chain]) == stamped.stamps.get(hour, Stamp())
+            for chain, stamped in chains.items()
+        )
+    )
+
+
+def _merge_hours(table: TrafficTable, until_ms: int) -> None:
+    """Turn the hours before some midnight into days, and delete their attempts. A day's stamp is the sum of theirs."""
+    midnight = f"start_ms - start_ms % {DAY_MS}"
+    query = f"SELECT min({midnight}) FROM stamp WHERE start_ms < {until_ms} AND until_ms - start_ms = {HOUR_MS}"
+    if (from_ms := table.fetch_rows(query)[0][0]) is None:
+        return
+    condition = Span(from_ms, until_ms).condition
+    merged = {name: (keys_of(name), ADDED) for name, columns in SUM_TABLES.items() if columns}
+    merged["stamp"] = f"start_ms, start_ms + {DAY_MS}, chain", f"sum(legs), sum(checksum) % {CHECKSUMS}"
+    for name, (keys, values) in merged.items():
+        table.fetch_rows(f"""CREATE OR REPLACE TEMP TABLE merged AS SELECT {keys}, {values}
+                FROM (SELECT * REPLACE ({midnight} AS start_ms) FROM {name} WHERE {condition}) GROUP BY ALL;
+            DELETE FROM {name} WHERE {condition}; INSERT INTO {name} FROM merged ORDER BY ALL""")
+    table.fetch_rows(f"DELETE FROM recent_call WHERE start_ms < {until_ms}")
 
 
 def _period_of(time_ms: int, hours_from_ms: int) -> Span:
@@ -143,13 +272,19 @@ def _period_of(time_ms: int, hours_from_ms: int) -> Span:
 
 def _stamp(chain: str, source: Source, before: _Stamped | None, hours_from_ms: int) -> _Stamped:
     """Return the stamps of a chain. Within an edition, only the legs with a higher ``id`` than before are read."""
-    if before is None or (before.edition, before.hours_from_ms) != (source.edition, hours_from_ms):
-        stamps, condition = dict[Span, Stamp](), "true"
-    elif before.version == source.version:
+    is_same = before is not None and (before.edition, before.hours_from_ms) == (source.edition, hours_from_ms)
+    if before is not None and is_same and before.version == source.version:
         return before
-    else:
-        stamps, condition = dict(before.stamps), f"id > {before.last_id}"
     with source.reading(chain) as tables:
-        for period, stamp in read_stamps(tables, condition, hours_from_ms).items():
-            stamps[period] = stamps.get(period, Stamp()).plus(stamp)
-        return _Stamped(source.edition, source.version, hours_from_ms, tables.read_position().last_id, stamps)
+        last_id = tables.read_position().last_id
+        summed_id = last_id if before is None else before.summed_id
+        if before is not None and is_same:
+            new = read_stamps(tables, f"id > {before.last_id}", hours_from_ms)
+            stamps, added = _combine(before.stamps, new), _combine(before.added, new)
+        else:
+            stamps, added = (read_stamps(tables, each, hours_from_ms) for each in ("true", f"id > {summed_id}"))
+    return _Stamped(source.edition, source.version, hours_from_ms, last_id, stamps, summed_id=summed_id, added=added)
+
+
+def _combine(stamps: Mapping[Span, Stamp], new: Mapping[Span, Stamp]) -> dict[Span, Stamp]:
+    return {**stamps, **{period: stamps.get(period, Stamp()).plus(stamp) for period, stamp in new.items()}}

@@ -63,6 +63,11 @@ def table_for(columns: Collection[str]) -> str:
     return next(name for name, own in SUM_TABLES.items() if {*columns} <= {*own})
 
 
+def keys_of(table: str) -> str:
+    """Return the columns that identify a row in a table of sums."""
+    return ", ".join(("start_ms", *SUM_TABLES[table], KEPT_APART))
+
+
 def _period_sql(hours_from_ms: int) -> str:
     return f"start_ms - start_ms % if(start_ms < {hours_from_ms:d}, {DAY_MS}, {HOUR_MS})"
 
@@ -76,8 +81,7 @@ def summing_sql(table: str, calls: str, condition: str, hours_from_ms: int) -> s
         condition: selects their times.
         hours_from_ms: from this midnight on, a period is an hour; before it, a day.
     """
-    columns = SUM_TABLES[table]
-    keys = ", ".join(("start_ms", *columns, KEPT_APART))
+    columns, keys = SUM_TABLES[table], keys_of(table)
     source = next((name for name, own in SUM_TABLES.items() if columns and {*columns} < {*own}), None)
     if source is None:
         period = _period_sql(hours_from_ms if columns else 0)

@@ -1,6 +1,7 @@
-"""The database of sums. It has no single calls, is derived from the legs, and is replaced if it cannot be read.
+"""The database of sums. It is derived from the legs, and is replaced if it cannot be read.
 
 ..._sums     see ``sums``
+recent_call  the attempts of the periods that are hours, for the alarms and for ``additions``
 stamp        for each chain and period, the legs that were summed; see ``stamps``
 used_factor  the exchange rates by which the calls in ``loss_sums`` were chosen
 spelling     the names of destinations; see ``spellings``
@@ -10,7 +11,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -38,6 +39,7 @@ CREATE TABLE stamp (start_ms BIGINT, until_ms BIGINT, chain VARCHAR, legs BIGINT
 CREATE TABLE used_factor (start_ms BIGINT, {_FACTORS});
 CREATE TABLE spelling (position BIGINT, name VARCHAR);
 CREATE TEMP TABLE cost_factor ({_FACTORS});
+CREATE TABLE recent_call AS FROM {NO_CALLS};
 CREATE TABLE loss_sums AS {losses_sql(NO_CALLS, 0)};
 CREATE TABLE moved_sums AS {moves_sql(NO_CALLS)};
 {"".join(f"CREATE TABLE {name} AS {summing_sql(name, NO_CALLS, 'false', 0)};" for name in reversed(SUM_TABLES))}
@@ -104,7 +106,7 @@ class TrafficDatabase:
             raise StoreError(f"cannot create the traffic database: {first_line(error)}", where=str(path)) from None
 
     @contextmanager
-    def reading_legs(self, sources: Sources, before_step: Callable[[], None] = lambda: None) -> Iterator[LegReader]:
+    def _reading_legs(self, sources: Sources, before_step: Callable[[], None]) -> Iterator[LegReader]:
         """Yield a reader for one request, and then delete its temporary files. Raises StoreError."""
         path = self.path
         try:
@@ -114,17 +116,18 @@ class TrafficDatabase:
                 def folder() -> Path:
                     return Path(stack.enter_context(TemporaryDirectory(prefix=f"{path.name}.tmp-", dir=path.parent)))
 
-                yield LegReader(sources, self.spellings, folder, before_step)
+                with closing(LegReader(sources, self.spellings, folder, before_step)) as legs:
+                    yield legs
         except OSError as error:
             raise store_error_of(error, path.parent) from None
 
     @contextmanager
     def transaction(self, sources: Sources, before_step: Callable[[], None] = lambda: None) -> Iterator[TrafficTable]:
-        """Yield the sums as they are now. Only one thread at a time may change them. Raises StoreError."""
+        """Yield the sums as they are now. Simultaneous changes must be to different periods. Raises StoreError."""
         import duckdb
 
         try:
-            with self.reading_legs(sources, before_step) as legs, self._db.cursor() as cursor:
+            with self._reading_legs(sources, before_step) as legs, self._db.cursor() as cursor:
                 yield TrafficTable(cursor.execute("USE traffic; BEGIN"), legs)
                 cursor.execute("COMMIT")
         except duckdb.Error as error:

@@ -31,13 +31,14 @@ _BY_ID: Final = f"""by_id AS MATERIALIZED (
 # the same key. Such legs are paired by their other facts, and then in the order of their records.
 _BY_KEY: Final = f"""ranked AS MATERIALIZED (
         SELECT *, row_number() OVER (
-                PARTITION BY pair_key, direction ORDER BY span_ms DESC, sip_code, post_dial_ms, tx, index, number
+                PARTITION BY {{start}} pair_key, direction
+                ORDER BY span_ms DESC, sip_code, post_dial_ms, tx, index, number
             ) AS rank
         FROM (
             SELECT *, CASE WHEN call_id IS NOT NULL AND min(direction) OVER same_id <> max(direction) OVER same_id
                 THEN -1 - call_id ELSE transit_key END AS pair_key
             FROM leg ANTI JOIN (SELECT unnest([sold, bought]) AS number FROM by_id) paired USING (number)
-            WHERE {_IS_CANDIDATE} WINDOW same_id AS (PARTITION BY call_id))
+            WHERE {_IS_CANDIDATE} WINDOW same_id AS (PARTITION BY {{start}} call_id))
     ), by_key AS MATERIALIZED (
         SELECT a.number AS sold, b.number AS bought FROM ranked a JOIN ranked b USING ({{start}} pair_key, rank)
         WHERE {_ARE_OPPOSITE}
@@ -90,6 +91,7 @@ def pairs_sql(*, with_shifted: bool) -> str:
     """Return common table expressions that pair the rows of ``leg``.
 
     The last is ``pair``. It has the numbers ``sold`` and ``bought``, and ``is_separate`` if each leg has its own CDR.
+    ``single`` has the legs that may be paired in that way.
 
     Args:
         with_shifted: also pair the legs of one CDR whose starts differ, because a time shift has corrected one of

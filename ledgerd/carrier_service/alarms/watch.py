@@ -39,9 +39,6 @@ POLL_S: Final = 35.0
 MONEY_WAIT_S: Final = 5.0
 CATCH_UP_MS: Final = 5 * MINUTE_MS
 """How long checks wait for a missing chain, without which established customers would look new."""
-LEGS_PER_PAUSE_MS: Final = 2
-PAUSE_MS_MAX: Final = 2 * MINUTE_MS
-"""After pairing many legs, as in a burst, checks pause, which limits their share of the CPU time."""
 RESEND_MS: Final = DAY_MS
 """After a restart, older alarms are no longer sent to a webhook that has not received them."""
 
@@ -60,7 +57,7 @@ class AlarmWatch:
         self.alarms = self._saved = self._load()
         self.failures: dict[str, str] = {}
         self._saving, self._caught_up_ms = asyncio.Lock(), steady_ms()
-        self._rates, self._paused_until_ms = ExchangeRates(), 0
+        self._rates = ExchangeRates()
         self._changed_ms = now_ms()
         """When the calls or the exchange rates last changed."""
         self._credit_books: object = None
@@ -101,7 +98,7 @@ class AlarmWatch:
         elif steady_ms() < self._caught_up_ms + CATCH_UP_MS:
             return
         is_quiet = self.detectors.is_idle and all(alarm.has_ended for alarm in self.alarms)
-        if not announced and (is_quiet or steady_ms() < self._paused_until_ms):
+        if is_quiet and not announced:
             return
 
         def check(source: LegCalls, is_complete: bool) -> tuple[list[Finding], frozenset[str]]:
@@ -113,7 +110,6 @@ class AlarmWatch:
             else:
                 findings, kinds = self.detectors.check(calls, is_complete=False)
             findings += [_describe_call_alarm(calls, *entry) for entry in announced]
-            self._paused_until_ms = steady_ms() + min(source.paired_legs // LEGS_PER_PAUSE_MS, PAUSE_MS_MAX)
             return findings, kinds
 
         self._update(*await traffic.check(check))

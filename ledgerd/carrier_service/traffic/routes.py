@@ -173,11 +173,12 @@ async def get_losses(request: web.Request) -> TrafficLosses:
     """Return the destinations that lost money."""
     service, query = _authorise(request), read_query(request, _Priced)
     selection, currency = query.selection(), query.currency_code()
-    await service.traffic.catch_up()
+    omissions = await _catch_up(service, selection)
     rates = await asyncio.to_thread(ExchangeRates.load, service.carrier.exchange_rates)
-    return await service.traffic.read(
+    losses = await service.traffic.read(
         lambda table: read_losses(table, selection, rates, partial(rates_of, service), currency=currency)
     )
+    return replace(losses, left_out=omissions)
 
 
 async def get_calls(request: web.Request) -> TrafficCalls:

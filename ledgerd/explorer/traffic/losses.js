@@ -9,8 +9,9 @@ import { amount, changed, NONE, omissionBanner, second, selectionOf } from "./pa
 
 export async function lossesView(query, signal) {
   const parameters = queryString({ ...selectionOf(query), currency: query.currency });
-  const [{ destinations, destination_count: count, currency }, { left_out: omissions }] =
+  const [{ destinations, destination_count: count, currency, left_out: own }, { left_out: others }] =
     await Promise.all(["v1/traffic/losses", "v1/traffic"].map((path) => fetchJson(path + parameters, { signal })));
+  const omissions = [...own, ...others.filter(({ text }) => !own.some((each) => each.text === text))];
   const columns = [["Destination"], ["Margin of all calls", "n"], ["Calls at a loss", "n"], ["They lost", "n"], ["Worst call's route"], ["At a loss since", "long"]];
   const rows = destinations.map((each) => [h("a", { href: changed(query, { view: "", by: "supplier", destination: each.destination || NONE }) }, each.destination || "none"),
     amount(each.margin, currency), [f.count(each.loss_calls), second(`from ${each.first_day}`)], amount(each.loss, currency),

@@ -5,22 +5,24 @@ from collections import Counter, defaultdict
 from contextlib import ExitStack, closing
 from datetime import date
 from random import Random
+from threading import Lock
 
 import pytest
 
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.billing.legs.call_database import CallDatabase
 from ledgerd.billing.legs.leg_facts import LegFacts
 from ledgerd.billing.terms.call_prices import account_rates
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults
 from ledgerd.traffic import call_list, leg_reader, summing
-from ledgerd.traffic.alarms.recent_calls import RecentCalls
+from ledgerd.traffic.alarms.recent_calls import LegCalls
 from ledgerd.traffic.exchange_rates import ExchangeRate, ExchangeRates
-from ledgerd.traffic.leg_reader import Source
+from ledgerd.traffic.leg_reader import Source, Span
 from ledgerd.traffic.losses import read_losses
 from ledgerd.traffic.report import read_report
 from ledgerd.traffic.selection import Selection
 from ledgerd.traffic.summing import Summer
+from ledgerd.traffic.sums import SUM_TABLES
 from ledgerd.traffic.table import TrafficDatabase
 
 NO_RATES = ExchangeRates()
@@ -89,7 +91,7 @@ def parts(tmp_path):
 
 
 def sum_all(chains, summer, *, today=2, rates=NO_RATES):
-    summer.find_outdated(chains.sources(), rates, today * DAY_MS)
+    summer.find_outdated(chains.sources(), rates, today * DAY_MS + 12 * HOUR_MS)
     while not summer.is_current:
         summer.sum_latest(chains.sources())
 
@@ -140,6 +142,62 @@ def test_any_history_ends_equal_to_the_legs(parts, monkeypatch, seed):
         if step % 6 == 0:
             check(chains, report_of(chains, database, summer))
     check(chains, report_of(chains, database, summer, prefix="44201"))
+
+
+def arriving_legs(draw, *, is_long):
+    """Return the legs of calls that compete for each other around a midnight, in a random order."""
+    legs = []
+    for call in range(24 if is_long else 10):
+        start_ms = 2 * DAY_MS + 100_000 * draw.randrange(*((-9, 9) if is_long else (-2, 2))) + draw.choice([0, 0, 500])
+        kind, is_answered = draw.choice(["id", "id", "key", "separate"]), draw.random() < 0.7
+        facts = {"block": draw.randrange(3), "span_ms": draw.choice([20_000, 21_000, 150_000])}
+        columns = {"start_ms": start_ms, "call_id": call if kind == "id" else None, "talk_ms_ours": 9_000 * is_answered}
+        outgoing = columns | ({"start_ms": start_ms + 700} if kind == "separate" else {})
+        translated = facts | ({"block": draw.randrange(3)} if kind == "id" else {})
+        legs += [
+            ((call, "incoming", draw.choice("abc"), 5), columns, facts),
+            ((call, "outgoing", draw.choice("abc"), draw.randrange(3, 8)), outgoing, translated),
+        ]
+        if draw.random() < 0.5:
+            failed = columns | {"start_ms": start_ms + draw.choice([0, 0, 100, 110_000]), "talk_ms_ours": 0}
+            legs.append(((100 + call, "outgoing", "c", 0), failed, facts | {"is_failover": draw.random() < 0.6}))
+    draw.shuffle(legs)
+    return legs
+
+
+def contents(chains, database):
+    queries = [f"FROM {name}" for name in (*SUM_TABLES, "recent_call", "stamp")]
+    queries += [
+        "SELECT day, customer, supplier, sum(calls), sum(cost), max(worst.cost) FROM loss_sums GROUP BY ALL",
+    ]
+    with database.transaction(chains.sources()) as table:
+        return {query: Counter(table.fetch_rows(query)) for query in queries}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(int(os.environ.get("LEDGERD_TRAFFIC_HISTORIES", "1"))))
+def test_adding_legs_in_any_order_equals_pairing_all_of_them_again(parts, tmp_path, monkeypatch, seed):
+    (chains, database), draw = parts, Random(seed)
+    summer, legs, today = Summer(database), arriving_legs(draw, is_long=seed % 3 == 2), 2 + seed % 2
+    while legs:
+        for _ in range(min(len(legs), draw.randrange(3, 12))):
+            side, columns, facts = legs.pop()
+            chains.put(*side, columns=columns, **facts)
+        sum_all(chains, summer, today=today)
+        with database.transaction(chains.sources()) as table:
+            expected = table.legs.calls_sql(Span(summer.hours_from_ms, 3 * DAY_MS))
+            assert Counter(table.fetch_rows("FROM recent_call")) == Counter(table.fetch_rows(f"FROM {expected}"))
+    monkeypatch.setattr(call_list, "PAGE_CALLS", 6)
+    pages = []
+    for day in (today, 4):
+        summer.find_outdated(chains.sources(), NO_RATES, day * DAY_MS + 12 * HOUR_MS)
+        assert summer.is_current
+        with closing(TrafficDatabase(tmp_path / f"{day}.duckdb")) as rebuilt:
+            sum_all(chains, Summer(rebuilt), today=day)
+            assert contents(chains, database) == contents(chains, rebuilt)
+        with database.transaction(chains.sources()) as table:
+            pages.append(call_list.list_calls(table, Selection((0, 9), {"supplier": "c"}), offset=2, is_answered=False))
+    assert pages[0] == pages[1] != []
 
 
 @pytest.mark.slow
@@ -232,24 +290,58 @@ def test_losses_follow_the_exchange_rates(parts, filters):
 
 
 @pytest.mark.slow
-def test_alarms_read_the_present_legs_but_pair_only_the_hours_that_have_changed(parts, tmp_path):
+def test_alarms_read_the_present_legs_but_only_the_starts_of_new_ones_are_paired(parts, monkeypatch):
     chains, database = parts
-    recent = RecentCalls(tmp_path / "recent")
+    summer, paired, respell = Summer(database), [], leg_reader.LegReader._respell
+
+    def count(reader, db):
+        paired.append(db.execute("SELECT count(*) FROM leg").fetchone()[0])
+        respell(reader, db)
 
     def read(from_ms=DAY_MS):
-        with database.reading_legs(chains.sources()) as legs, recent.source(legs) as calls:
-            calls.load(from_ms, 2 * DAY_MS)
-            return calls.fetch_rows("SELECT count(*), sum(revenue - cost) // 10000 FROM call")[0], calls.paired_legs
+        paired.clear()
+        sum_all(chains, summer)
+        with database.transaction(chains.sources()) as table:
+            (calls := LegCalls(table, summer.hours_from_ms)).load(from_ms, 2 * DAY_MS)
+            return calls.fetch_rows("SELECT count(*), sum(revenue - cost) // 10000 FROM call")[0], sum(paired)
 
-    for call in (1, 4, 10):
-        chains.put(call, "incoming", "a", 3)
-        chains.put(call, "outgoing", "c", 1)
-    assert [read(), read(), read(from_ms=0)] == [((2, 4), 4), ((2, 4), 0), ((3, 6), 0)]
-    chains.put(10, "outgoing", "c", 2)
-    assert read() == ((2, 3), 2)
+    def put(call, start_ms):
+        for side in (("incoming", "a", 3), ("outgoing", "c", 1)):
+            chains.put(call, *side, columns={"start_ms": start_ms})
+
+    monkeypatch.setattr(leg_reader.LegReader, "_respell", count)
+    put(1, HOUR_MS)
+    put(4, 30 * HOUR_MS)
+    assert [read(), read(), read(from_ms=0)] == [((1, 2), 4), ((1, 2), 0), ((2, 4), 2)]
+    put(10, 30 * HOUR_MS + 1)
+    # A message on a chain begins a new edition, even if it changes no leg.
+    chains.edition += 1
+    assert read() == ((2, 4), 2)
     chains.remove(4, "incoming", "a")
     chains.remove(4, "outgoing", "c")
-    assert read() == ((1, 1), 0)
+    assert read() == ((1, 2), 2)
+
+
+@pytest.mark.slow
+def test_hours_are_updated_while_an_earlier_day_is_being_summed(parts, monkeypatch):
+    chains, database = parts
+    summer = Summer(database)
+    chains.put(1, "incoming", "a", 3)
+    summer.find_outdated(chains.sources(), NO_RATES, 3 * DAY_MS)
+
+    def add_legs():
+        monkeypatch.setattr(leg_reader, "_PAIRING", Lock())
+        chains.put(1, "outgoing", "c", 1)
+        chains.put(10, "incoming", "a", 5)
+        summer.find_outdated(chains.sources(), NO_RATES, 3 * DAY_MS)
+        summer.sum_hours(chains.sources())
+
+    summer.sum_latest(chains.sources(), before_step=add_legs)
+    with database.transaction(chains.sources()) as table:
+        assert table.fetch_rows("SELECT revenue FROM recent_call") == [(50_000,)]
+    assert not summer.is_current
+    total = report_of(chains, database, summer).total
+    assert (total.revenue, total.margin) == ("8.00", "2.00")
 
 
 @pytest.mark.slow
