@@ -102,15 +102,17 @@ class Selection(NamedTuple):
         values = {name: value for name, value in self.values.items() if value}
         if prefix := values.get("prefix"):
             return f"starts_with(prefix, {text_sql(prefix)})"
+        customer, supplier = (_side_seed(side, values) for side in _DIRECTIONS)
         # A destination without a name is shown as its code.
         if (destination := values.get("destination")) and not destination.startswith("+"):
-            return f"{NAME} IN ({', '.join(map(text_sql, table.legs.spellings.variants(destination)))})"
-        for side, direction in _DIRECTIONS.items():
-            partner, trunk, product = map(values.get, SIDES[side])
-            tests = [
-                f"{name} = {text_sql(value)}" for name, value in (("partner", partner), ("product", product)) if value
-            ]
-            tests += [f"contains(trunk, {text_sql(trunk)})"] if trunk else []
-            if tests:
-                return " AND ".join((f"direction = '{direction}'", *tests))
-        return ""
+            named = f"{NAME} IN ({', '.join(map(text_sql, table.legs.spellings.variants(destination)))})"
+            # If the customer's deck has no name, the supplier's is shown.
+            return f"{customer} AND coalesce({named}, true)" if customer else named
+        return customer or supplier
+
+
+def _side_seed(side: str, values: Mapping[str, str]) -> str:
+    partner, trunk, product = map(values.get, SIDES[side])
+    tests = [f"{name} = {text_sql(value)}" for name, value in (("partner", partner), ("product", product)) if value]
+    tests += [f"contains(trunk, {text_sql(trunk)})"] if trunk else []
+    return " AND ".join((f"direction = '{_DIRECTIONS[side]}'", *tests)) if tests else ""

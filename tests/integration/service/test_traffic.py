@@ -194,6 +194,12 @@ def test_an_invalid_request_is_refused(carrier, query):
         read(carrier.alpha, **query)
 
 
+def test_losses_say_when_their_sums_lag(carrier, monkeypatch):
+    until_equal(lambda: read(carrier.alpha, "/losses")["left_out"], [])
+    monkeypatch.setattr(traffic_upkeep, "WAIT_S", 0)
+    assert [each["kind"] for each in read(carrier.alpha, "/losses")["left_out"]] == ["updating"]
+
+
 def test_a_damaged_database_is_rebuilt(carrier):
     carrier.alpha.stop()
     carrier.alpha.carrier.traffic.write_bytes(b"damaged" * 5_000)

@@ -257,6 +257,16 @@ def test_pages_and_hours_of_a_filter_have_each_of_its_calls_with_both_sides(part
 
 
 @pytest.mark.slow
+def test_a_customers_calls_to_a_destination_include_those_that_only_the_supplier_names(parts):
+    chains, database = parts
+    for call, name in ((1, "Peru"), (2, None), (4, "Chile")):
+        chains.put(call, "incoming", "a", call, columns={"destination": name, "start_ms": call * HOUR_MS})
+        chains.put(call, "outgoing", "c", 1, columns={"destination": "Peru", "start_ms": call * HOUR_MS})
+    report = report_of(chains, database, Summer(database), by=["hour"], customer="a", destination="Peru")
+    assert [each.revenue for each in report.groups] == ["1.00", "2.00"]
+
+
+@pytest.mark.slow
 def test_a_search_finds_the_calls_of_records_that_are_days_apart(parts):
     chains, database = parts
     for call in range(16):
@@ -401,6 +411,7 @@ def test_spellings_of_a_destination_are_one_group_and_one_filter(parts):
     assert report_of(chains, database, summer, destination="RÉUNION - MOBILE").total.attempts == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("side", ["incoming", "outgoing"])
 def test_a_corrected_leg_with_its_own_cdr_stays_paired(parts, side):
     chains, database = parts
