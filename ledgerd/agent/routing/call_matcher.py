@@ -9,25 +9,42 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
 from ledgerd.agent.routing.call_ends import CallEnds, Holder, Holders
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
+from ledgerd.agent.routing.doubts.doubtful_cdrs import BY_SOURCE, Claims, Fate, Suspect
+from ledgerd.agent.routing.doubts.near_misses import NearMiss, pair_near_misses
 from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.nearby_calls import NearbyCalls, keys_of_copies
-from ledgerd.agent.routing.overlaps.source_judge import Match, SourceJudge, SourceRows
+from ledgerd.agent.routing.overlaps.call_search import CallSearch
+from ledgerd.agent.routing.overlaps.match_check import Match
+from ledgerd.agent.routing.overlaps.source_judge import SourceJudge, SourceRows
+from ledgerd.agent.routing.overlaps.twin_finder import TwinFinder
 from ledgerd.agent.routing.sightings import CdrName, Sighting, name_of
 from ledgerd.agent.routing.table import Delivery
 from ledgerd.cdr.identity.fingerprint import PLATFORM, UNNAMED_EXPORT, Fingerprint
-from ledgerd.cdr.identity.look_alikes import Call, Partners, Row
+from ledgerd.cdr.identity.look_alikes import Call, Partners, Row, SideName
 from ledgerd.cdr.identity.one_to_one import Distance, match_one_to_one
-from ledgerd.cdr.identity.same_call import NEAR_MS, Doubt, Sides, Verdict, compare, distance, needs_generation
+from ledgerd.cdr.identity.same_call import (
+    NEAR_MS,
+    Doubt,
+    Side,
+    Sides,
+    Verdict,
+    compare,
+    distance,
+    is_other_branch,
+    needs_generation,
+)
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 _DIRECTIONS: Final = (INCOMING, OUTGOING)
+_DECIDED: Final[Distance] = ()
+"""The distance of a match that a person has made."""
 
 
 @dataclass(slots=True)
@@ -57,68 +74,150 @@ class CallMatcher:
     """Matches the CDRs of one step, given by their index. Methods block, and raise StoreError."""
 
     def __init__(
-        self, delivered: DeliveredCalls, ends: CallEnds, reads: Sequence[ReadCall], cdrs: Sequence[Fingerprint]
+        self,
+        delivered: DeliveredCalls,
+        ends: CallEnds,
+        reads: Sequence[ReadCall],
+        cdrs: Sequence[Fingerprint],
+        documents_of: Callable[[int], Sequence[bytes]],
     ) -> None:
         self._delivered, self._ends, self._reads, self._cdrs = delivered, ends, reads, cdrs
-        self.nearby = NearbyCalls(delivered, [read.call for read in reads], cdrs)
+        self._documents_of, calls = documents_of, [read.call for read in reads]
+        self.nearby = NearbyCalls(delivered, calls, cdrs)
+        self._search = CallSearch(delivered, self.nearby, calls)
         self._shared_ids = delivered.layouts_with_shared_call_ids() if self.nearby.has_several_sources else set()
         self._matches = defaultdict[int, dict[str, _Candidate]](dict)
-        self._doubts: dict[int, Doubt] = {}
-        self._judges: list[SourceJudge] = []
+        self._doubts: dict[int, Suspect] = {}
+        self._partners: dict[int, Partners] = {}
+        """By the identity of a route, which ``ends`` keeps."""
+        self._claims: Claims
+        """Of the writer that is being matched."""
+        self._savers: list[Callable[[sqlite3.Connection], None]] = []
 
     def in_order(self) -> Iterator[int]:
         """Yield the CDRs source by source. Each must be passed to ``note`` before the next one is taken."""
-        by_writer = defaultdict[int, list[int]](list)
-        for index, cdr in enumerate(self._cdrs):
-            by_writer[cdr.writer].append(index)
-        for writer, indexes in by_writer.items():
-            if self.nearby.has_several_sources:
-                self._match_with_other_sources(self._cdrs[indexes[0]].source, indexes)
-            if self.nearby.slots_by_writer or writer == UNNAMED_EXPORT:
-                self._judge_as_a_whole(writer, indexes)
+        for writer, indexes in self.nearby.indexes_by_writer.items():
+            self._match(writer, indexes)
             yield from indexes
+
+    def _match(self, writer: int, indexes: Sequence[int]) -> None:
+        self._claims = claims = Claims(self._delivered.doubts, writer, self._cdrs, indexes)
+        twins = TwinFinder(self._delivered, self.nearby, self._search, {index: self._cdrs[index] for index in indexes})
+        self._match_discarded()
+        misses = self._match_with_other_sources(indexes) if self.nearby.has_several_sources else []
+        if self.nearby.slots_by_writer or writer == UNNAMED_EXPORT:
+            self._judge_as_a_whole(writer, indexes)
+        if misses:
+            is_one_to_one = not twins.is_known and writer != UNNAMED_EXPORT
+            misses = [each for each in misses if _DIRECTIONS[each.side[0]] not in self._matches.get(each.position, ())]
+            taken = {side for index in indexes for side in self._matched_sides(index)}
+            self._doubts |= pair_near_misses(misses, self._doubts, taken, claims if is_one_to_one else None)
+        if writer != UNNAMED_EXPORT and twins.is_suspected(self._partners_of, partial(self._describe, indexes[0])):
+            self._find_twins(twins, indexes)
+        if self._doubts:
+            leaders = self._leaders_among(indexes)
+            self._doubts |= {index: self._doubts[first] for index, first in leaders.items() if first in self._doubts}
+        if self._doubts or claims.has_any:
+            self._note_claims(indexes)
+
+    def _match_discarded(self) -> None:
+        """Take the CDRs for copies that a person has discarded, so that only their other side is recorded."""
+        discarded = [(index, side) for index, sides in self._claims.before.items() for side in sides]
+        discarded = [(index, side) for index, side in discarded if side.fate == Fate.MATCH]
+        if discarded:
+            self.nearby.read({side.earlier_key for _, side in discarded})
+        for index, side in discarded:
+            direction = _DIRECTIONS[side.side]
+            for earlier in self.nearby.with_key(side.earlier_key):
+                if earlier.name == side.claimed[1] and (original := self._originals_of(index, earlier).get(direction)):
+                    self._matches[index][direction] = _Candidate(earlier, original, Verdict.SAME, _DECIDED)
+
+    def _matched_sides(self, index: int) -> list[SideName]:
+        matches = self._matches.get(index, {})
+        return [(_DIRECTIONS.index(direction), match.original.name) for direction, match in matches.items()]
+
+    def _note_claims(self, indexes: Sequence[int]) -> None:
+        claims, held, taken = self._claims, {}, [side for index in indexes for side in self._matched_sides(index)]
+        for index in indexes:
+            if (suspect := self._doubts.get(index)) is None or (finding := self.find(index)) is None:
+                continue
+            if finding.doubt and not (index in claims.before and self._is_separate(index)):
+                known = finding.directions.union(_DIRECTIONS[side] for side, _ in suspect.sides)
+                has_other_side = not known.issuperset(self._ends.holders_of(self._reads[index].route))
+                held[index] = claims.rows_of(index, suspect, self._documents_of(index), has_other_side=has_other_side)
+                taken += suspect.sides if suspect.rank is not None else ()
+        self._savers.append(partial(claims.save, held=held, lapsed=claims.outranked_by(taken)))
+
+    def _is_separate(self, index: int) -> bool:
+        return self._delivered.is_separate(self._documents_of(index)[0])
 
     def _judge_as_a_whole(self, writer: int, indexes: Sequence[int]) -> None:
         """Add the doubts that only the CDRs of a source together give rise to."""
-        judge = SourceJudge(self._delivered, self.nearby, [read.call for read in self._reads], writer)
+        judge = SourceJudge(self._delivered, self.nearby, self._search, writer)
         if not (judge.has_rivals and judge.admit(len(indexes))):
             return
         partners = {index: own for index in indexes if any(own := self._unmatched_partners(index))}
         leaders = self._leaders_among([index for index in indexes if index in partners or index in self._matches])
+        matches = [
+            Match(
+                Row(index, self._cdrs[index], self._partners_of(index)), match.earlier.cdr, self._matched_sides(index)
+            )
+            for index in indexes
+            for match in [*self._matches.get(index, {}).values()][:1]
+            if match.distance != _DECIDED
+        ]
         rows = SourceRows(
             unmatched=[Row(index, self._cdrs[index], own) for index, own in partners.items() if index not in leaders],
-            matches=[
-                Match(Row(index, self._cdrs[index], self._partners_of(index)), match.earlier)
-                for index in indexes
-                for match in [*self._matches.get(index, {}).values()][:1]
-            ],
-            taken={
-                (_DIRECTIONS.index(direction), match.original.name)
-                for index in indexes
-                for direction, match in self._matches.get(index, {}).items()
-            },
+            matches=matches,
+            taken={side for index in indexes for side in self._matched_sides(index)},
             describe=partial(self._describe, indexes[0]),
+            judged=self._claims.before.keys(),
         )
-        for index, (verdict, earlier) in judge.find_doubts(rows).items():
-            if verdict is Verdict.OTHER_CLOCK or index not in self._doubts:
-                self._doubts[index] = Doubt(verdict, self._cdrs[index], earlier)
-            if index not in partners:
-                del self._matches[index]
-        self._doubts |= {index: self._doubts[leader] for index, leader in leaders.items() if leader in self._doubts}
-        self._judges.append(judge)
+        self._doubts |= (doubts := judge.find_doubts(rows))
+        for match in matches:
+            if (suspect := doubts.get(match.row.position)) is not None and suspect.sides == match.sides:
+                del self._matches[match.row.position]
+        self._savers.append(judge.save)
+
+    def _find_twins(self, twins: TwinFinder, indexes: Sequence[int]) -> None:
+        """Add the doubts about CDRs that repeat another of their source under another Call-ID."""
+
+        def describe(earlier: Sighting) -> Call:
+            call = self._describe(indexes[0], earlier)
+            return call._replace(
+                is_reported=any(self._claims.is_claimed(side, BY_SOURCE) for side in enumerate(call.names))
+            )
+
+        new = [index for index in indexes if not self._find_in_own_source(index).directions]
+        leaders, own, rows = self._leaders_among(new), dict[int, Call](), list[Row]()
+        for index in (index for index in new if index not in leaders):
+            cdr, name = self._cdrs[index], name_of(self._cdrs[index])
+            names = dict(self._matched_sides(index))
+            own[index] = Call(
+                cdr, self._partners_of(index), (names.get(0, name), names.get(1, name)), is_reported=False
+            )
+            if index not in self._doubts and any(partners := self._unmatched_partners(index)):
+                rows.append(Row(index, cdr, partners))
+        self._doubts |= twins.find_doubts(rows, own, describe, self._claims.before)
+        self._savers.append(twins.save)
 
     def _partners_of(self, index: int) -> Partners:
-        return _partners_in(self._ends.holders_of(self._reads[index].route))
+        route = self._reads[index].route
+        if (partners := self._partners.get(id(route))) is None:
+            partners = self._partners[id(route)] = _partners_in(self._ends.holders_of(route))
+        return partners
 
     def _unmatched_partners(self, index: int) -> Partners:
         """Return a CDR's partners at the sides that no earlier CDR is known to have."""
-        if self._cdrs[index].source == PLATFORM and any(
-            earlier.cdr.source == PLATFORM for earlier in self.nearby.with_call_id(index)
-        ):
+        with_call_id = self.nearby.with_call_id(index)
+        if not with_call_id and index not in self._matches:
+            return self._partners_of(index)
+        if self._cdrs[index].source == PLATFORM and any(earlier.cdr.source == PLATFORM for earlier in with_call_id):
             # Between platforms, a common Call-ID decides.
             return "", ""
-        finding, (customer, supplier) = self.find(index), self._partners_of(index)
-        known = finding.directions if finding else ()
+        (customer, supplier), known = self._partners_of(index), set(self._matches.get(index, ()))
+        if with_call_id:
+            known |= self._find_in_own_source(index).directions
         return "" if INCOMING in known else customer, "" if OUTGOING in known else supplier
 
     def _describe(self, index: int, earlier: Sighting) -> Call:
@@ -129,28 +228,31 @@ class CallMatcher:
             each.cdr.writer == writer and each is not earlier
             for direction, original in originals.items()
             for each in self.nearby.cdrs_of_side(original, direction)
-        )
+        ) or any(self._claims.is_claimed(side, BY_SOURCE) for side in enumerate(names))
         return Call(earlier.cdr, _partners_in(self._holders_of(index, earlier)), (names[0], names[1]), is_reported)
 
-    def _match_with_other_sources(self, source: int, indexes: Sequence[int]) -> None:
-        similar = self.nearby.similar_in_other_sources(source, indexes)
+    def _match_with_other_sources(self, indexes: Sequence[int]) -> list[NearMiss]:
+        """Match a writer's CDRs, and return the calls that they nearly match."""
+        similar = self.nearby.similar_in_other_sources(self._cdrs[indexes[0]].source, indexes)
         leaders = self._leaders_among(list(similar))
         self._learn_shared_call_ids(similar)
         candidates = {index: self._candidates_of(index, similar[index]) for index in similar if index not in leaders}
         for direction in _DIRECTIONS:
-            at_side = {index: by_direction[direction] for index, by_direction in candidates.items()}
-            same = {index: _closest_that_are_same(own) for index, own in at_side.items()}
+            same = {index: _closest_that_are_same(own[direction]) for index, own in candidates.items()}
             matched = match_one_to_one(
                 {index: {original: each.distance for original, each in own.items()} for index, own in same.items()}
             )
-            taken = set(matched.values())
-            for index, own in at_side.items():
-                if index in matched:
-                    self._matches[index][direction] = same[index][matched[index]]
-                elif doubts := [each for each in own if each.verdict.is_doubt and each.original not in taken]:
-                    closest = min(doubts, key=lambda each: each.distance)
-                    self._doubts[index] = Doubt(closest.verdict, self._cdrs[index], closest.earlier.cdr)
-        self._doubts |= {index: self._doubts[leader] for index, leader in leaders.items() if leader in self._doubts}
+            for index, original in matched.items():
+                self._matches[index][direction] = same[index][original]
+        return [
+            NearMiss(
+                index, self._cdrs[index], each.earlier.cdr, (side, each.original.name), each.verdict, each.distance
+            )
+            for index, own in candidates.items()
+            for side, direction in enumerate(_DIRECTIONS)
+            for each in own[direction]
+            if each.verdict.is_doubt
+        ]
 
     def _learn_shared_call_ids(self, similar: Mapping[int, Sequence[Sighting]]) -> None:
         for index, sightings in similar.items():
@@ -162,7 +264,7 @@ class CallMatcher:
     def _leaders_among(self, indexes: Sequence[int]) -> dict[int, int]:
         """Return, for each CDR that repeats another of this step and source, the first of them."""
         leaders, by_key = dict[int, int](), defaultdict[int, list[int]](list)
-        for index in indexes:
+        for index in filter(self.nearby.may_repeat_in_step, indexes):
             cdr = self._cdrs[index]
             for other in (other for key in keys_of_copies(cdr) for other in by_key.get(key, ())):
                 holders = self._ends.holders_of(self._reads[other].route)
@@ -180,7 +282,10 @@ class CallMatcher:
     def _candidates_of(self, index: int, similar: Iterable[Sighting]) -> defaultdict[str, list[_Candidate]]:
         """Return, for each side of a CDR that its own source has not delivered, the calls that it may repeat."""
         candidates, source = defaultdict[str, list[_Candidate]](list), self._cdrs[index].source
-        wanted = self._ends.holders_of(self._reads[index].route).keys() - self._find_in_own_source(index).directions
+        known = self._find_in_own_source(index).directions.union(self._matches.get(index, ()))
+        wanted = self._ends.holders_of(self._reads[index].route).keys() - known
+        before = self._claims.before.get(index, ())
+        rejected = {side.claimed[1] for side in before} if before and self._is_separate(index) else ()
         for earlier in similar if wanted else ():
             cdr = self.nearby.as_in_slot_of(index, earlier.cdr)
             share_call_ids = _pair_of_layouts(cdr, earlier.cdr) in self._shared_ids
@@ -189,7 +294,7 @@ class CallMatcher:
                 continue
             for direction, original in self._originals_of(index, earlier).items():
                 is_taken = any(each.cdr.source == source for each in self.nearby.cdrs_of_side(original, direction))
-                if direction in wanted and not is_taken:
+                if direction in wanted and not is_taken and original.name not in rejected:
                     candidates[direction].append(_Candidate(earlier, original, verdict, distance(cdr, earlier.cdr)))
         return candidates
 
@@ -205,7 +310,10 @@ class CallMatcher:
             for other, original in self._originals_of(index, match.earlier).items():
                 if other not in named:
                     self._add_side(finding, other, original)
-        finding.doubt = self._doubts.get(index, finding.doubt) if named.keys() - finding.directions else None
+        if not named.keys() - finding.directions:
+            finding.doubt = None
+        elif (suspect := self._doubts.get(index)) is not None:
+            finding.doubt = Doubt(suspect.verdict, self._cdrs[index], suspect.earlier)
         return finding
 
     def _find_in_own_source(self, index: int) -> Finding:
@@ -213,17 +321,24 @@ class CallMatcher:
         for earlier in self.nearby.with_call_id(index):
             if earlier.cdr.source != cdr.source:
                 continue
-            own = self.nearby.as_in_slot_of(index, earlier.cdr)
-            verdict = compare(own, earlier.cdr, self._compare_sides(index, earlier))
+            own, sides = self.nearby.as_in_slot_of(index, earlier.cdr), self._compare_sides(index, earlier)
+            verdict = compare(own, earlier.cdr, sides)
             if verdict.is_doubt:
                 finding.doubt = Doubt(verdict, cdr, earlier.cdr)
             elif verdict is Verdict.SAME:
                 finding.cdrs += [] if earlier in finding.cdrs else [earlier]
-                for direction, original in self._originals_of(index, earlier).items():
-                    self._add_side(finding, direction, original)
-                    if original.name != name_of(cdr):
-                        finding.originals.setdefault(direction, original.name)
+                self._add_sides(finding, index, earlier, _DIRECTIONS)
+            elif is_other_branch(own, earlier.cdr, sides):
+                shared = [direction for direction, side in zip(_DIRECTIONS, sides, strict=True) if side is Side.SAME]
+                self._add_sides(finding, index, earlier, shared)
         return finding
+
+    def _add_sides(self, finding: Finding, index: int, earlier: Sighting, directions: Sequence[str]) -> None:
+        for direction, original in self._originals_of(index, earlier).items():
+            if direction in directions:
+                self._add_side(finding, direction, original)
+                if original.name != name_of(self._cdrs[index]):
+                    finding.originals.setdefault(direction, original.name)
 
     def _add_side(self, finding: Finding, direction: str, original: Sighting) -> None:
         finding.directions.add(direction)
@@ -258,9 +373,15 @@ class CallMatcher:
             rivals = [each.delivery for each in earlier.passages if _have_one_account(each.delivery, delivery)]
             if rivals and earlier not in finding.cdrs:
                 cdr = self.nearby.as_in_slot_of(index, earlier.cdr)
-                if needs_generation(cdr, earlier.cdr, self._compare_sides(index, earlier)):
+                sides = self._compare_sides(index, earlier)
+                if needs_generation(cdr, earlier.cdr, sides, is_own_account=bool(delivery.account)):
                     taken += [rival.generation for rival in rivals]
         return max(taken, default=-1) + 1
+
+    def is_wanted_later(self, index: int) -> bool:
+        """Return whether a later CDR of the step may have to find one."""
+        nearby = self.nearby
+        return len(nearby.indexes_by_writer) > 1 or nearby.may_repeat_in_step(index)
 
     def sighting_of(self, index: int, deliveries: Iterable[Delivery], finding: Finding | None) -> Sighting | None:
         """Return what there is to remember of a CDR, given the deliveries that were not made for its call before."""
@@ -272,8 +393,8 @@ class CallMatcher:
     def save(self, db: sqlite3.Connection, sightings: Sequence[Sighting]) -> None:
         """Remember CDRs, in the open transaction of ``db``."""
         self._delivered.save(db, sightings, self._shared_ids)
-        for judge in self._judges:
-            judge.save(db)
+        for save in self._savers:
+            save(db)
 
 
 def _partners_in(holders: Holders) -> Partners:

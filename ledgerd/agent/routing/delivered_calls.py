@@ -17,6 +17,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.doubts.doubtful_cdrs import DoubtfulCdrs
+from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopies
 from ledgerd.agent.routing.fingerprints import CALLER_BITS, FingerprintKeys
 from ledgerd.agent.routing.known_overlaps import KnownOverlaps
 from ledgerd.agent.routing.sightings import (
@@ -32,7 +34,14 @@ from ledgerd.agent.routing.sightings import (
     unpack_sighting,
 )
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
-from ledgerd.cdr.identity.fingerprint import CALL_ID_MASK, NUMBER_SLOT_BITS, UNDONE, first_key_at
+from ledgerd.cdr.identity.fingerprint import (
+    CALL_ID_BITS,
+    CALL_ID_MASK,
+    NUMBER_SLOT_BITS,
+    NUMBER_SLOT_SHIFT,
+    UNDONE,
+    first_key_at,
+)
 from ledgerd.cdr.identity.same_call import LONG_CALL_MS
 from ledgerd.vault.vault import Vault
 
@@ -98,6 +107,7 @@ class DeliveredCalls:
 
     def __init__(self, vault: Vault) -> None:
         self._vault, self.overlaps = vault, KnownOverlaps(vault)
+        self.doubts, self.copies = DoubtfulCdrs(vault), RecordedCopies(vault)
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
         with vault.transaction() as db:
             for statement in _SCHEMA:
@@ -129,6 +139,17 @@ class DeliveredCalls:
         query = f"SELECT json_group_array(call.key) FROM {_IN_SLOTS} AND ({condition})"  # noqa: S608 - constants
         with self._vault.read_connection() as db:
             return msgspec.json.decode(db.execute(query, (str(sorted(slots)), *values)).fetchone()[0], type=list[int])
+
+    def keys_with_numbers(
+        self, key_slots: Collection[int], numbers: Iterable[tuple[int, int]], limit: int
+    ) -> list[int]:
+        """Return up to some keys of the CDRs with a called number and a caller, in some slots of a key."""
+        query = f"""SELECT call.key FROM json_each(?) AS slot CROSS JOIN delivered_call AS call
+            WHERE call.key >= slot.value << {CALL_ID_BITS} AND call.key < slot.value + 1 << {CALL_ID_BITS}
+                AND identity >> {CALLER_SHIFT} IN (SELECT value FROM json_each(?)) LIMIT ?"""  # noqa: S608 - constants
+        hashes = [called << CALLER_BITS | caller for called, caller in numbers]
+        with self._vault.read_connection() as db:
+            return [key for (key,) in db.execute(query, (str([*key_slots]), str(hashes), limit))]
 
     def count_in_slots(self, slots: Collection[int]) -> int:
         """Return the number of rows in some slots."""
@@ -166,10 +187,14 @@ class DeliveredCalls:
         tags = {sighting.cdr.platform for sighting in sightings} - {0}
         db.executemany("INSERT OR IGNORE INTO platform (tag) VALUES (?)", [(tag,) for tag in tags])
         rows, platforms = [], _read_platforms(db)
+        pairs_by_ids = dict[tuple[int, ...], list[tuple[int, int]]]()
         for sighting in sightings:
-            own = [numbers[encoded[id(passage)]] for passage in sighting.passages] or [0]
+            if (pairs := pairs_by_ids.get(ids := tuple(map(id, sighting.passages)))) is None:
+                own = [numbers[encoded[each]] for each in ids] or [0]
+                pairs = pairs_by_ids[ids] = list(zip_longest(own[::2], own[1::2], fillvalue=0))
             values = pack_sighting(sighting, platforms)
-            rows += [(*values, *pair) for pair in zip_longest(own[::2], own[1::2], fillvalue=0)]
+            for pair in pairs:
+                rows.append(values + pair)  # noqa: PERF401 - nearly always one
         rows.sort(key=itemgetter(0))
         insert = f"INSERT INTO delivered_call (key, {_FINGERPRINT}, first, second) VALUES"
         is_better = "length(excluded.origin) > ifnull(length(origin), 0)"
@@ -178,7 +203,9 @@ class DeliveredCalls:
             group = rows[first : first + _INSERT_ROWS]
             marks = ", ".join(["(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"] * len(group))
             db.execute(f"{insert} {marks} {update}", list(chain.from_iterable(group)))
-        slots = {(sighting.cdr.number_slot, sighting.cdr.writer) for sighting in sightings}
+        cdrs = [sighting.cdr for sighting in sightings]
+        by_slot = {(cdr.key >> NUMBER_SLOT_SHIFT, cdr.source, cdr.platform): cdr for cdr in cdrs}
+        slots = {(cdr.number_slot, cdr.writer) for cdr in by_slot.values()}
         db.executemany("INSERT OR IGNORE INTO source_slot VALUES (?, ?)", slots)
         db.executemany("INSERT OR IGNORE INTO shared_call_ids VALUES (?, ?)", layouts)
 
@@ -214,6 +241,8 @@ class DeliveredCalls:
             db.execute(undo, (pack_source(UNDONE), pack_source(source)))
             db.execute("DELETE FROM source_slot WHERE source = ?", (source,))
             self.overlaps.forget(db, source)
+            self.doubts.release(db, source, released)
+            self.copies.release(db, released)
         return Counter(suppressed.values())
 
     def withdraw(self, sides: Collection[WithdrawnSide]) -> None:
@@ -247,6 +276,8 @@ class DeliveredCalls:
             db.execute("DELETE FROM withdrawn_side WHERE setup_ms < ?", (before_ms,))
             db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))
             self.overlaps.prune(db, before_ms >> NUMBER_SLOT_BITS)
+            self.doubts.prune(db, first_key_at(before_ms))
+            self.copies.prune(db, first_key_at(before_ms))
 
 
 def _keys_of_slot(slot: int) -> tuple[int, int]:
@@ -259,9 +290,13 @@ def _read_platforms(db: sqlite3.Connection) -> list[int]:
 
 
 def _add_rows(sightings: dict[CdrName, Sighting], platforms: Sequence[int], rows: Iterable[Any]) -> None:
+    previous = None
     for row in rows:
-        stored, encoded = unpack_sighting(row[:-1], platforms), row[-1]
-        sighting = sightings.setdefault(stored.name, stored)
-        sighting.originals |= stored.originals
+        # A row is joined with each of its deliveries.
+        if (columns := row[:-1]) != previous:
+            stored, previous = unpack_sighting(columns, platforms), columns
+            sighting = sightings.setdefault(stored.name, stored)
+            sighting.originals |= stored.originals
+        encoded = row[-1]
         if encoded and (passage := decode_passage(encoded)) not in sighting.passages:
             sighting.passages.append(passage)

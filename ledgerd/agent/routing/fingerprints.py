@@ -10,6 +10,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 from functools import lru_cache
+from operator import attrgetter
 from typing import Final, NamedTuple
 from zlib import crc32
 
@@ -18,6 +19,7 @@ from ledger.util.time_units import MINUTE_MS
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.cdr.identity.export_ids import export_number, without_export_id
 from ledgerd.cdr.identity.fingerprint import (
+    BYTE_VALUES,
     KEY_SLOT_BITS,
     NUMBER_SLOT_BITS,
     PLATFORM,
@@ -36,13 +38,21 @@ from ledgerd.cdr.ported_numbers import find_lrn
 from ledgerd.cdr.trunks.number_formats import dial_string
 
 IDENTITY_BITS: Final = 16
-"""Enough among the CDRs with one Call-ID."""
+"""Among the CDRs with one Call-ID. A collision would bill an answered call twice, so it has a further byte."""
 TRUNKS_BITS: Final = 15
 """Compared only among the CDRs with one Call-ID, and only after a trunk has changed."""
 CALLED_BITS: Final = 24
 CALLER_BITS: Final = 14
 RING_BITS: Final = 8
 _UUID_CHARACTERS: Final = 36
+_KEY_SLOT_MS: Final = 1 << KEY_SLOT_BITS
+_IDENTITIES: Final = 1 << IDENTITY_BITS
+_TRUNKS: Final = 1 << TRUNKS_BITS
+_CALLED_NUMBERS: Final = 1 << CALLED_BITS
+_CALLERS: Final = 1 << CALLER_BITS
+_RING_S_MAX: Final = (1 << RING_BITS) - 1
+_WITH_HOST: Final = CallIdForm.WITH_HOST
+_value_of: Final = attrgetter("value")
 
 
 class FingerprintKeys(NamedTuple):
@@ -52,11 +62,10 @@ class FingerprintKeys(NamedTuple):
     numbers: bytes
 
 
-class Numbers(NamedTuple):
-    """The hashes of a call's numbers, as in ``Fingerprint``."""
-
-    called: int
-    caller: int
+Digits = tuple[str, str]
+"""The last digits of a called number and a caller, which no prefix or format changes; empty if there are too few."""
+Numbers = tuple[int, int]
+"""Their hashes, as in ``Fingerprint``."""
 
 
 def make_fingerprints(
@@ -64,61 +73,62 @@ def make_fingerprints(
 ) -> list[Fingerprint]:
     """Return the fingerprint of each call, given the result of ``trunks_of_call`` for each."""
     key = keys.cdrs
+    dialled = [(dial_string(call.caller), dial_string(call.callee), dial_string(call.request_uri)) for call in calls]
     call_ids = _hashes(key, [call.call_id for call in calls], "I")
     identities = _hashes(key, [f"{call.call_id} {call.from_tag} {call.invite_cseq} {call.leg}" for call in calls], "i")
-    outcomes = _hashes(key, [_outcome_of(call) for call in calls], "h")
+    outcomes = _hashes(key, list(map(_outcome_of, calls, dialled)), "h")
     contents = _hashes(key, [without_export_id(call.raw).replace(" ", "") for call in calls], "i")
     ends = _hashes(
-        key,
-        [call.call_id.join(["", *[trunk.value for trunk in own]]) for call, own in zip(calls, trunks, strict=True)],
-        "i",
+        key, [call.call_id.join(["", *map(_value_of, own)]) for call, own in zip(calls, trunks, strict=True)], "i"
     )
-    numbers = hash_numbers(keys, [(call, call.setup_ms >> NUMBER_SLOT_BITS) for call in calls])
+    numbers = hash_numbers(
+        keys, [(_digits_in(*own), call.setup_ms >> NUMBER_SLOT_BITS) for call, own in zip(calls, dialled, strict=True)]
+    )
     return [
         Fingerprint(
             key=first_key_at(call.setup_ms) + (call_id >> 1),
-            offset_ms=call.setup_ms % (1 << KEY_SLOT_BITS),
+            offset_ms=call.setup_ms % _KEY_SLOT_MS,
             talk_ms=max(call.end_ms - call.answer_ms, 0) if call.answer_ms else UNANSWERED,
-            identity=identity % (1 << IDENTITY_BITS),
+            identity=identity % _IDENTITIES,
             outcome=outcome,
             content=content,
-            trunks=end % (1 << TRUNKS_BITS),
+            trunks=end % _TRUNKS,
             called=called,
             caller=caller,
-            ring_s=min(max((call.answer_ms or call.end_ms) - call.setup_ms + 500, 0) // 1000, (1 << RING_BITS) - 1),
+            ring_s=min(max((call.answer_ms or call.end_ms) - call.setup_ms + 500, 0) // 1000, _RING_S_MAX),
             source=_source_of(call) if "@" in call.platform else PLATFORM,
-            call_id_form=_form_of(call.call_id),
+            call_id_form=_WITH_HOST if "@" in call.call_id else _form_of(call.call_id),
             is_attempt=call.is_attempt,
             has_whole_minutes=call.time_step_ms >= MINUTE_MS,
-            is_ported=bool(call.answer_ms and find_lrn(call, dial_string(call.callee))),
+            is_ported=bool(call.answer_ms and find_lrn(call, callee)),
             platform=_tag_of(call.platform),
+            more_identity=((identity >> IDENTITY_BITS) % BYTE_VALUES or 1) if call.answer_ms else 0,
         )
-        for call, call_id, identity, outcome, content, end, (called, caller) in zip(
-            calls, call_ids, identities, outcomes, contents, ends, numbers, strict=True
+        for call, (_, callee, _), call_id, identity, outcome, content, end, (called, caller) in zip(
+            calls, dialled, call_ids, identities, outcomes, contents, ends, numbers, strict=True
         )
     ]
 
 
-def hash_numbers(keys: FingerprintKeys, calls: Sequence[tuple[SourceCall, int]]) -> list[Numbers]:
+def digits_of(call: SourceCall) -> Digits:
+    """Return what is hashed of a call's numbers."""
+    return _digits_in(dial_string(call.caller), dial_string(call.callee), dial_string(call.request_uri))
+
+
+def hash_numbers(keys: FingerprintKeys, places: Sequence[tuple[Digits, int]]) -> list[Numbers]:
     """Return the hashes that the numbers of each call have in a slot of time."""
-    digits = [
-        (slot, _last_digits(call.callee) or _last_digits(call.request_uri), _last_digits(call.caller))
-        for call, slot in calls
-    ]
-    hashes = _hashes(keys.numbers, [f"{slot} {number}" for slot, *numbers in digits for number in numbers], "I")
+    hashes = _hashes(keys.numbers, [f"{slot} {number}" for digits, slot in places for number in digits], "I")
     return [
-        Numbers(called_hash % (1 << CALLED_BITS) or 1, (caller_hash % (1 << CALLER_BITS) or 1) if caller else 0)
-        if called
-        else Numbers(0, 0)
-        for (_, called, caller), called_hash, caller_hash in zip(digits, hashes[::2], hashes[1::2], strict=True)
+        (called_hash % _CALLED_NUMBERS or 1, (caller_hash % _CALLERS or 1) if caller else 0) if called else (0, 0)
+        for ((called, caller), _), called_hash, caller_hash in zip(places, hashes[::2], hashes[1::2], strict=True)
     ]
 
 
 def hash_called_number(keys: FingerprintKeys, call: SourceCall, slots: Sequence[int]) -> list[int]:
     """Return the hash that a call's called number has in each of many slots; none if it has no such number."""
-    digits = _last_digits(call.callee) or _last_digits(call.request_uri)
+    digits, _ = digits_of(call)
     hashes = _hashes(keys.numbers, [f"{slot} {digits}" for slot in slots], "I") if digits else ()
-    return [value % (1 << CALLED_BITS) or 1 for value in hashes]
+    return [value % _CALLED_NUMBERS or 1 for value in hashes]
 
 
 def _hashes(key: bytes, texts: list[str], integer_format: str) -> tuple[int, ...]:
@@ -127,18 +137,21 @@ def _hashes(key: bytes, texts: list[str], integer_format: str) -> tuple[int, ...
     return struct.unpack(f"<{len(texts)}{integer_format}", b"".join(hashes))
 
 
-def _outcome_of(call: SourceCall) -> str:
+def _outcome_of(call: SourceCall, dialled: tuple[str, str, str]) -> str:
     if not call.answer_ms:
         return f"{call.call_id} {call.sip_code}"
+    caller, callee, request_uri = dialled
     # Without a called number, nothing shows that another dialogue is the same call.
-    callee = dial_string(call.callee) or call.callee or f"{call.from_tag} {call.invite_cseq}"
-    return f"{call.call_id} {call.sip_code} {dial_string(call.caller)} {callee} {dial_string(call.request_uri)}"
+    callee = callee or call.callee or f"{call.from_tag} {call.invite_cseq}"
+    return f"{call.call_id} {call.sip_code} {caller} {callee} {request_uri}"
 
 
-def _last_digits(party: str) -> str:
-    """Return the digits of a number that no prefix or format changes; empty if it is too short."""
-    digits = dial_string(party)
-    return digits[-DIGITS_MIN:] if len(digits) >= DIGITS_MIN else ""
+def _digits_in(caller: str, callee: str, request_uri: str) -> Digits:
+    called = callee if len(callee) >= DIGITS_MIN else request_uri
+    return (
+        called[-DIGITS_MIN:] if len(called) >= DIGITS_MIN else "",
+        caller[-DIGITS_MIN:] if len(caller) >= DIGITS_MIN else "",
+    )
 
 
 def _source_of(call: SourceCall) -> int:
@@ -154,8 +167,7 @@ def _tag_of(platform: str) -> int:
 
 
 def _form_of(call_id: str) -> CallIdForm:
-    if "@" in call_id:
-        return CallIdForm.WITH_HOST
+    """Return the form of a Call-ID without a host."""
     if call_id.startswith("row-"):
         return CallIdForm.ABSENT
     return CallIdForm.UUID if len(call_id) == _UUID_CHARACTERS and call_id.count("-") == 4 else CallIdForm.OTHER

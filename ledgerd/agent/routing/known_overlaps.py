@@ -10,8 +10,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from ledgerd.cdr.identity.chance_matches import MatchTally
+from ledgerd.cdr.identity.export_ids import FILE_BITS
 from ledgerd.cdr.identity.fingerprint import PRESETS
 from ledgerd.cdr.identity.overlap_evidence import Tally
+from ledgerd.cdr.identity.twins import PairTally
 from ledgerd.vault.vault import Vault
 
 MATCHING: Final = 0
@@ -28,13 +31,14 @@ _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS source_overlap (
     slot INTEGER,  -- that of the calls which showed it
     PRIMARY KEY (writer, other, shift_ms, likeness)
 ) WITHOUT ROWID"""
+_TWINS_SCHEMA: Final = "CREATE TABLE IF NOT EXISTS twin_slot (writer INTEGER, slot INTEGER, PRIMARY KEY (writer, slot))"
 
 
 class Alignment(NamedTuple):
     """A way to compare the CDRs of a source with earlier ones."""
 
     other: int
-    """The layout of their writers."""
+    """The layout of their writers. That CDRs match is also stored for each single writer."""
     shift_ms: int
     """What to add to the times of the new CDRs."""
 
@@ -64,6 +68,10 @@ class Suspicions:
 
     tallies: dict[Alignment, dict[int, Tally]] = field(default_factory=dict)
     """By likeness, evidence that is not sufficient yet. A step of live traffic may have only one call."""
+    match_tallies: dict[int, MatchTally] = field(default_factory=dict)
+    """By the other writer."""
+    pair_tallies: dict[str, PairTally] = field(default_factory=dict)
+    """By partner."""
     shift_budget: Budget = field(default_factory=Budget)
     long_call_budget: Budget = field(default_factory=Budget)
 
@@ -75,6 +83,7 @@ class KnownOverlaps:
         self._vault, self._suspicions = vault, dict[int, Suspicions]()
         with vault.transaction() as db:
             db.execute(_SCHEMA)
+            db.execute(_TWINS_SCHEMA)
 
     def read(self, writer: int) -> dict[Alignment, set[int]]:
         """Return the likenesses with which a source is known to repeat others."""
@@ -97,10 +106,22 @@ class KnownOverlaps:
         rows = [(writer, *alignment, likeness, slot) for writer, alignment, likeness in overlaps]
         db.executemany("INSERT OR IGNORE INTO source_overlap VALUES (?, ?, ?, ?, ?)", rows)
 
+    def has_twins(self, writer: int, first_slot: int, last_slot: int) -> bool:
+        """Return whether a source was shown to report calls twice within a span."""
+        query = "SELECT 1 FROM twin_slot WHERE writer = ? AND slot BETWEEN ? AND ?"
+        with self._vault.read_connection() as db:
+            return db.execute(query, (writer, first_slot, last_slot)).fetchone() is not None
+
+    def save_twins(self, db: sqlite3.Connection, writer: int, slot: int) -> None:
+        """Remember that a source reported the calls of a slot twice, in the open transaction of ``db``."""
+        db.execute("INSERT OR IGNORE INTO twin_slot VALUES (?, ?)", (writer, slot))
+
     def forget(self, db: sqlite3.Connection, writer: int) -> None:
         """Forget a source whose import was undone, in the open transaction of ``db``."""
         db.execute("DELETE FROM source_overlap WHERE writer = ?", (writer,))
 
     def prune(self, db: sqlite3.Connection, before_slot: int) -> None:
         """Forget old exports, in the open transaction of ``db``. Other sources may still be sending."""
-        db.execute("DELETE FROM source_overlap WHERE slot < ? AND writer >= ?", (before_slot, PRESETS.stop))
+        has_export = f"(writer >= {PRESETS.stop} OR other >= {PRESETS.stop} AND other % {1 << FILE_BITS} > 0)"
+        db.execute(f"DELETE FROM source_overlap WHERE slot < ? AND {has_export}", (before_slot,))  # noqa: S608 - constants
+        db.execute("DELETE FROM twin_slot WHERE slot < ?", (before_slot,))

@@ -8,7 +8,7 @@ Source: docs/operate/duplicates.md.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
@@ -17,20 +17,29 @@ from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Wanted
-from ledgerd.agent.routing.fingerprints import Numbers, hash_numbers
+from ledgerd.agent.routing.fingerprints import Digits, Numbers, digits_of, hash_numbers
 from ledgerd.agent.routing.sightings import CdrName, Sighting
 from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS
 from ledgerd.cdr.identity.fingerprint import (
     CALL_ID_BITS,
+    CALL_ID_MASK,
     KEY_SLOT_BITS,
     NUMBER_SLOT_BITS,
+    NUMBER_SLOT_SHIFT,
     Fingerprint,
     first_key_at,
     layout_of,
     slots_around,
     source_of,
 )
-from ledgerd.cdr.identity.same_call import LONG_CALL_MS, START_TOLERANCE_MS, ZONE_SHIFTS_MS, ZONE_STEP_MS
+from ledgerd.cdr.identity.same_call import (
+    LONG_CALL_MS,
+    NEAR_MS,
+    START_TOLERANCE_MS,
+    ZONE_SHIFTS_MS,
+    ZONE_STEP_MS,
+    apart_ms,
+)
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 _ZONE_SLOTS: Final = (max(ZONE_SHIFTS_MS) >> NUMBER_SLOT_BITS) + 2
@@ -48,10 +57,20 @@ def keys_of_copies(cdr: Fingerprint) -> tuple[int, ...]:
     return (cdr.key,)
 
 
+def _group_by_writer(cdrs: Sequence[Fingerprint]) -> dict[int, list[int]]:
+    if len({(cdr.source, cdr.platform) for cdr in cdrs}) == 1:
+        return {cdrs[0].writer: list(range(len(cdrs)))}
+    by_writer: dict[int, list[int]] = {}
+    for index, cdr in enumerate(cdrs):
+        by_writer.setdefault(cdr.writer, []).append(index)
+    return by_writer
+
+
 class NearbyCalls:
     """The earlier CDRs around those of a step, which are given by their index. Creating it raises StoreError.
 
     Attributes:
+        indexes_by_writer: the step's CDRs, by ``Fingerprint.writer``.
         has_several_sources: whether any of the step's CDRs may be in another source too.
         slots_by_writer: the slots within reach in which other writers have calls. If the step has several, its own too.
     """
@@ -60,13 +79,16 @@ class NearbyCalls:
         self._delivered, self._keys, self._calls, self._cdrs = delivered, delivered.keys, calls, cdrs
         self._numbers: dict[tuple[int, int], Numbers] = {}
         """By a CDR's index and a slot."""
+        self._digits: dict[int, Digits] = {}
         self._by_name: dict[CdrName, Sighting] = {}
         self._by_key: dict[int, list[Sighting]] = {}
         self._copies = defaultdict[tuple[CdrName, str], list[Sighting]](list)
+        self.indexes_by_writer = _group_by_writer(cdrs)
         self.slots_by_writer = self._read_writers()
         self._sources = self._sources_by_slot()
         self._keys_of_copies = list(map(keys_of_copies, cdrs))
-        keys = set(chain.from_iterable(self._keys_of_copies))
+        wanted = Counter(chain.from_iterable(self._keys_of_copies))
+        self._repeated_keys, keys = {key for key, count in wanted.items() if count > 1}, set(wanted)
         if self._sources:
             keys.update(self._keys_in_other_zones(), self._keys_of_parts())
             keys.update(
@@ -81,7 +103,11 @@ class NearbyCalls:
         )
 
     def _read_writers(self) -> dict[int, set[int]]:
-        own = {(cdr.number_slot, cdr.writer) for cdr in self._cdrs}
+        own = {
+            (slot, writer)
+            for writer, indexes in self.indexes_by_writer.items()
+            for slot in {self._cdrs[index].key >> NUMBER_SLOT_SHIFT for index in indexes}
+        }
         if not own:
             return {}
         first, last, writers = min(own)[0], max(own)[0], {writer for _, writer in own}
@@ -106,22 +132,37 @@ class NearbyCalls:
         return sources
 
     def _wanted_by_slot(self) -> dict[int, Wanted]:
-        places = [
-            (index, slot)
-            for index, cdr in enumerate(self._cdrs)
-            for slot in slots_around(cdr)
-            if any(source != cdr.source for source in self._sources.get(slot, ()))
-        ]
-        hashes = hash_numbers(self._keys, [(self._calls[index], slot) for index, slot in places])
-        self._numbers |= zip(places, hashes, strict=True)
+        by_place = defaultdict[tuple[int, int], list[int]](list)
+        for index, cdr in enumerate(self._cdrs):
+            by_place[cdr.key >> NUMBER_SLOT_SHIFT, cdr.source].append(index)
         wanted = defaultdict[int, Wanted](lambda: Wanted(set(), set(), set()))
-        for (index, slot), numbers in self._numbers.items():
-            wanted[slot].call_ids.add(self._cdrs[index].call_id)
-            if numbers.called:
-                wanted[slot].called.add(numbers.called)
-            if numbers.caller and self._cdrs[index].is_answered:
-                wanted[slot].answered_callers.add(numbers.caller)
+        for (_, source), indexes in by_place.items():
+            cdrs = [self._cdrs[index] for index in indexes]
+            for slot in slots_around(cdrs[0]):
+                if self._sources.get(slot, set()) - {source}:
+                    numbers = self.numbers_at([(index, slot) for index in indexes])
+                    pairs = zip(cdrs, numbers, strict=True)
+                    wanted[slot].call_ids.update([cdr.key & CALL_ID_MASK for cdr in cdrs])
+                    wanted[slot].called.update([called for called, _ in numbers if called])
+                    wanted[slot].answered_callers.update(
+                        [caller for cdr, (_, caller) in pairs if caller and cdr.talk_ms >= 0]
+                    )
         return wanted
+
+    def numbers_at(self, places: Sequence[tuple[int, int]]) -> list[Numbers]:
+        """Return the hashes of numbers, each by a CDR's index and a slot."""
+        known, digits, missing = self._numbers, self._digits, list[tuple[int, int]]()
+        for place in places:
+            if place not in known:
+                index, slot = place
+                if (cdr := self._cdrs[index]).key >> NUMBER_SLOT_SHIFT == slot:
+                    known[place] = cdr.called, cdr.caller
+                else:
+                    missing.append(place)
+        if missing:
+            digits |= {index: digits_of(self._calls[index]) for index, _ in missing if index not in digits}
+            known |= zip(missing, hash_numbers(self._keys, [(digits[at], slot) for at, slot in missing]), strict=True)
+        return [known[place] for place in places]
 
     def _keys_in_other_zones(self) -> Iterator[int]:
         """Yield the keys that answered calls would have if another kind of source was read in another time zone."""
@@ -180,6 +221,14 @@ class NearbyCalls:
             if known not in self._copies[name, direction]:
                 self._copies[name, direction].append(known)
 
+    def may_repeat_in_step(self, index: int) -> bool:
+        """Return whether another of the step's CDRs has the Call-ID of one, and about its start."""
+        return bool(self._repeated_keys) and not self._repeated_keys.isdisjoint(self._keys_of_copies[index])
+
+    def with_key(self, key: int) -> Sequence[Sighting]:
+        """Return the CDRs with a key."""
+        return self._by_key.get(key, ())
+
     def with_call_id(self, index: int) -> list[Sighting]:
         """Return the CDRs with the Call-ID of one, and about its start."""
         keys = self._keys_of_copies[index]
@@ -196,24 +245,28 @@ class NearbyCalls:
         for sighting in self._by_name.values():
             if (cdr := sighting.cdr).source != source:
                 by_call_id[cdr.call_id].append(sighting)
-                by_numbers[cdr.number_slot, cdr.called].setdefault(cdr.caller, []).append(sighting)
-                by_called_and_duration[cdr.number_slot, cdr.called, cdr.talk_ms // 1000].append(sighting)
-                by_caller_and_duration[cdr.number_slot, cdr.caller, cdr.talk_ms // 1000].append(sighting)
-        similar = {}
+                slot, seconds = cdr.number_slot, cdr.talk_ms // 1000
+                by_numbers[slot, cdr.called].setdefault(cdr.caller, []).append(sighting)
+                by_called_and_duration[slot, cdr.called, seconds].append(sighting)
+                by_caller_and_duration[slot, cdr.caller, seconds].append(sighting)
+        similar, callers = {}, {key[:2] for key in by_caller_and_duration}
         for index in indexes if by_call_id else ():
             cdr = self._cdrs[index]
             sightings, seconds = list(by_call_id.get(cdr.call_id, ())), cdr.talk_ms // 1000
+            with_call_id = len(sightings)
             for slot in slots_around(cdr):
                 called, caller = self._numbers.get((index, slot), (0, 0))
-                by_caller = by_numbers.get((slot, called), {}) if called else {}
-                for other in (caller, 0) if caller else by_caller:
-                    sightings += by_caller.get(other, ())
+                if by_caller := called and by_numbers.get((slot, called)):
+                    for other in (caller, 0) if caller else by_caller:
+                        sightings += by_caller.get(other, ())
                 # One of the numbers may have been rewritten.
-                for duration_s in range(seconds - 1, seconds + 2) if caller and cdr.is_answered else ():
-                    sightings += by_caller_and_duration.get((slot, caller, duration_s), ())
-                    sightings += by_called_and_duration.get((slot, called, duration_s), ())
+                if caller and cdr.talk_ms >= 0 and (by_caller or (slot, caller) in callers):
+                    for duration_s in range(seconds - 1, seconds + 2):
+                        sightings += by_caller_and_duration.get((slot, caller, duration_s), ())
+                        sightings += by_called_and_duration.get((slot, called, duration_s), ())
             if sightings:
-                similar[index] = list(dict.fromkeys(sightings))
+                near = [each for each in sightings[with_call_id:] if apart_ms(cdr, each.cdr) <= NEAR_MS]
+                similar[index] = list(dict.fromkeys(sightings[:with_call_id] + near))
         return similar
 
     def as_in_slot_of(self, index: int, other: Fingerprint) -> Fingerprint:
@@ -221,8 +274,8 @@ class NearbyCalls:
         cdr, slot = self._cdrs[index], other.number_slot
         if slot == cdr.number_slot:
             return cdr
-        numbers = self._numbers.get((index, slot)) or hash_numbers(self._keys, [(self._calls[index], slot)])[0]
-        return replace(cdr, called=numbers.called, caller=numbers.caller)
+        ((called, caller),) = self.numbers_at([(index, slot)])
+        return replace(cdr, called=called, caller=caller)
 
     def originals_of(self, copy: Sighting) -> dict[str, Sighting]:
         """Return, by direction, the CDRs whose sides another repeats. Those of an import that was undone are gone."""

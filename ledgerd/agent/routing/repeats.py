@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import repeat
 
 from msgspec.structs import replace
 
@@ -26,6 +27,7 @@ from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.fingerprints import make_fingerprints
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
+from ledgerd.agent.routing.sightings import name_of
 from ledgerd.agent.routing.table import Delivery, Route, RoutingTable
 from ledgerd.agent.routing.vault_search import Recover, VaultSearch
 from ledgerd.cdr.call_routes import CallRoute, talk_seconds
@@ -75,9 +77,14 @@ class RepeatFinder:
         )
         self._fingerprints = [routed.fingerprint or next(made) for routed, _ in calls]
         self._earlier.interrupted.refresh()
-        self._matcher = CallMatcher(delivered, self._ends, [read for _, read in calls], self._fingerprints)
+        self._matcher = CallMatcher(
+            delivered, self._ends, [read for _, read in calls], self._fingerprints, self._documents_of
+        )
         self._search_vaults()
         return self._matcher.in_order()
+
+    def _documents_of(self, index: int) -> list[bytes]:
+        return [document for _, document in self._calls[index][0].documents]
 
     def _search_vaults(self) -> None:
         wanted = defaultdict[str, dict[int, tuple[ReadCall, Fingerprint]]](dict)
@@ -124,7 +131,7 @@ class RepeatFinder:
         own, read = self._fingerprints[index], self._calls[index][1]
         deliveries, recorded = list[Delivery](), list(self.vaults.recorded.get(index, ()))
         for earlier in finding.cdrs:
-            has_same_key = (earlier.cdr.call_id, earlier.cdr.identity) == (own.call_id, own.identity)
+            has_same_key = own.has_record_key_of(earlier.cdr)
             for passage in earlier.passages:
                 delivery, ends = passage.delivery, self._ends.routes_in(passage, read.call)
                 routes = [route for route, end in ends if end.direction in finding.directions]
@@ -192,7 +199,7 @@ class RepeatFinder:
         if not finding.originals:
             # A held CDR is the first even if its repeat has overtaken it, because that one was not held as well.
             return bool(routed.sent or routed.number)
-        others = [each.cdr for each in finding.cdrs if not (routed.number and each.cdr == own)]
+        others = [each.cdr for each in finding.cdrs if not (routed.number and each.name == name_of(own))]
         is_only_witness = all(cdr.source != own.source and cdr.trunks != own.trunks for cdr in others)
         return known_sides < 2 and own.is_answered and is_only_witness
 
@@ -222,10 +229,11 @@ class RepeatFinder:
 
     def note(self, index: int, deliveries: Sequence[Delivery]) -> None:
         """Let the later calls of this step find one that is about to be delivered."""
-        if sighting := self._matcher.sighting_of(index, self._first_of(index, deliveries), self._findings.get(index)):
+        cdr, finding = self._fingerprints[index], self._findings.get(index)
+        is_wanted = finding is not None or self._matcher.is_wanted_later(index)
+        if is_wanted and (sighting := self._matcher.sighting_of(index, self._first_of(index, deliveries), finding)):
             self._matcher.nearby.add(sighting)
-        cdr = self._fingerprints[index]
-        self._planned += [(cdr, delivery) for delivery in deliveries]
+        self._planned += zip(repeat(cdr), deliveries)
 
     def _first_of(self, index: int, deliveries: Sequence[Delivery]) -> Sequence[Delivery]:
         """Return those of a call's deliveries that are not remembered yet."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -17,6 +16,7 @@ from msgspec.structs import replace
 from ledgerd.agent.routing.fingerprints import CALLER_BITS, IDENTITY_BITS, RING_BITS, TRUNKS_BITS
 from ledgerd.agent.routing.table import Delivery
 from ledgerd.cdr.identity.fingerprint import (
+    BYTE_VALUES,
     KEY_SLOT_BITS,
     PLATFORM,
     UNKNOWN_SOURCE,
@@ -39,6 +39,8 @@ _KNOWN_SOURCE_FLAG: Final = 32
 """Not set by release 1.3."""
 _PLATFORM_SHIFT: Final = 6
 """Above the flags is the number of the platform in this vault. That of the first one needs no further byte."""
+_SPLIT_OUTCOME_FLAG: Final = 1 << IDENTITY_BITS
+"""With _KNOWN_SOURCE_FLAG, replaces the flag for an export: the upper byte of ``outcome`` is ``more_identity``."""
 SOURCE_BYTES: Final = 6
 """The column ``origin`` has the source, and then the originals. It is null for a platform's CDR that is no copy."""
 _ORIGINAL: Final = struct.Struct("<?qi")
@@ -64,15 +66,15 @@ class Passage(NamedTuple):
     ends: tuple[End, ...] = ()
 
 
-@dataclass(slots=True, eq=False)
-class Sighting:
+class Sighting(msgspec.Struct, eq=False, gc=False):
     """A CDR that was delivered, or recognised as the copy of another."""
 
     cdr: Fingerprint
-    passages: list[Passage] = field(default_factory=list)
-    originals: dict[str, CdrName] = field(default_factory=dict)
+    passages: list[Passage] = []
+    originals: dict[str, CdrName] = {}
     """By direction, the earlier CDR that has each side which this one repeats."""
-    name: CdrName = field(init=False)
+    name: CdrName = (0, 0)
+    """Set from ``cdr``."""
 
     def __post_init__(self) -> None:
         self.name = name_of(self.cdr)
@@ -80,7 +82,7 @@ class Sighting:
 
 def name_of(cdr: Fingerprint) -> CdrName:
     """Return what identifies a CDR. A row that is in two files has two names."""
-    return cdr.key, cdr.content ^ _file_hash(cdr.source)
+    return cdr.key, cdr.content ^ _file_hash(cdr.source) if cdr.source else cdr.content
 
 
 def _file_hash(source: int) -> int:
@@ -103,7 +105,11 @@ def pack_sighting(sighting: Sighting, platforms: Sequence[int]) -> Columns:
         originals = [_ORIGINAL.pack(direction == INCOMING, *name) for direction, name in sighting.originals.items()]
         origin = b"".join([pack_source(cdr.source), *originals])
     offset = flags << KEY_SLOT_BITS | cdr.offset_ms
-    return cdr.key, offset, cdr.talk_ms, identity, cdr.outcome, sighting.name[1], cdr.trunks, origin
+    outcome = cdr.outcome
+    if cdr.more_identity:
+        identity |= _SPLIT_OUTCOME_FLAG
+        outcome = (cdr.more_identity - BYTE_VALUES // 2) * BYTE_VALUES + outcome % BYTE_VALUES
+    return cdr.key, offset, cdr.talk_ms, identity, outcome, sighting.name[1], cdr.trunks, origin
 
 
 def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
@@ -116,6 +122,7 @@ def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
     else:
         is_export = parties >> IDENTITY_BITS & 1
         source = UNKNOWN_SOURCE if not parties else UNNAMED_EXPORT if is_export else PLATFORM
+    is_outcome_split = flags & _KNOWN_SOURCE_FLAG and identity & _SPLIT_OUTCOME_FLAG
     cdr = Fingerprint(
         key=key,
         offset_ms=offset_ms,
@@ -133,6 +140,7 @@ def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
         has_whole_minutes=bool(flags & _MINUTES_FLAG),
         is_ported=bool(flags & _PORTED_FLAG),
         platform=platforms[flags >> _PLATFORM_SHIFT],
+        more_identity=outcome // BYTE_VALUES + BYTE_VALUES // 2 if is_outcome_split else 0,
     )
     sides = _ORIGINAL.iter_unpack(origin[SOURCE_BYTES:]) if origin else ()
     originals = {INCOMING if is_incoming else OUTGOING: (key, content) for is_incoming, key, content in sides}

@@ -20,6 +20,7 @@ from ledger.errors import FieldError
 from ledgerd.agent.call_counts import DISCARDED, DISCARDED_UNDATED, DUPLICATE, RECEIVED, CountChanges
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
+from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.router import Router
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier_service.dead_calls import calls_in
@@ -33,9 +34,21 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.schemas.types import Count
 
 EXAMPLES_MAX: Final = 3
+RECORDED_COPIES: Final = "possible duplicate that is already recorded"
+"""The cause of the group whose CDRs are no dead letters."""
 _CACHED_SPOOLS: Final = 256
 _UNREADABLE_ROW: Final = "a row "
 """Begins the cause of a row in a call export. Such a row is read with its file, so a retry cannot succeed."""
+
+
+class RecordedDuplicate(msgspec.Struct, frozen=True):
+    """A call that a partner's account may have twice."""
+
+    partner: str
+    setup_ms: int
+    seconds: int
+    other_setup_ms: int
+    """That of the call which it may repeat."""
 
 
 class RejectedGroup(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,6 +68,8 @@ class RejectedGroup(msgspec.Struct, frozen=True, kw_only=True):
     """The CDRs resemble recorded calls. Discard them if they are duplicates, and otherwise record them."""
     examples: list[str] = []
     """For up to three possible duplicates, their times and those of the recorded calls."""
+    recorded: list[RecordedDuplicate] = []
+    """If there are any, the CDRs were recorded before they became doubtful. Withdraw the duplicates, then dismiss."""
 
 
 class RejectedCalls(msgspec.Struct, frozen=True):
@@ -66,8 +81,8 @@ class RejectedCalls(msgspec.Struct, frozen=True):
 class RejectedCallsAction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What to do with a group."""
 
-    action: Literal["retry", "discard", "record"]
-    """`record` bills possible duplicates as further calls."""
+    action: Literal["retry", "discard", "record", "dismiss"]
+    """`record` bills possible duplicates as further calls. `dismiss` stops listing those that are already recorded."""
     cause: str
     last_ms: Count
     """That of the group as it was listed. CDRs that were rejected later are left alone."""
@@ -117,6 +132,28 @@ def _merge(groups: Iterable[RejectedGroup]) -> Iterator[RejectedGroup]:
         )
 
 
+def _group_of_copies(copies: Sequence[RecordedCopy]) -> RejectedGroup:
+    return RejectedGroup(
+        cause=RECORDED_COPIES,
+        cdrs=len({(copy.key, copy.content) for copy in copies}),
+        retrying=0,
+        can_retry=False,
+        partners=sorted({copy.partner for copy in copies}),
+        last_ms=max(copy.found_ms for copy in copies),
+        recorded=[RecordedDuplicate(copy.partner, copy.setup_ms, copy.seconds, copy.other_setup_ms) for copy in copies],
+    )
+
+
+def _discard(router: Router, letters: DeadLetterQueue, ids: Sequence[str], cause: str) -> int:
+    """Discard dead letters. Possible duplicates that no recorded call accounts for in full are retried instead."""
+    documents = {id_: letters.get(id_).data for id_ in ids} if cause.startswith(DOUBT) else {}
+    again = router.earlier.delivered.doubts.discard(documents.values()) if documents else set()
+    retried = {id_ for id_, document in documents.items() if document in again}
+    _count_discarded(router, (letters.get(id_) for id_ in ids if id_ not in retried))
+    time_ms = now_ms()
+    return letters.add([QueueEvent("retry" if id_ in retried else "dropped", id_, time_ms) for id_ in ids])
+
+
 def _count_discarded(router: Router, letters: Iterable[QueueEvent]) -> None:
     """Count the calls that the router has never seen, so that a check of an invoice knows that they are missing."""
     changes = CountChanges()
@@ -133,7 +170,9 @@ def _count_discarded(router: Router, letters: Iterable[QueueEvent]) -> None:
 
 
 def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAction) -> int:
-    """Retry, discard or record a group, and return its size. Blocks; raises StoreError."""
+    """Apply an action to a group, and return its size. Blocks; raises StoreError."""
+    if asked.action == "dismiss":
+        return router.earlier.delivered.copies.dismiss(asked.last_ms)
     count, time_ms = 0, now_ms()
     for spool in spools:
         with closing(DeadLetterQueue(spool)) as letters:
@@ -142,8 +181,7 @@ def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAct
             if asked.action == "record":
                 router.earlier.delivered.mark_separate((letters.get(id_).data for id_ in ids), time_ms)
             if asked.action == "discard":
-                _count_discarded(router, map(letters.get, ids))
-                count += letters.add([QueueEvent("dropped", id_, time_ms) for id_ in ids])
+                count += _discard(router, letters, ids, asked.cause)
             elif not asked.cause.startswith(_UNREADABLE_ROW):
                 # A second request would replace a CDR that an operator has corrected.
                 count += letters.add(
@@ -159,8 +197,11 @@ def _spools_of(service: CarrierService) -> list[Path]:
 
 async def get_rejected_calls(request: web.Request) -> RejectedCalls:
     """Return the rejected CDRs by cause."""
-    request.app[SERVICE].tokens.require(request, "settle-read")
-    return RejectedCalls(await asyncio.to_thread(list_rejected, _spools_of(request.app[SERVICE])))
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle-read")
+    groups = await asyncio.to_thread(list_rejected, _spools_of(service))
+    copies = await service.read_router(lambda router: router.earlier.delivered.copies.read())
+    return RejectedCalls([*groups, _group_of_copies(copies)] if copies else groups)
 
 
 async def post_rejected_calls(request: web.Request) -> RejectedCalls:
@@ -168,13 +209,19 @@ async def post_rejected_calls(request: web.Request) -> RejectedCalls:
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
     asked = await read_json(request, RejectedCallsAction)
+    if asked.cause == RECORDED_COPIES and asked.action != "dismiss":
+        hint = "Withdraw the duplicates with a correction, then use the action dismiss"
+        raise FieldError("these calls are already recorded", where="action", actual=asked.action, hint=hint)
+    if asked.action == "dismiss" and asked.cause != RECORDED_COPIES:
+        raise FieldError("only possible duplicates that are already recorded can be dismissed", where="action")
     if asked.action == "record" and not asked.cause.startswith(DOUBT):
         raise FieldError("only possible duplicates can be recorded as they are", where="action", actual=asked.action)
     async with service.paused_router() as router:
         count = await asyncio.to_thread(apply_action, router, _spools_of(service), asked)
     if count:
-        verb = {"discard": "Discarded", "retry": "Retried", "record": "Recorded"}[asked.action]
-        text = f"{verb} {format_count(count, 'rejected CDR')} ({asked.cause})"
+        verb = {"discard": "Discarded", "retry": "Retried", "record": "Recorded", "dismiss": "Dismissed"}[asked.action]
+        noun = "CDR" if asked.action == "dismiss" else "rejected CDR"
+        text = f"{verb} {format_count(count, noun)} ({asked.cause})"
         await asyncio.to_thread(record_activity, service.carrier, "books", text)
     return await get_rejected_calls(request)
 

@@ -27,12 +27,15 @@ UNKNOWN_SOURCE: Final = -2
 PLATFORM_TAGS: Final = range(1, 1 << 9)
 """Tell the kinds of platform apart. Their writers are the numbers below UNKNOWN_SOURCE."""
 
+BYTE_VALUES: Final = 256
 KEY_SLOT_BITS: Final = 16
 """A key begins with the setup time in slots of about a minute."""
 CALL_ID_BITS: Final = 31
 CALL_ID_MASK: Final = (1 << CALL_ID_BITS) - 1
 NUMBER_SLOT_BITS: Final = 18
 """The hashes of numbers change about every four minutes, so that they do not link a person's calls."""
+NUMBER_SLOT_SHIFT: Final = CALL_ID_BITS + NUMBER_SLOT_BITS - KEY_SLOT_BITS
+"""The bits of a key below that slot."""
 
 
 class CallIdForm(IntEnum):
@@ -56,7 +59,7 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     identity: int
     """A hash of what decides the record key."""
     outcome: int
-    """A hash of the Call-ID, the numbers and the final response."""
+    """A hash of the Call-ID, the numbers and the final response. With ``more_identity``, one byte of it is stored."""
     content: int
     """A hash of the CDR."""
     trunks: int
@@ -75,6 +78,8 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """It has an LRN that is not the called number."""
     platform: int = 0
     """One of PLATFORM_TAGS; 0 for a row of a file, and for a CDR that release 1.3 stored."""
+    more_identity: int = 0
+    """A further byte of the hash in ``identity``; 0 if the call was not answered, or an earlier release stored it."""
 
     @property
     def setup_ms(self) -> int:
@@ -99,7 +104,7 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def number_slot(self) -> int:
         """The slot of time in which ``called`` and ``caller`` can be compared."""
-        return self.key >> CALL_ID_BITS + NUMBER_SLOT_BITS - KEY_SLOT_BITS
+        return self.key >> NUMBER_SLOT_SHIFT
 
     @property
     def is_answered(self) -> bool:
@@ -119,6 +124,21 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def is_identical(self, other: Fingerprint) -> bool:
         """Return whether two CDRs are written and read alike."""
         return (self.key, self.content, self.offset_ms) == (other.key, other.content, other.offset_ms)
+
+    def has_record_key_of(self, other: Fingerprint) -> bool:
+        """Return whether a CDR can be sent where an earlier one went, because a chain would not record both."""
+        if (self.call_id, self.identity) != (other.call_id, other.identity):
+            return False
+        if (self.is_export or other.is_export) and self.source != other.source and other.source >= PLATFORM:
+            # Rows of different files have one key for certain only if they are equal.
+            return self.content == other.content
+        return self.more_identity == other.more_identity or 0 in {self.more_identity, other.more_identity}
+
+    def has_outcome_of(self, other: Fingerprint) -> bool:
+        """Return whether two CDRs agree in as much of ``outcome`` as both have."""
+        if self.more_identity or other.more_identity:
+            return self.outcome % BYTE_VALUES == other.outcome % BYTE_VALUES
+        return self.outcome == other.outcome
 
     def shifted(self, shift_ms: int) -> Fingerprint:
         """Return the CDR with later times. The hashes of its numbers stay those of its own slot."""
@@ -143,4 +163,5 @@ def first_key_at(time_ms: int) -> int:
 
 def slots_around(cdr: Fingerprint) -> range:
     """Return the slots in which another CDR of the same call may be."""
-    return range(cdr.number_slot - 1, cdr.number_slot + 2)
+    slot = cdr.key >> NUMBER_SLOT_SHIFT
+    return range(slot - 1, slot + 2)

@@ -10,12 +10,13 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from ledgerd.cdr.identity.fingerprint import Fingerprint
-from ledgerd.cdr.identity.look_alikes import Call, Row, shared_sides
+from ledgerd.cdr.identity.look_alikes import Call, Counterpart, Row, shared_sides
 from ledgerd.cdr.identity.parts import TIMER_STEP_MS
 from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS, START_TOLERANCE_MS
 
 _PHASE_MS: Final = START_TOLERANCE_MS
 _PHASES: Final = TIMER_STEP_MS // _PHASE_MS
+_NEAR: Final = (-1, 0, 1)
 
 
 def may_be_part(cdr: Fingerprint) -> bool:
@@ -25,15 +26,20 @@ def may_be_part(cdr: Fingerprint) -> bool:
 
 def find_later_parts(
     rows: Sequence[Row], wholes: Sequence[Call], in_slot_of: Callable[[int, Fingerprint], Fingerprint]
-) -> Iterator[tuple[Row, Call]]:
+) -> Iterator[tuple[Row, Counterpart]]:
     """Yield the rows that continue the only long call in progress with their numbers and partners, and that call.
 
     in_slot_of: returns the row at a position, with the hashes that its numbers have at the time of a CDR.
     """
-    by_phase = defaultdict[int, list[Call]](list)
+    by_phase, by_time = defaultdict[int, list[Call]](list), defaultdict[int, list[Call]](list)
     for whole in wholes:
-        for phase in {time_ms // _PHASE_MS % _PHASES for time_ms in (whole.cdr.setup_ms, whole.cdr.answer_ms)}:
+        starts_ms = whole.cdr.setup_ms, whole.cdr.answer_ms
+        for phase in {time_ms // _PHASE_MS % _PHASES for time_ms in starts_ms}:
             by_phase[phase].append(whole)
+        for bucket in {
+            (time_ms + later_ms) // _PHASE_MS for time_ms in starts_ms for later_ms in (0, whole.cdr.talk_ms)
+        }:
+            by_time[bucket].append(whole)
 
     def is_alike(row: Row, whole: Call) -> bool:
         is_in_progress = whole.cdr.setup_ms < row.cdr.setup_ms < whole.cdr.answer_ms + whole.cdr.talk_ms
@@ -44,28 +50,39 @@ def find_later_parts(
             cdr.caller == whole.cdr.caller or 0 in {cdr.caller, whole.cdr.caller}
         )
 
-    for row in rows:
-        in_phase = (
-            whole for step in (-1, 0, 1) for whole in by_phase[(row.cdr.setup_ms // _PHASE_MS + step) % _PHASES]
+    longest_ms = max((whole.cdr.talk_ms for whole in wholes), default=0)
+    for row in rows if wholes else ():
+        cdr = row.cdr
+        cut_starts_ms = (
+            range(cdr.setup_ms, cdr.setup_ms - longest_ms, -cdr.talk_ms) if cdr.talk_ms >= TIMER_STEP_MS else ()
         )
-        for whole in in_phase:
-            if not whole.is_reported and _fits_between_cuts(row.cdr, whole.cdr) and is_alike(row, whole):
+        buckets = (
+            time_ms // _PHASE_MS + step for time_ms in (cdr.setup_ms + cdr.talk_ms, *cut_starts_ms) for step in _NEAR
+        )
+        in_phase = (whole for step in _NEAR for whole in by_phase.get((cdr.setup_ms // _PHASE_MS + step) % _PHASES, ()))
+        for whole in (*in_phase, *(whole for bucket in buckets for whole in by_time.get(bucket, ()))):
+            if not whole.is_reported and _fits_between_cuts(cdr, whole.cdr) and is_alike(row, whole):
                 names = {name for other in wholes if is_alike(row, other) for name in shared_sides(row, other)}
                 if len(names) == len({side for side, _ in names}):
-                    yield row, whole
+                    yield row, Counterpart(whole.cdr, [*names])
                 break
 
 
 def _fits_between_cuts(cdr: Fingerprint, whole: Fingerprint) -> bool:
-    """Return whether a CDR begins where a timer would cut a call, and ends at a later cut or with the call."""
-    if not any(_is_at_cut(cdr.setup_ms - start_ms) for start_ms in (whole.setup_ms, whole.answer_ms)):
-        return False
+    """Return whether a CDR begins where a timer may cut a call, and ends at a later cut or with the call."""
     # The parts of a file with one time may be counted from the setup.
-    rests_ms = [start_ms + whole.talk_ms - cdr.setup_ms - cdr.talk_ms for start_ms in (whole.setup_ms, whole.answer_ms)]
+    elapsed_ms = [cdr.setup_ms - start_ms for start_ms in (whole.setup_ms, whole.answer_ms)]
+    rests_ms = [whole.talk_ms - each - cdr.talk_ms for each in elapsed_ms]
     is_last = min(map(abs, rests_ms)) <= START_TOLERANCE_MS + EXPORT_DURATION_TOLERANCE_MS
-    return is_last or (max(rests_ms) > 0 and _is_at_cut(cdr.talk_ms))
+    if any(_is_at_cut(each, TIMER_STEP_MS) for each in elapsed_ms):
+        return is_last or (max(rests_ms) > 0 and _is_at_cut(cdr.talk_ms, TIMER_STEP_MS))
+    # With an unusual timer, the times show less, so both callers must be known.
+    if not (cdr.caller and whole.caller and max(elapsed_ms) >= TIMER_STEP_MS):
+        return False
+    is_full_part = cdr.talk_ms >= TIMER_STEP_MS and any(_is_at_cut(each, cdr.talk_ms) for each in elapsed_ms)
+    return is_last or (is_full_part and max(rests_ms) > 0)
 
 
-def _is_at_cut(elapsed_ms: int) -> bool:
-    cuts, rest_ms = divmod(elapsed_ms + START_TOLERANCE_MS, TIMER_STEP_MS)
+def _is_at_cut(elapsed_ms: int, timer_ms: int) -> bool:
+    cuts, rest_ms = divmod(elapsed_ms + START_TOLERANCE_MS, timer_ms)
     return cuts > 0 and rest_ms <= 2 * START_TOLERANCE_MS

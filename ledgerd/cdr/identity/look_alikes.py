@@ -5,7 +5,7 @@ Source: docs/operate/duplicates.md, "Sources that overlap".
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -53,6 +53,14 @@ class Call(NamedTuple):
     """The source of the new CDRs has already reported this call."""
 
 
+class Counterpart(NamedTuple):
+    """The earlier call that a row is paired with."""
+
+    cdr: Fingerprint
+    """One of its CDRs."""
+    sides: list[SideName]
+
+
 def shared_sides(row: Row, call: Call) -> list[SideName]:
     """Return the sides at which two CDRs have the same partner; none if they differ at one."""
     sides = [side for side in _SIDES if row.partners[side] and call.partners[side]]
@@ -90,7 +98,7 @@ class LookAlikes:
     def sole(self, row: Row, likeness: int) -> list[Call] | None:
         """Return the answered call with some likeness to a row, as one CDR for each side; None if there are several."""
         calls, sides = list[Call](), set[int]()
-        for call in self._answered_like(row, likeness):
+        for call in self.answered_like(row, likeness):
             for side, _ in (shared := shared_sides(row, call)):
                 if side in sides:
                     return None
@@ -105,20 +113,32 @@ class LookAlikes:
 
     def coinciding(self, row: Row, likeness: int) -> list[Call]:
         """Return the free calls that have the times and the result of a row, and some likeness to it."""
-        cdr, by_time = row.cdr, self._by_time
+        return [
+            call
+            for call in self._near(row.cdr, likeness)
+            if _has_likeness(row, call.cdr, likeness)
+            and coincide(row.cdr, call.cdr, likeness)
+            and self.is_free(row, call)
+        ]
+
+    def count_near(self, rows: Iterable[Row]) -> Counter[int]:
+        """Return, by likeness, an upper bound of the rows that have ``coinciding`` calls, at a fraction of its cost."""
+        counts = Counter[int]()
+        for row in rows:
+            if masks := {_likeness_of(row, call.cdr) for call in self._near(row.cdr, EVERYTHING)} - {0}:
+                counts.update(each for each in LIKENESSES if any(each & mask == each for mask in masks))
+        return counts
+
+    def _near(self, cdr: Fingerprint, likeness: int) -> Iterable[Call]:
+        by_time, is_answered = self._by_time, cdr.is_answered
         is_coarse = cdr.has_whole_minutes or self._has_whole_minutes or (likeness == EVERYTHING and not cdr.ring_s)
         reach = 1 + is_coarse * MINUTE_MS // _BUCKET_MS
         buckets = {at // _BUCKET_MS + step for at in (cdr.setup_ms, cdr.answer_ms) for step in range(-reach, reach + 1)}
-        near = {id(call): call for bucket in buckets for call in by_time.get((bucket, cdr.is_answered), ())}
-        return [
-            call
-            for call in near.values()
-            if _has_likeness(row, call.cdr, likeness) and coincide(cdr, call.cdr, likeness) and self.is_free(row, call)
-        ]
+        return {id(call): call for bucket in buckets for call in by_time.get((bucket, is_answered), ())}.values()
 
-    def take(self, candidates: Sequence[tuple[Row, Sequence[Call]]]) -> dict[int, Call]:
+    def take(self, candidates: Sequence[tuple[Row, Sequence[Call]]]) -> dict[int, Counterpart]:
         """Pair rows with free calls, one to one at each side; return the calls by the position of their row."""
-        paired: dict[int, Call] = {}
+        paired: dict[int, Counterpart] = {}
         for side in _SIDES:
             calls, distances = dict[tuple[int, SideName], Call](), defaultdict[int, dict[SideName, Distance]](dict)
             for row, own in candidates:
@@ -126,11 +146,12 @@ class LookAlikes:
                     if (name := (side, call.names[side])) not in self._taken and name in shared_sides(row, call):
                         calls[row.position, name], distances[row.position][name] = call, _distance(row, call.cdr)
             for position, name in match_one_to_one(distances).items():
-                paired[position] = calls[position, name]
+                paired.setdefault(position, Counterpart(calls[position, name].cdr, [])).sides.append(name)
                 self._taken.add(name)
         return paired
 
-    def _answered_like(self, row: Row, likeness: int) -> Iterator[Call]:
+    def answered_like(self, row: Row, likeness: int) -> Iterator[Call]:
+        """Yield the answered calls around a row that have some likeness to it, whatever their partners."""
         seconds = row.cdr.talk_ms // 1000
         for slot, (called, caller) in row.numbers.items():
             own = likeness & ~CALLER if likeness & CALLED and not caller else likeness
@@ -177,6 +198,14 @@ def _has_likeness(row: Row, cdr: Fingerprint, likeness: int) -> bool:
     if likeness & CALLER and not (0 != caller == cdr.caller or is_caller_excused):
         return False
     return not likeness & DURATION or are_equally_long(row.cdr, cdr)
+
+
+def _likeness_of(row: Row, cdr: Fingerprint) -> int:
+    """Return all the respects in which two CDRs may agree."""
+    called, caller = row.numbers.get(cdr.number_slot, (0, 0))
+    has_called = 0 != called == cdr.called
+    has_caller = 0 != caller == cdr.caller or (has_called and not (caller and cdr.caller))
+    return CALLED * has_called | CALLER * has_caller | DURATION * are_equally_long(row.cdr, cdr)
 
 
 def _distance(row: Row, cdr: Fingerprint) -> Distance:

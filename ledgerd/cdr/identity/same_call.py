@@ -47,6 +47,7 @@ class Verdict(Enum):
     OTHER_CLOCK = "another clock or time zone"
     OTHER_DETAILS = "several other details"
     MISSING_NUMBER = "too few numbers to compare"
+    BUSY_NUMBER = "the same busy number"
 
     @property
     def is_doubt(self) -> bool:
@@ -131,7 +132,7 @@ def compare(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_
 
 def is_copy(new: Fingerprint, earlier: Fingerprint) -> bool:
     """Return whether two CDRs have the same Call-ID, numbers and outcome, and nearly the same times."""
-    if new.outcome != earlier.outcome or abs(new.setup_ms - earlier.setup_ms) > START_TOLERANCE_MS:
+    if not new.has_outcome_of(earlier) or abs(new.setup_ms - earlier.setup_ms) > START_TOLERANCE_MS:
         return False
     if not (new.is_answered and earlier.is_answered):
         # Attempts can follow each other within milliseconds.
@@ -139,12 +140,24 @@ def is_copy(new: Fingerprint, earlier: Fingerprint) -> bool:
     return abs(new.talk_ms - earlier.talk_ms) <= PROXY_DURATION_TOLERANCE_MS
 
 
-def needs_generation(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> bool:
+def is_other_branch(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> bool:
+    """Return whether a platform's CDR is a further answered dialogue of an earlier one's call, as after forking.
+
+    The partners that both have are billed for the first only. With the same record key, the chain decides instead.
+    """
+    is_same_call = new.call_id == earlier.call_id and _is_from_one_platform(new, earlier, sides)
+    return is_same_call and not new.has_record_key_of(earlier) and _are_answered_together(new, earlier)
+
+
+def needs_generation(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, is_own_account: bool) -> bool:
     """Return whether the records of two different calls with one Call-ID would be taken for duplicates."""
-    if new.source == earlier.source and not new.is_export and sides.customer is not Side.OTHER:
-        # The second CDR may correct the first, or be another branch of a forked call. One record is right for both.
-        return False
-    return new.identity == earlier.identity or _are_answered_together(new, earlier)
+    if new.identity == earlier.identity and (new.has_record_key_of(earlier) or new.source != earlier.source):
+        # A platform's second CDR may correct the first.
+        return not _is_from_one_platform(new, earlier, sides)
+    if is_own_account:
+        # Legs that are rebuilt from the chain are compared as earlier releases did, and must not lose to that.
+        return _begin_answered_together(new, earlier)
+    return _are_answered_together(new, earlier) and not _is_from_one_platform(new, earlier, sides)
 
 
 def distance(new: Fingerprint, earlier: Fingerprint) -> tuple[int, ...]:
@@ -161,9 +174,12 @@ def distance(new: Fingerprint, earlier: Fingerprint) -> tuple[int, ...]:
 def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
     if new.call_id != earlier.call_id:
         return Verdict.DIFFERENT
-    if sides.agree and is_copy(new, earlier):
+    is_forwarded = new.is_answered and _differ(new.called, earlier.called)
+    if sides.agree and is_copy(new, earlier) and not is_forwarded:
         return Verdict.SAME
-    if not new.is_export or not _are_answered_together(new, earlier):
+    if not new.is_export:
+        return Verdict.OTHER_NUMBER if _may_be_translated(new, earlier, sides) else Verdict.DIFFERENT
+    if not _are_answered_together(new, earlier):
         return Verdict.DIFFERENT
     if sides.agree:
         return Verdict.SAME if are_equally_long(new, earlier) else Verdict.OTHER_DURATION
@@ -240,10 +256,24 @@ def _have_same_result(new: Fingerprint, earlier: Fingerprint) -> bool:
     return abs(new.ring_s - earlier.ring_s) * 1000 <= START_TOLERANCE_MS
 
 
+def _is_from_one_platform(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> bool:
+    """Return whether two CDRs with one Call-ID are from a source other than an export, and are no second pass."""
+    return new.source == earlier.source and not new.is_export and sides.customer is not Side.OTHER
+
+
+def _may_be_translated(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> bool:
+    """Return whether two dialogues with one Call-ID differ only in the called number, and go to one supplier."""
+    is_alike = sides.agree and sides.supplier is Side.SAME and are_equally_long(new, earlier)
+    is_other_dialogue = not new.has_record_key_of(earlier) and _differ(new.called, earlier.called)
+    return is_alike and is_other_dialogue and _begin_answered_together(new, earlier)
+
+
+def _begin_answered_together(new: Fingerprint, earlier: Fingerprint) -> bool:
+    return new.is_answered and earlier.is_answered and abs(new.setup_ms - earlier.setup_ms) <= START_TOLERANCE_MS
+
+
 def _are_answered_together(new: Fingerprint, earlier: Fingerprint) -> bool:
-    are_answered = new.is_answered and earlier.is_answered
-    is_same_start = abs(new.setup_ms - earlier.setup_ms) <= START_TOLERANCE_MS
-    return are_answered and is_same_start and not _differ(new.called, earlier.called)
+    return _begin_answered_together(new, earlier) and not _differ(new.called, earlier.called)
 
 
 def overlap(new: Fingerprint, earlier: Fingerprint) -> bool:

@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
-from ledgerd.agent.routing.fingerprints import CALLER_BITS, hash_called_number, hash_numbers
+from ledgerd.agent.routing.fingerprints import CALLER_BITS, hash_called_number
 from ledgerd.agent.routing.known_overlaps import Budget
 from ledgerd.agent.routing.nearby_calls import NearbyCalls
 from ledgerd.agent.routing.sightings import CALLED_SHIFT, CALLER_SHIFT, Sighting
@@ -50,8 +50,7 @@ class CallSearch:
 
     def with_numbers(self, rows: Sequence[Row]) -> list[Row]:
         """Return rows with the hashes of their numbers in the slots around them."""
-        places = [(self._calls[row.position], slot) for row in rows for slot in slots_around(row.cdr)]
-        hashes = iter(hash_numbers(self._delivered.keys, places))
+        hashes = iter(self._nearby.numbers_at([(row.position, slot) for row in rows for slot in slots_around(row.cdr)]))
         return [row._replace(numbers={slot: next(hashes) for slot in slots_around(row.cdr)}) for row in rows]
 
     def read_look_alikes(self, rows: Sequence[Row], covered: Collection[int]) -> None:
@@ -66,6 +65,12 @@ class CallSearch:
             called, callers = (str([*{row.numbers[slot][at] for row in own} - {0}]) for at in (0, 1))
             keys += self._delivered.keys_in_slots([slot], condition, (called, callers, _seconds_around(own)))
         self._nearby.read(set(keys))
+
+    def read_with_called_number(self, rows: Sequence[Row]) -> None:
+        """Read the calls around rows that have one of their called numbers."""
+        slots = {slot for row in rows for slot in row.numbers}
+        called = str([*{numbers[0] for row in rows for numbers in row.numbers.values()} - {0}])
+        self._nearby.read(set(self._delivered.keys_in_slots(slots, _CALLED, (called,))))
 
     def read_unanswered(self, rows: Sequence[Row], *, by_number: bool) -> None:
         """Read the unanswered calls around rows: all of them, or those with their called numbers."""

@@ -11,14 +11,18 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
+from ledgerd.agent.routing.doubts.doubtful_cdrs import Suspect
+from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.known_overlaps import MATCHING, Alignment, Budget, Overlap, Suspicions
 from ledgerd.agent.routing.nearby_calls import NearbyCalls
 from ledgerd.agent.routing.overlaps.call_search import CallSearch, spread
+from ledgerd.agent.routing.overlaps.hindsight import Hindsight
+from ledgerd.agent.routing.overlaps.match_check import Match, MatchCheck
 from ledgerd.agent.routing.sightings import Sighting
 from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS, Hits, is_zone_shift, propose_shifts
 from ledgerd.cdr.identity.fingerprint import (
@@ -30,7 +34,6 @@ from ledgerd.cdr.identity.fingerprint import (
     UNNAMED_EXPORT,
     Fingerprint,
     layout_of,
-    slots_around,
     source_of,
 )
 from ledgerd.cdr.identity.later_parts import find_later_parts, may_be_part
@@ -40,16 +43,16 @@ from ledgerd.cdr.identity.look_alikes import (
     EVERYTHING,
     LIKENESSES,
     Call,
+    Counterpart,
     LookAlikes,
     Row,
     SideName,
 )
-from ledgerd.cdr.identity.overlap_evidence import FULL_WEIGHT, Tally, find_stray_copies, is_large_share
+from ledgerd.cdr.identity.overlap_evidence import FULL_WEIGHT, WITNESSES_MIN, Tally, find_stray_copies, is_large_share
 from ledgerd.cdr.identity.same_call import Verdict
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 _SAMPLE_ROWS: Final = 100
-"""How many rows test a proposed shift."""
+"""How many rows test a proposed shift. Twice as many test whether sources overlap at the same times."""
 _TALLY_ROWS: Final = 50
 """After so many rows, evidence that has not sufficed is dropped."""
 _SUSPICIONS_MAX: Final = 6
@@ -60,13 +63,6 @@ _EXCUSED_SLOTS: Final = 3
 """An overlap may begin with unanswered calls, which do not count as evidence."""
 
 
-class Match(NamedTuple):
-    """A CDR that the rule takes for an earlier one."""
-
-    row: Row
-    earlier: Sighting
-
-
 class SourceRows(NamedTuple):
     """The CDRs that one writer has in a step, after the rule has been applied."""
 
@@ -75,17 +71,15 @@ class SourceRows(NamedTuple):
     taken: set[SideName]
     """The sides of the matches."""
     describe: Callable[[Sighting], Call]
+    judged: Collection[int]
+    """The rows that were doubtful before. They are a selection, and so no evidence."""
 
 
 class SourceJudge:
     """Judges the CDRs of one ``Fingerprint.writer`` in a step. Methods block, and raise StoreError."""
 
-    def __init__(
-        self, delivered: DeliveredCalls, nearby: NearbyCalls, calls: Sequence[SourceCall], writer: int
-    ) -> None:
-        """calls: those of the step, by ``Row.position``."""
-        self._delivered, self._nearby, self._writer = delivered, nearby, writer
-        self._search = CallSearch(delivered, nearby, calls)
+    def __init__(self, delivered: DeliveredCalls, nearby: NearbyCalls, search: CallSearch, writer: int) -> None:
+        self._delivered, self._nearby, self._search, self._writer = delivered, nearby, search, writer
         self._covered = defaultdict[int, set[int]](set)
         """By layout, the slots in which rivals have calls."""
         for other, slots in nearby.slots_by_writer.items():
@@ -98,7 +92,8 @@ class SourceJudge:
         self._aligned: dict[Alignment, tuple[LookAlikes, list[Row]]] = {}
         """The calls and the answered rows under each alignment that is more than a proposal."""
         self._described: dict[Sighting, Call] = {}
-        self._doubts: dict[int, tuple[Verdict, Fingerprint]] = {}
+        self._doubts: dict[int, Suspect] = {}
+        self._recorded: list[RecordedCopy] = []
 
     @property
     def has_rivals(self) -> bool:
@@ -125,13 +120,12 @@ class SourceJudge:
         # The rows of sensitive calls do not name their file.
         return writer != UNDONE and (writer != self._writer or writer == UNNAMED_EXPORT)
 
-    def find_doubts(self, rows: SourceRows) -> dict[int, tuple[Verdict, Fingerprint]]:
-        """Return, by position, why a CDR is doubtful, and the CDR that it may repeat."""
+    def find_doubts(self, rows: SourceRows) -> dict[int, Suspect]:
+        """Return the doubtful CDRs by position."""
         self._rows, suspicions = rows, self._suspicions
         if self._writer == UNNAMED_EXPORT and rows.unmatched and not any(row.cdr.called for row in rows.unmatched):
             self._covered[UNNAMED_EXPORT] = self._own_slots
-        for other in self._covered:
-            self._weigh_matches(Alignment(other, 0))
+        self._weigh_matches()
         alignments = [*self._known, *(Alignment(other, 0) for other in self._covered), *suspicions.tallies]
         for alignment in (tried := dict.fromkeys(alignments)):
             self._compare(alignment)
@@ -145,12 +139,14 @@ class SourceJudge:
         for alignment, (calls, answered) in self._aligned.items():
             self._hold_strays(calls, answered, alignment)
         self._hold_parts(covered, suspicions.long_call_budget)
+        self._look_back()
         return self._doubts
 
     def save(self, db: sqlite3.Connection) -> None:
         """Remember the overlaps that were found, in the open transaction of ``db``."""
         if self._learnt:
             self._delivered.overlaps.save(db, self._learnt, max(self._step_slots))
+            self._delivered.copies.save(db, self._recorded)
 
     def _proposals(self, hits: Sequence[Hits], tried: Collection[Alignment]) -> Iterator[Alignment]:
         for other in self._covered if hits else ():
@@ -160,47 +156,44 @@ class SourceJudge:
                 if other != layout_of(self._writer) or abs(shift_ms) != DAY_MS:
                     yield Alignment(other, shift_ms)
 
-    def _weigh_matches(self, alignment: Alignment) -> None:
-        """Learn that two sources match, or else doubt the matches that rest on a frequently called number."""
-        answered = [match for match in self._rows.matches if match.row.cdr.is_answered]
-        matches = [match for match in answered if layout_of(match.earlier.cdr.writer) == alignment.other]
-        if not matches or MATCHING in self._known.get(alignment, ()):
-            return
-        covered = self._covered[alignment.other]
-        unmatched = sum(row.cdr.number_slot in covered for row in self._open_answered())
-        if is_large_share(len(matches), len(matches) + unmatched + self._common_slots(alignment)):
-            self._learn(alignment, MATCHING)
-            return
-        weak = {
-            row.position: (row, earlier.cdr)
-            for row, earlier in matches
-            if row.cdr.call_id != earlier.cdr.call_id and not (row.cdr.caller and earlier.cdr.caller)
-        }
-        if not weak:
-            return
-        calls = self._look_alikes(alignment.other)
-        for row in self._search.with_numbers([row for row, _ in weak.values()]):
-            if calls.sole(row, CALLED) is None:
-                self._doubts[row.position] = Verdict.MISSING_NUMBER, weak[row.position][1]
+    def _weigh_matches(self) -> None:
+        """Learn which sources match, and doubt the matches with others that may be chance."""
+        rows = self._rows
+        check = MatchCheck(self._nearby, self._search, self._suspicions.match_tallies, rows.judged)
+        check.add(rows.unmatched, rows.matches)
+        for other, slots in self._nearby.slots_by_writer.items():
+            if other == self._writer or not self._is_rival(other) or not check.concerns(other, slots):
+                continue
+            is_known = MATCHING in self._known.get(Alignment(other, 0), ())
+            if is_known or source_of(other) == source_of(self._writer):
+                continue
+            if check.shows_same_traffic(other, slots, partial(self._common_slots, Alignment(layout_of(other), 0))):
+                for name in {other, layout_of(other)}:
+                    self._learn(Alignment(name, 0), MATCHING)
+            elif doubts := check.find_doubts(other, slots):
+                reverse = self._delivered.overlaps.read(other).get(Alignment(self._writer, 0), ())
+                self._doubts |= {} if MATCHING in reverse else doubts
 
     def _compare(self, alignment: Alignment) -> None:
         """Weigh the evidence for an alignment, and hold the rows that have a counterpart under it."""
-        covered, tallies = self._covered.get(alignment.other, set()), self._suspicions.tallies
-        shifted = (row._replace(cdr=row.cdr.shifted(alignment.shift_ms)) for row in self._open())
-        rows = [row for row in shifted if not covered.isdisjoint(slots_around(row.cdr))]
-        is_proposal = bool(alignment.shift_ms) and alignment not in self._known
+        covered, tallies = self._covered.get(alignment.other), self._suspicions.tallies
+        if not covered:
+            return
+        near, shift_ms = {slot + step for slot in covered for step in (-1, 0, 1)}, alignment.shift_ms
+        rows = [row for row in self._open() if row.cdr.setup_ms + shift_ms >> NUMBER_SLOT_BITS in near]
         if not rows:
             return
+        is_proposal = bool(shift_ms) and alignment not in self._known
         answered = [row for row in rows if row.cdr.is_answered]
-        sample = self._search.with_numbers(spread(answered, _SAMPLE_ROWS) if is_proposal else answered)
-        self._search.read_look_alikes(sample, covered)
-        calls, own = self._look_alikes(alignment.other), tallies.setdefault(alignment, {})
+        calls, sample = self._align(answered if alignment in self._known else _sample_of(answered, shift_ms), alignment)
+        own = tallies.setdefault(alignment, {})
         if is_proposal or source_of(self._writer) == source_of(alignment.other) == PLATFORM:
             self._suspicions.shift_budget.rows -= _ROWS_PER_COMPARISON * len(sample) + _ROWS_PER_CALL * len(calls)
-        for likeness in LIKENESSES:
+        is_screened = len(sample) >= _TALLY_ROWS and alignment not in self._known
+        for likeness in _promising(calls, sample) if is_screened else LIKENESSES:
             if likeness not in self._known.get(alignment, ()):
                 tally = own.setdefault(likeness, Tally(likeness, is_shifted=bool(alignment.shift_ms)))
-                tally.add(self._open(sample), calls, covered)
+                tally.add([row for row in self._open(sample) if row.position not in self._rows.judged], calls, covered)
                 if not (tally.shows_overlap or (likeness == EVERYTHING and self._suffices(tally, alignment))):
                     continue
                 self._learn(alignment, likeness)
@@ -209,11 +202,19 @@ class SourceJudge:
                     self._compare(alignment)
                     return
             self._hold(calls, self._open(sample), alignment, likeness)
-        if max((tally.rows for tally in own.values()), default=0) >= _TALLY_ROWS:
+        if is_screened or max((tally.rows for tally in own.values()), default=0) >= _TALLY_ROWS:
             del tallies[alignment]
         if alignment in self._known or not alignment.shift_ms:
+            if len(sample) < len(answered) and is_large_share(2 * len(find_stray_copies(sample, calls)), len(sample)):
+                calls, sample = self._align(answered, alignment)
             self._aligned[alignment] = calls, sample
             self._hold_unanswered([row for row in rows if not row.cdr.is_answered], alignment)
+
+    def _align(self, rows: Sequence[Row], alignment: Alignment) -> tuple[LookAlikes, list[Row]]:
+        """Return the calls that resemble some answered rows under an alignment, and the rows as they are compared."""
+        aligned = self._search.with_numbers(_shifted(rows, alignment.shift_ms))
+        self._search.read_look_alikes(aligned, self._covered[alignment.other])
+        return self._look_alikes(alignment.other), aligned
 
     def _suffices(self, tally: Tally, alignment: Alignment) -> bool:
         """Return whether one or two witnesses that agree in everything but their times or Call-IDs show an overlap."""
@@ -253,7 +254,7 @@ class SourceJudge:
         """Hold the unanswered rows of a source whose answered ones are doubtful, so that answer ratios stay right."""
         likenesses = [likeness for likeness in LIKENESSES if likeness in self._known.get(alignment, ())]
         if rows and likenesses:
-            rows = self._search.with_numbers(rows)
+            rows = self._search.with_numbers(_shifted(rows, alignment.shift_ms))
             self._search.read_unanswered(rows, by_number=all(likeness & CALLED for likeness in likenesses))
             calls = self._look_alikes(alignment.other)
             for likeness in likenesses:
@@ -264,11 +265,11 @@ class SourceJudge:
         long_calls = self._search.find_long_calls(rows, covered, budget)
         wholes = [self._describe(sighting) for sighting in long_calls if self._is_rival(sighting.cdr.writer)]
         for row, whole in find_later_parts(rows, wholes, self._nearby.as_in_slot_of):
-            self._doubts[row.position] = Verdict.OTHER_DURATION, whole.cdr
+            self._doubts[row.position] = Suspect(Verdict.OTHER_DURATION, *whole, rank=None)
 
-    def _add(self, calls: dict[int, Call], alignment: Alignment, verdict: Verdict) -> None:
+    def _add(self, calls: dict[int, Counterpart], alignment: Alignment, verdict: Verdict) -> None:
         for position, call in calls.items():
-            self._doubts[position] = Verdict.OTHER_CLOCK if alignment.shift_ms else verdict, call.cdr
+            self._doubts[position] = Suspect(Verdict.OTHER_CLOCK if alignment.shift_ms else verdict, *call)
 
     def _learn(self, alignment: Alignment, likeness: int) -> None:
         self._known.setdefault(alignment, set()).add(likeness)
@@ -276,6 +277,20 @@ class SourceJudge:
         if alignment.other < PRESETS.stop and self._writer < PRESETS.stop:
             # Of two sources that keep sending, either may be the first to report a call.
             self._learnt.append(Overlap(alignment.other, Alignment(self._writer, -alignment.shift_ms), likeness))
+
+    def _look_back(self) -> None:
+        """Find the copies that were recorded before this step showed an overlap."""
+        hindsight, taken = Hindsight(self._delivered, self._nearby, self._writer, self._describe), set(self._rows.taken)
+        for writer, alignment, likeness in self._learnt:
+            if writer == self._writer and likeness != MATCHING:
+                self._recorded += hindsight.find_copies(
+                    max(self._step_slots),
+                    shift_ms=alignment.shift_ms,
+                    likeness=likeness,
+                    covered=self._covered[alignment.other],
+                    is_other=partial(self._belongs_to, alignment.other),
+                    taken=taken,
+                )
 
     def _open(self, rows: Iterable[Row] | None = None) -> list[Row]:
         """Return those of some rows, by default all the unmatched ones, that are not held yet."""
@@ -313,3 +328,23 @@ class SourceJudge:
         slots = self._step_slots
         stored = self._delivered.sources_between(min(slots) - SHIFT_SLOTS, max(slots) + SHIFT_SLOTS, other_than=None)
         return {slot for slot, writer in stored if writer == self._writer}
+
+
+def _shifted(rows: Sequence[Row], shift_ms: int) -> Sequence[Row]:
+    return [row._replace(cdr=row.cdr.shifted(shift_ms)) for row in rows] if shift_ms else rows
+
+
+def _promising(calls: LookAlikes, rows: Sequence[Row]) -> list[int]:
+    """Return the likenesses for which many rows may have enough witnesses. One with a Call-ID may be enough."""
+    counts = calls.count_near(rows)
+    return [each for each in LIKENESSES if counts[each] >= (1 if each == EVERYTHING else WITNESSES_MIN)]
+
+
+def _sample_of(rows: Sequence[Row], shift_ms: int) -> list[Row]:
+    """Return the rows that test an alignment. One without a called number can be doubtful by itself."""
+    if shift_ms:
+        return spread(rows, _SAMPLE_ROWS)
+    return [
+        *spread([row for row in rows if row.cdr.called], 2 * _SAMPLE_ROWS),
+        *(row for row in rows if not row.cdr.called),
+    ]

@@ -10,11 +10,13 @@ from typing import NamedTuple
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.dead_letters.causes import cause_of
-from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, letters_file
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.agent.spool.frames import detach_slip
+from ledgerd.carrier_service.intake.rejected_calls import RejectedCallsAction, apply_action, list_rejected
 from ledgerd.cdr.call_routes import decode_slip, talk_seconds
+from ledgerd.cdr.platforms.base import FoundDocument
 from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.worker import to_documents
@@ -130,8 +132,29 @@ class Carrier(Installation):
         await self.post(*map(json.dumps, cdrs), platform=platform)
         await self.settle()
 
+    async def decide(self, action):
+        """Answer all questions about possible duplicates alike."""
+        spool = self.router.directory
+        for group in list_rejected([spool]) if letters_file(spool).exists() else ():
+            apply_action(self.router, [spool], RejectedCallsAction(action, group.cause, group.last_ms))
+        with closing(DeadLetterQueue(spool)) as letters:
+            retries = letters.retries()
+            letters.mark_retried(retries, now_ms())
+        for kind in {retry.kind for retry in retries}:
+            found = [FoundDocument(retry.document) for retry in retries if retry.kind == kind]
+            assert not any(await self.router.intake.keep(self.router.adapters.by_kind[kind], found))
+        await self.settle()
+
     def sides(self):
         return Counter(self.records.values())
+
+    def errors(self, calls, *, is_answered=False):
+        """Return the sides that are recorded too often, and those that are missing."""
+        differences = self.sides() - sides_of(calls), sides_of(calls) - self.sides()
+        return [{side: count for side, count in own.items() if side[1] or not is_answered} for own in differences]
+
+    def recorded_copies(self):
+        return Counter((copy.partner, copy.seconds) for copy in self.router.earlier.delivered.copies.read())
 
     def doubts(self):
         with closing(DeadLetterQueue(self.router.directory)) as letters:

@@ -116,6 +116,32 @@ async def test_a_doubtful_row_is_recorded_only_after_a_decision(tmp_path, row, w
             assert alpha.sides() == sides_of([CALL, row])
 
 
+@pytest.mark.parametrize("order", ["together", "copy first", "redial first"])
+@pytest.mark.parametrize("talk_ms", [CALL.talk_ms, 120_000])
+async def test_discarding_keeps_a_redial_that_resembles_the_same_call_as_its_copy(tmp_path, order, talk_ms):
+    redial = CALL._replace(setup_ms=CALL.setup_ms + 130_000, talk_ms=60_000)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        copy, other = alpha.read_export([CALL._replace(talk_ms=talk_ms), redial], without=NO_ID)
+        steps = {"together": [[other, copy]], "copy first": [[copy], [other]], "redial first": [[other], [copy]]}
+        for rows in steps[order]:
+            await alpha.store_rows(rows)
+            await alpha.settle()
+        await alpha.decide("discard")
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, redial]), [])
+
+
+async def test_discarding_a_row_keeps_the_side_that_its_call_lacks(tmp_path):
+    live, row = CALL._replace(customer="alpha"), CALL._replace(talk_ms=120_000)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(live)
+        await alpha.load(row, without=NO_ID)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([live]), ["another duration"])
+        await alpha.decide("discard")
+        await alpha.load(row, without=NO_ID)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([live, row._replace(supplier="alpha")]), [])
+
+
 @pytest.mark.parametrize("is_part_first", [False, True])
 @pytest.mark.parametrize("part_ms", [1_000_000, HOUR_MS])
 async def test_the_last_part_of_a_long_call_is_not_recorded_beside_the_whole_call(tmp_path, is_part_first, part_ms):
@@ -191,6 +217,17 @@ async def test_a_call_without_a_partner_keeps_its_record_key_in_an_overlapping_e
         await alpha.load(own)
         await alpha.load(own, CALL._replace(call_id="1" * 16 + "@a"))
         assert alpha.sides() == sides_of([CALL]) | {("alpha", 100): 1}
+
+
+async def test_a_copy_is_not_recorded_if_the_short_hashes_of_two_record_keys_collide(tmp_path, monkeypatch):
+    monkeypatch.setattr("ledgerd.agent.routing.fingerprints._IDENTITIES", 1)
+    async with Carrier(tmp_path) as alpha:
+        failed = CALL._replace(call_id="1" * 16 + "@a", called="+442079460999", talk_ms=0)
+        await alpha.send(CALL, failed)
+        await alpha.load(CALL, failed)
+        await alpha.post(CALL.cdr() | {"from_tag": "second proxy"})
+        await alpha.settle()
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, failed]), [])
 
 
 async def test_a_switchs_own_identifier_is_not_taken_for_a_call_id(tmp_path):

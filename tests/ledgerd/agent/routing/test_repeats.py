@@ -95,7 +95,6 @@ async def test_calls_that_only_share_a_call_id_are_all_delivered(tmp_path):
         {},
         {"from_tag": "forwarded", "to": "sip:+442079460100@example.net"},
         {"from_tag": "redialled", "later_ms": 2_500},
-        {"from_tag": "longer", "talk_s": 61},
         {"from_tag": "back", "source": "alpha", "target": "beta"},
         {"source": "alpha", "target": "gamma"},
         {"source": "gamma", "target": "delta"},
@@ -106,8 +105,20 @@ async def test_calls_that_only_share_a_call_id_are_all_delivered(tmp_path):
         connect_all(alpha)
         await alpha.post(*(call(**fields) for fields in differences))
         received = await alpha.settle()
-        assert {chain: len(calls) for chain, calls in received.items()} == {"beta": 7, "gamma": 4, "delta": 1}
+        assert {chain: len(calls) for chain, calls in received.items()} == {"beta": 6, "gamma": 4, "delta": 1}
         assert alpha.counts() == {"delivered": len(differences)}
+
+
+async def test_a_forked_call_goes_to_its_customer_once_and_to_each_supplier_that_answered(tmp_path):
+    branches = [("a", "gamma", 60), ("b", "gamma", 2), ("c", "delta", 3), ("d", "delta", 5)]
+    cdrs = [call(target=supplier, from_tag=tag, talk_s=talk_s) for tag, supplier, talk_s in branches]
+    async with Installation(tmp_path) as alpha:
+        connect_all(alpha)
+        for own in (cdrs[:3], cdrs[3:], cdrs[::-1]):
+            await alpha.post(*own)
+            await alpha.settle()
+        tags = {chain: {json.loads(each)["from_tag"] for each in spool} for chain, spool in alpha.spools.items()}
+        assert tags == {"beta": {"a"}, "gamma": {"a"}, "delta": {"c"}}
 
 
 async def test_held_copies_are_delivered_once_and_the_call_still_gets_its_other_side(tmp_path):

@@ -183,15 +183,63 @@ async def test_evidence_from_single_cdrs_adds_up(tmp_path):
             await alpha.send(call)
         # The first one could be a redial.
         assert (alpha.sides(), set(alpha.doubts())) == (sides_of([*calls, calls[0]]), {CLOCK})
+        assert alpha.recorded_copies() == sides_of(calls[:1])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("platform", ["kamailio", "opensips"])
+async def test_copies_from_before_the_evidence_are_named_also_after_a_restart(tmp_path, platform):
+    calls = draw_calls(64, span_ms=HOUR_MS)
+    repeated = [call for call in calls[40:] if call.talk_ms]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls[:40:2])
+        await alpha.send(*calls[1:40:2], platform=platform)
+        for call in repeated:
+            await alpha.send(call)
+            await alpha.send(other_leg(call), platform=platform)
+            if call == repeated[1]:
+                await alpha.__aexit__()
+                await alpha.__aenter__()
+        assert set(alpha.doubts()) == {CALL_ID}
+        assert alpha.recorded_copies()
+        assert alpha.sides() - alpha.recorded_copies() == sides_of(calls[:40] + repeated)
+
+
+@pytest.mark.parametrize("order", ["together", "alternating", "later"])
+async def test_two_servers_of_one_kind_that_report_the_same_calls_are_asked_about(tmp_path, order):
+    calls = draw_calls(60)
+    calls += changed(calls[-3:], later(900), lambda call: call._replace(call_id=f"twin-{call.call_id}"))
+    copies = changed(calls, other_leg, later(15))
+    steps = {
+        "together": [calls + copies],
+        "alternating": [own[first : first + 21] for first in (0, 21, 42) for own in (calls, copies)],
+        "later": [calls, copies],
+    }
+    async with Carrier(tmp_path) as alpha:
+        for cdrs in [*steps[order], calls, copies]:
+            await alpha.send(*cdrs)
+        assert (alpha.sides(), alpha.doubts(), alpha.recorded_copies()) == (sides_of(calls), [CALL_ID] * 63, {})
+        await alpha.decide("record")
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls + copies), [])
+
+
+async def test_a_cdr_for_each_side_and_a_few_real_twins_ask_nothing(tmp_path):
+    calls = draw_calls(80)
+    calls += changed(calls[::8], later(7), lambda call: call._replace(call_id=f"twin-{call.call_id}"))
+    async with Carrier(tmp_path) as alpha:
+        legs = ((call._replace(supplier="alpha"), other_leg(call)._replace(customer="alpha")) for call in calls)
+        await alpha.send(*(leg for both in legs for leg in both))
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [])
 
 
 @pytest.mark.parametrize("without", [NO_ID, NO_ID + NO_SETUP])
-async def test_the_unmarked_parts_of_a_call_that_was_recorded_whole_are_held(tmp_path, without):
+@pytest.mark.parametrize("timer_ms", [1_800_000, 1_680_000])
+async def test_the_unmarked_parts_of_a_call_that_was_recorded_whole_are_held(tmp_path, without, timer_ms):
     whole, answer_ms = CALL._replace(talk_ms=4_000_000), CALL.setup_ms + CALL.ring_ms
     parts = [
-        CALL._replace(talk_ms=1_800_000),
-        CALL._replace(setup_ms=answer_ms + 1_800_000, ring_ms=0, talk_ms=1_800_000),
-        CALL._replace(setup_ms=answer_ms + 3_600_000, ring_ms=0, talk_ms=400_000),
+        CALL._replace(talk_ms=timer_ms),
+        CALL._replace(setup_ms=answer_ms + timer_ms, ring_ms=0, talk_ms=timer_ms),
+        CALL._replace(setup_ms=answer_ms + 2 * timer_ms, ring_ms=0, talk_ms=whole.talk_ms - 2 * timer_ms),
     ]
     other = CALL._replace(setup_ms=answer_ms + 1_000_000, ring_ms=0, talk_ms=200_000)
     async with Carrier(tmp_path) as alpha:

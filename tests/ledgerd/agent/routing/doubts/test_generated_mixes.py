@@ -1,0 +1,89 @@
+"""Generated mixes of sources give the true calls, once each question has its true answer.
+
+For a long run, set LEDGERD_MIXES to a range of seeds, such as 1-200.
+"""
+
+import os
+from math import ceil
+from random import Random
+
+import pytest
+
+from ledger.util.time_units import HOUR_MS, MINUTE_MS
+from tests.ledgerd.agent.routing.sources_kit import NOON_MS, Call, Carrier
+
+FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_MIXES", "1-3").partition("-")
+SEEDS = range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1)
+NO_ID, NO_CALLER, NO_ANSWER = ["Call-ID"], ["Calling Number"], ["Answer Time"]
+
+
+def draw_call(draw, setup_ms):
+    return Call(
+        call_id=f"{draw.getrandbits(64):016x}@example.com",
+        setup_ms=setup_ms,
+        ring_ms=draw.randrange(1_000, 20_000),
+        talk_ms=draw.choice([0, 2_000 + int(draw.expovariate(1 / 60_000))]),
+        caller=f"+3319900{draw.randrange(10_000):04}",
+        called=f"+44207946{draw.randrange(10_000):04}",
+    )
+
+
+def draw_redials(draw, count):
+    """Return calls of which some are dialled again soon after their end."""
+    calls = []
+    for setup_ms in sorted(draw.sample(range(NOON_MS, NOON_MS + HOUR_MS), count)):
+        calls.append(call := draw_call(draw, setup_ms))
+        if draw.random() < 0.3:
+            again = draw_call(draw, setup_ms + call.ring_ms + call.talk_ms + draw.randrange(3_000, 30_000))
+            calls.append(again._replace(caller=call.caller, called=call.called))
+    return calls
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_discarding_the_doubtful_rows_of_a_complete_export_leaves_each_call_once(tmp_path, seed):
+    draw = Random(seed)
+    calls, shift_ms = draw_redials(draw, 60), draw.choice([0, 0, 40_000, HOUR_MS])
+    step_ms = draw.choice([1, MINUTE_MS])
+    rows = {
+        call: call._replace(setup_ms=call.setup_ms + shift_ms, talk_ms=step_ms * ceil(call.talk_ms / step_ms))
+        for call in calls
+    }
+    customer = draw.choice(["ash", "alpha"])
+    live = {call: call._replace(customer=customer) for call in calls if draw.random() < 0.7}
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*live.values())
+        documents = alpha.read_export(rows.values(), without=draw.choice([NO_ID, NO_ID + NO_ANSWER, []]))
+        size = draw.choice([len(rows), 25])
+        documents = draw.choice([documents, draw.sample(documents, len(documents))])
+        for first in range(0, len(documents), size):
+            await alpha.store_rows(documents[first : first + size])
+            await alpha.settle()
+        await alpha.decide("discard")
+        billed = [
+            *(call._replace(customer="alpha") for call in (rows | live).values()),
+            *(call._replace(supplier="alpha") for call in (rows | live if customer == "ash" else rows).values()),
+        ]
+        assert (*alpha.errors(billed, is_answered=True), alpha.doubts()) == ({}, {}, [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_no_call_of_a_call_centre_with_two_switches_is_taken_for_a_copy(tmp_path, seed):
+    draw = Random(seed)
+    busy, other, prefix = draw.choice([("called", "caller", "+33199001"), ("caller", "called", "+44207946")])
+    calls = [
+        draw_call(draw, setup_ms)._replace(**{busy: "+442079469999", other: f"{prefix}{draw.randrange(30):04}"})
+        for setup_ms in sorted(draw.sample(range(NOON_MS, NOON_MS + 2 * MINUTE_MS), 400))
+    ]
+    without = draw.choice([NO_ID, NO_ID + NO_ANSWER, NO_ID + NO_CALLER])
+    async with Carrier(tmp_path) as alpha:
+        if draw.random() < 0.5:
+            await alpha.send(*calls[::2])
+            await alpha.load(*calls[1::2], without=without)
+        else:
+            await alpha.load(*calls[1::2], without=without)
+            for first in range(0, len(calls), 20):
+                await alpha.send(*calls[first : first + 20 : 2])
+        await alpha.decide("record")
+        assert (*alpha.errors(calls), alpha.doubts(), alpha.recorded_copies()) == ({}, {}, [], {})
