@@ -1,15 +1,16 @@
 """Finds new records that repeat an earlier record of the same carrier.
 
 DuckDB has no index that would find a late record among a month of others without reading them all. An SQLite file
-beside the database therefore has a short key for each recent record. The table ``seen`` is read only for keys that are
-in it. The file may have too many keys but never too few, and is rebuilt from that table if it is missing or outdated.
+beside the database of a private chain therefore has a short key for each recent record. The table ``seen`` is read only
+for keys that are in it. The file may have too many keys but never too few, and is rebuilt from that table if it is
+missing or outdated.
 """
 
 from __future__ import annotations
 
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -33,6 +34,8 @@ REBUILD_KEYS: Final = 100_000
 _KEY_SQL: Final = (
     f"(start_ms >> {SLOT_BITS} << 32) + (coalesce(call_key, number_key, 0) & {TOKEN_MASK}) * 2 + is_ours::BIGINT"
 )
+_Name = tuple[str, bool, int | None, bool, int]
+"""A partner, whose record it is, its hash, whether that is of a Call-ID, and a slot of time."""
 _Seen = tuple[int | None, int, int | None, int]
 """Of an earlier record: the hash of its called number, its start, answer and talk time."""
 Repeats = dict[int, list[int]]
@@ -79,7 +82,7 @@ class DuplicateFinder:
         """Close the file."""
         self._keys.close()
 
-    def find(self, records: Sequence[RecordToMatch | Leg], last_id: int, time_ms: int, *, is_reread: bool) -> Repeats:
+    def find(self, records: Sequence[RecordToMatch], last_id: int, time_ms: int, *, is_reread: bool) -> Repeats:
         """Return the records that repeat another, and remember the keys of all.
 
         Records are compared as they were made, so that the duplicate of a withdrawn call does not take its place.
@@ -102,7 +105,7 @@ class DuplicateFinder:
         ]
         self._remember(keys, last_id, time_ms // DAY_MS - KEPT_DAYS)
 
-        earlier = self._read_seen([records[index] for index in stored], is_reread=is_reread)
+        earlier = _read_seen(self._db, [records[index] for index in stored], is_reread=is_reread)
         counts = Counter(tokens)
         counts.update(tokens[index] for index in stored)
         found = ((index, _repeated(records[index], earlier)) for index, token in enumerate(tokens) if counts[token] > 1)
@@ -119,27 +122,43 @@ class DuplicateFinder:
     def _insert(self, keys: Iterable[int]) -> None:
         self._keys.execute("INSERT OR IGNORE INTO known SELECT value FROM json_each(?)", [_json(keys)])
 
-    def _read_seen(self, records: Sequence[RecordToMatch | Leg], *, is_reread: bool) -> dict[Hashable, list[_Seen]]:
-        """Return the stored records that some new ones may repeat, by carrier, hash and slot of time."""
-        earlier = defaultdict[Hashable, list[_Seen]](list)
-        if not records:
-            return earlier
-        starts = [record.start_ms for record in records]
-        # A record that is read again must not be taken for a duplicate of its own duplicate.
-        query = f"""SELECT partner, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM book.seen
-            WHERE start_ms BETWEEN {min(starts) - DUPLICATE_MS} AND {max(starts) + DUPLICATE_MS}
-                AND coalesce(call_key, number_key, 0) IN {integers_sql("$1")}
-                AND start_ms >> {SLOT_BITS} IN {integers_sql("$2")} {"AND NOT is_duplicate" if is_reread else ""}"""
-        tokens = {record.call_key or record.number_key or 0 for record in records}
-        slots = {start + shift >> SLOT_BITS for start in starts for shift in (-DUPLICATE_MS, DUPLICATE_MS)}
-        for partner, is_ours, call_key, *seen in self._db.execute(
-            query, [join_integers(tokens), join_integers(slots)]
-        ).fetchall():
-            earlier[partner, is_ours, call_key or seen[0], bool(call_key), seen[1] // DUPLICATE_MS].append(tuple(seen))
+
+def find_repeats(db: DuckDBPyConnection, records: Sequence[Leg], *, is_reread: bool) -> Repeats:
+    """Return the same as ``DuplicateFinder.find``, but read the table for all records. Raises duckdb.Error."""
+    earlier = _read_seen(db, records, is_reread=is_reread)
+    counts = Counter(record.call_key or record.number_key for record in records)
+    stored = {name[2] for name in earlier}
+    found = (
+        (index, _repeated(record, earlier))
+        for index, record in enumerate(records)
+        if (token := record.call_key or record.number_key) in stored or counts[token] > 1
+    )
+    return {index: doubts for index, doubts in found if doubts is not None}
+
+
+def _read_seen(
+    db: DuckDBPyConnection, records: Sequence[RecordToMatch | Leg], *, is_reread: bool
+) -> dict[_Name, list[_Seen]]:
+    """Return the stored records that some new ones may repeat, by carrier, hash and slot of time."""
+    earlier = defaultdict[_Name, list[_Seen]](list)
+    if not records:
         return earlier
+    starts = [record.start_ms for record in records]
+    # A record that is read again must not be taken for a duplicate of its own duplicate.
+    query = f"""SELECT partner, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM book.seen
+        WHERE start_ms BETWEEN {min(starts) - DUPLICATE_MS} AND {max(starts) + DUPLICATE_MS}
+            AND coalesce(call_key, number_key, 0) IN {integers_sql("$1")}
+            AND start_ms >> {SLOT_BITS} IN {integers_sql("$2")} {"AND NOT is_duplicate" if is_reread else ""}"""
+    tokens = {record.call_key or record.number_key or 0 for record in records}
+    slots = {start + shift >> SLOT_BITS for start in starts for shift in (-DUPLICATE_MS, DUPLICATE_MS)}
+    for partner, is_ours, call_key, *seen in db.execute(
+        query, [join_integers(tokens), join_integers(slots)]
+    ).fetchall():
+        earlier[partner, is_ours, call_key or seen[0], bool(call_key), seen[1] // DUPLICATE_MS].append(tuple(seen))
+    return earlier
 
 
-def _repeated(record: RecordToMatch | Leg, earlier: dict[Hashable, list[_Seen]]) -> list[int] | None:
+def _repeated(record: RecordToMatch | Leg, earlier: dict[_Name, list[_Seen]]) -> list[int] | None:
     """Return a value of ``Repeats`` if a record repeats an earlier one, else None; and add it to those.
 
     It does if all is equal, or if both are answered, have the same Call-ID and called number, and start close together.

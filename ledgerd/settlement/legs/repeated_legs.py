@@ -1,19 +1,61 @@
-"""Finds the legs that repeat an earlier one of their account, and so are not billed."""
+"""Finds the repeats among the legs of calls from before the service started. Only earlier releases recorded any.
+
+Their router passed on some repeated CDRs, such as the second branch of a forked call, and left it to settlement to bill
+the first only. A rebuilt database must find the same ones. The chain does not show which release made a record, so all
+calls up to the start are compared, without an index. Later calls are the router's alone.
+
+Source: docs/adr/0060.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+from weakref import WeakKeyDictionary
 
 from ledgerd.billing.legs import Leg
+from ledgerd.rating.call_matching import DUPLICATE_MS
+from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.calls.call_database import CallDatabase
-from ledgerd.settlement.calls.duplicates import is_other_number
+from ledgerd.settlement.calls.duplicates import find_repeats, is_other_number
+
+
+@dataclass(slots=True)
+class _EarlierCalls:
+    """The calls that an account may have had when its database was opened."""
+
+    opened_ms: int
+    last_start_ms: int
+
+
+_EARLIER: Final = WeakKeyDictionary[CallDatabase, _EarlierCalls]()
 
 
 def find_repeated_legs(
-    tables: CallDatabase, legs: Sequence[Leg], last_id: int, time_ms: int, *, is_rereading: bool
+    tables: CallDatabase,
+    legs: Sequence[Leg],
+    last_id: int,  # noqa: ARG001 - only an index needs it
+    time_ms: int,  # noqa: ARG001
+    *,
+    is_rereading: bool,
 ) -> set[int]:
-    """Return the indexes of those new legs that are repeats. Raises sqlite3.Error, duckdb.Error."""
+    """Return the indexes of those new legs that are repeats. Raises duckdb.Error."""
+    if (earlier := _EARLIER.get(tables)) is None:
+        ((last_start_ms,),) = tables.db.execute("SELECT max(start_ms) FROM book.leg").fetchall()
+        # Records of an earlier release may still be on their way to the chain.
+        earlier = _EARLIER[tables] = _EarlierCalls(now_ms(), max(last_start_ms, now_ms()) if last_start_ms else 0)
     if not legs:
         return set()
-    repeats = tables.duplicates.find(legs, last_id + len(legs), time_ms, is_reread=is_rereading)
-    return {index for index, doubts in repeats.items() if not is_other_number(doubts, legs[index].minutes)}
+    is_catching_up = tables.read_position().time_ms < earlier.opened_ms
+    starts_ms = [leg.start_ms for leg in legs if is_catching_up or _is_beyond_router(leg)]
+    earlier.last_start_ms = max([earlier.last_start_ms, *starts_ms])
+    indexes = [index for index, leg in enumerate(legs) if leg.start_ms <= earlier.last_start_ms + DUPLICATE_MS]
+    compared = [legs[index] for index in indexes]
+    repeats = find_repeats(tables.db, compared, is_reread=is_rereading)
+    return {indexes[at] for at, doubts in repeats.items() if not is_other_number(doubts, compared[at].minutes)}
+
+
+def _is_beyond_router(leg: Leg) -> bool:
+    """Return whether the router may pass on a copy of a call: it was withdrawn, or another machine recorded it."""
+    return leg.corrected_talk_ms == 0 or leg.call_id is None
