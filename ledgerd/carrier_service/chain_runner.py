@@ -22,9 +22,14 @@ from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts
 from ledgerd.agent.agent import Agent
-from ledgerd.agent.routing.router import AddDocuments, Router
+from ledgerd.agent.routing.chain_inlets import ChainInlet, Committer
+from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import ChainReferences, Cover, RoutingTable
 from ledgerd.api.context import CDR_INTAKE, CONTEXT
+from ledgerd.billing.journal.own_accounts import OwnAccounts
+from ledgerd.billing.journal.own_journal import Listing, Move
+from ledgerd.billing.legs.new_legs import NewLegs
+from ledgerd.billing.service.former_vaults import find_all_destinations
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.mail_outbox import MailOutbox
 from ledgerd.carrier.own_chains import (
@@ -39,6 +44,7 @@ from ledgerd.carrier_service.routed_intake import RoutedIntake
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import Partner
 from ledgerd.config.options import Address, AgentConfig, NodeConfig
+from ledgerd.doctor.sole_copy import check_no_block_is_lost
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.connection_limits import PortLimits
 from ledgerd.http.local_api import LocalApi
@@ -53,10 +59,6 @@ from ledgerd.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.threads import run_in_thread
 from ledgerd.runtime.ticks import poll_until
-from ledgerd.settlement.messages.own_accounts import OwnAccounts
-from ledgerd.settlement.messages.own_journal import Listing, Move
-from ledgerd.settlement.service.former_vaults import find_all_destinations
-from ledgerd.settlement.service.new_legs import NewLegs
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.vault.call_destinations import CallDestinations, DestinationQuery
 from ledgerd.vault.key_files import derive_key
@@ -157,14 +159,14 @@ class ChainRunner:
         return None if running is None or self.stop.is_set() else running.agent
 
     @property
-    def take_documents(self) -> AddDocuments | None:
+    def take_documents(self) -> ChainInlet | None:
         """What gives the chain calls, while it can take them.
 
         A private chain collects them first, because the size of a transaction would show its partner their share.
         """
         if (agent := self.agent) is None:
             return None
-        return agent.commit_documents if self.chain.is_carriers_own else agent.add_documents
+        return Committer(agent.commit_sides) if self.chain.is_carriers_own else agent.add_documents
 
     @property
     def sole_partner(self) -> str:
@@ -295,6 +297,8 @@ class ChainRunner:
     async def _run_once(self) -> None:
         is_rebuild_off = self.config is not None and self.config.rebuild == "no"
         self._read_files()
+        async with self._database_lock:
+            await asyncio.to_thread(check_no_block_is_lost, self.chain)
         config = node_config(self.chain, self.platform)
         self.config = config = replace(config, rebuild="no") if is_rebuild_off else config
         try:
@@ -417,11 +421,11 @@ class ChainRunner:
         collect = None if self.chain.is_carriers_own else self._host.wait_until_routed
         settings = replace(settings, collect=collect, is_admitted=lambda: node.identity.member_id is not None)
         if self.chain.is_carriers_own and self.genesis is not None:
-            self._new_legs = NewLegs(vault, self.genesis, self.chain.carrier.name)
+            self._new_legs = NewLegs(vault, self.genesis)
             settings = replace(
                 settings,
                 price_records=self._new_legs.price,
-                committed_batches=self._host.router.batches.latest.get(self.chain.name, 0),
+                committed_batches=self._host.router.manifests.last_batch,
             )
         agent = Agent(settings, vault)
         try:

@@ -12,11 +12,11 @@ from types import MappingProxyType
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.reconciliation import ItemKind, OpenItem, Size, Worth
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import DAYS_MAX, Calendar, Days, format_day, format_period, runs_of
-from ledgerd.settlement.statements.own_calls import OwnCalls
 
 NAMED_PARTNERS_MAX: Final = 3
 _IF_UNNAMED: Final = "If their CDRs name none, resend them with it, or confirm that such calls are your subscribers'"
@@ -66,6 +66,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "{size}{with_partner} that could not be recorded (dead letters)",
         "Correct and retry or discard them",
         "ledger-agent dead list --spool {spool}",
+    ),
+    "recorded_twice": (
+        "{size}{with_partner} that may have been recorded twice",
+        "Withdraw the duplicates with a correction, then dismiss them under “Rejected” on the start page",
+        "ledger-settle correction withdraw {partner} {period} FILE --reason TEXT",
     ),
     "remainder": (
         "{size}{with_partner} received but not accounted for",

@@ -85,7 +85,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     if router.recent.has_call_before(until_ms, time_ms):
         missing = [calls._replace(is_passing=False) for calls in missing]
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
-    doubts = [*find_moving(moves, missing, time_ms), *unjoined]
+    doubts = [*find_moving(moves, missing, time_ms), *unjoined, *await service.read_router(_find_recorded_copies)]
     if is_period:
         # Only for a period of an account: on the start page, a day that really had no calls would stay a task.
         settled_days = {calls.day for chain in chains for calls in chain.settled}
@@ -141,6 +141,14 @@ async def _find_uncorrected(service: CarrierService, partner: str, from_ms: int,
     return [
         Missing("waiting", partner, move.call.setup_ms, move.call.setup_ms + 1, Size(1, move.billed_seconds))
         for move in unexpected
+    ]
+
+
+def _find_recorded_copies(router: Router) -> list[Missing]:
+    """Return the calls that were recorded before they became possible duplicates. Blocks."""
+    return [
+        Missing("recorded_twice", copy.partner, copy.setup_ms, copy.setup_ms + 1, Size(1, copy.seconds))
+        for copy in router.earlier.delivered.copies.read()
     ]
 
 

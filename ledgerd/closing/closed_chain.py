@@ -32,6 +32,7 @@ from ledgerd.agent.spool.spool import Spool
 from ledgerd.agent.spool_processor import align_spool_with_outbox
 from ledgerd.api.app import make_app
 from ledgerd.api.context import ApiParts
+from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.config.options import Address, NodeConfig
 from ledgerd.node_service.node import Node
@@ -41,9 +42,8 @@ from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_key, read_secret
 from ledgerd.runtime.spool_files import spool_id
-from ledgerd.settlement.calls.call_database import FILE_NAME
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from ledgerd.vault.private_parts import PrivateView
 from ledgerd.vault.vault import Vault
@@ -89,7 +89,7 @@ class ClosedChain:
 
     node: Node
     submit_key: PrivateKey
-    settlement: SettlementClient
+    settlement: SharedAccounts
     partner: str
     folder: Path
     vaults: Sequence[Vault]
@@ -157,7 +157,7 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="ledgerd-closing-")))
         _copy_settlement(files.settlement, folder)
         signer = TransactionSubmitter([Client(url)], submit_key, member_id=member)
-        settlement = SettlementClient(signer, signer, folder, secret)
+        settlement = SharedAccounts(signer, signer, folder, secret)
         settlement.update_reference_keys_with(partner)
         links = tuple(settlement.key_store.read_reference_keys())
         linking = {agent.vault: replace(agent.linking, links=links) for agent in files.agents}

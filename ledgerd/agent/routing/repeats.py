@@ -105,6 +105,8 @@ class RepeatFinder:
         """Return the route of a call that has to do with an earlier one, or the doubt about it; None for any other."""
         (routed, read), vaults = self._calls[index], self.vaults
         finding = self._matcher.find(index)
+        if index in vaults.doubts and not (finding and finding.cdrs):
+            finding = Finding(doubt=vaults.doubts[index])
         interrupted = self._earlier.interrupted.deliveries_of(self._fingerprints[index])
         is_in_vault = index in vaults.recorded or index in vaults.undecided
         if not (finding or interrupted or is_in_vault) or read.call.stream is not None:

@@ -5,11 +5,13 @@ Source: docs/settle/rates.md, "Rules".
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Sequence
+from dataclasses import dataclass, field, fields, replace
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.formats.price_lists import PriceRow
+from ledgerd.billing.terms.partner_terms import PartnerTerms, TermsChange
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Tariff
-from ledgerd.settlement.calls.partner_terms import PartnerTerms, TermsChange
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
 from ledgerd.settlement.messages.rate_notices import (
     AppliedNotice,
@@ -19,14 +21,26 @@ from ledgerd.settlement.messages.rate_notices import (
     apply_notice,
     product_of,
 )
-from ledgerd.settlement.messages.terms import PriceRow
 
 _histories: dict[tuple[str, Tariff, int], list[SentNotice]] = {}
 """The notices by member, tariff and agreement, as they were last applied. A large deck takes seconds, and the terms
 are read again after every message."""
 
 
-def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> PartnerTerms:
+@dataclass(frozen=True, slots=True)
+class TermsWithNotices(PartnerTerms):
+    """The terms of an agreement, whose decks have the valid rate notices applied."""
+
+    notices: Sequence[SentNotice] = field(default=(), compare=False)
+    """Of both carriers, including the void ones."""
+
+
+def notices_of(terms: PartnerTerms) -> Sequence[SentNotice]:
+    """Return the rate notices of an agreement; none if its terms are missing."""
+    return terms.notices if isinstance(terms, TermsWithNotices) else ()
+
+
+def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> TermsWithNotices:
     """Return the terms of an agreement with the valid rate notices of both carriers applied."""
     decks, notices = terms.decks, list[SentNotice]()
     for tariff in sorted({Tariff(terms.partner, INCOMING), Tariff(terms.partner, OUTGOING), *decks}):
@@ -40,7 +54,9 @@ def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> Pa
         for sent in notices
         if not sent.applied.problem
     ]
-    return replace(terms.with_decks(decks), changes=[*terms.changes, *changes], notices=tuple(notices))
+    changed = replace(terms.with_decks(decks), changes=[*terms.changes, *changes])
+    values = {each.name: getattr(changed, each.name) for each in fields(PartnerTerms)}
+    return TermsWithNotices(**values, notices=tuple(notices))
 
 
 def notice_days_of(terms: PartnerTerms) -> int | None:

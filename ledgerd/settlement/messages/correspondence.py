@@ -8,34 +8,25 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple, TypeVar
 
 from ledger.state.agreements import pair_of
+from ledgerd.billing.formats.account_parts import BillingTerms, StatementDetails, statement_salt
+from ledgerd.billing.formats.balance import is_consistent
+from ledgerd.billing.formats.price_lists import PriceConditions, PriceRow, price_list_digest
+from ledgerd.billing.formats.statement import StatementWithSecret, statement_digest
 from ledgerd.rating.periods import DAYS_MAX
-from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.store import Schedule
-from ledgerd.settlement.messages.account_messages import (
-    BillingTerms,
-    OfferStep,
-    ProductDeck,
-    ProductDecks,
-    StatementDetails,
-    billing_digest,
-    products_salt,
-    statement_salt,
-)
-from ledgerd.settlement.messages.balance import is_consistent
+from ledgerd.settlement.messages.agreement_terms import Terms, terms_digest
 from ledgerd.settlement.messages.encrypted_messages import (
     ConditionalPrices,
     MessageContents,
     OfferWithTerms,
     PriceListPart,
-    StatementWithSecret,
 )
-from ledgerd.settlement.messages.statement import statement_digest
-from ledgerd.settlement.messages.terms import (
-    PriceConditions,
-    PriceRow,
-    Terms,
-    price_list_digest,
-    terms_digest,
+from ledgerd.settlement.messages.partner_messages import (
+    OfferStep,
+    ProductDeck,
+    ProductDecks,
+    billing_digest,
+    products_salt,
 )
 
 T = TypeVar("T")
@@ -72,8 +63,7 @@ class Correspondence:
         conditions: conditions of the price lists that have some, by digest of the list.
         details: the lines of statements, by digest of the statement; release 1.0.0 sends none.
         statement_messages: the first message with each statement, by digest.
-        schedule: the rates of an account in the books.
-        rate_steps: the uploads that changed them or were undone, each with the block from which that counts.
+        schedule: in the view of an own account, its rates.
     """
 
     offers: list[ReceivedOffer]
@@ -85,12 +75,6 @@ class Correspondence:
     details: dict[bytes, StatementDetails] = field(default_factory=dict)
     statement_messages: dict[bytes, ReceivedMessage] = field(default_factory=dict)
     schedule: Schedule | None = None
-    rate_steps: Sequence[tuple[int, Upload]] = ()
-
-    @property
-    def is_own_records(self) -> bool:
-        """Whether the account is in the books, so that all messages are our own."""
-        return self.schedule is not None
 
     def account_messages(self, kind: type[T]) -> Iterator[tuple[bytes, ReceivedMessage, T]]:
         """Yield the messages of one kind about the account, each with its id and contents, the earliest first."""

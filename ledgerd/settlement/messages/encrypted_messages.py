@@ -19,7 +19,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-from msgspec import Meta, Raw, msgpack
+from msgspec import Meta
 
 from ledger.codec import U32, Bytes32, Wire, decode, encode
 from ledger.crypto import PrivateKey, hmac_sha256
@@ -27,11 +27,12 @@ from ledger.errors import FieldError, LedgerError
 from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage, Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import Day
-from ledgerd.settlement.messages.account_messages import AccountMessage
+from ledgerd.billing.formats.price_lists import ConditionalPriceRow, PriceConditions, PriceRow
+from ledgerd.billing.formats.statement import StatementWithSecret
+from ledgerd.settlement.messages.agreement_terms import Terms
 from ledgerd.settlement.messages.claims import CallList, Claim, SignedAward, StepComment, split_for_messages
+from ledgerd.settlement.messages.partner_messages import AccountMessage
 from ledgerd.settlement.messages.rate_notices import ProductRateNotice, RateNotice, RatePart
-from ledgerd.settlement.messages.statement import Statement
-from ledgerd.settlement.messages.terms import ConditionalPriceRow, PriceConditions, PriceRow, Terms
 
 SALT_BYTES: Final = 32
 HEAD_BYTES: Final = SALT_BYTES + 32
@@ -72,16 +73,6 @@ class ConditionalPrices(Wire, frozen=True):
     conditions: PriceConditions
     """The conditions of the whole price list, repeated in each part."""
     rows: Annotated[list[ConditionalPriceRow], Meta(min_length=1, max_length=20_000)]
-
-
-class StatementWithSecret(Wire, frozen=True):
-    """A statement, with the secret by which a carrier can prove that a call is part of its totals.
-
-    The salts of the statement's digests are derived from this secret.
-    """
-
-    statement: Statement
-    secret: Bytes32
 
 
 class ReferenceKeyDeletionNotice(Wire, frozen=True):
@@ -213,12 +204,6 @@ def split_price_list(
             priced = [row for row in part if isinstance(row, ConditionalPriceRow)]
             yield MessageContents(conditional=ConditionalPrices(digest, first, conditions, priced))
         first += len(part)
-
-
-def is_price_list_part(encoded: bytes) -> bool:
-    """Return whether encoded ``MessageContents`` are part of a price list, without decoding its rows."""
-    fields = dict(zip(MessageContents.__struct_fields__, msgpack.decode(encoded, type=list[Raw]), strict=True))
-    return any(fields[name] != Raw(_NULL) for name in ("prices", "conditional"))
 
 
 def _key_hash(key: bytes) -> bytes:

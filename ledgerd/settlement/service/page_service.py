@@ -22,28 +22,25 @@ from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.caches import drop_oldest
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.seen_trunks import TrunkList
-from ledgerd.carrier.own_chains import read_own_partner
-from ledgerd.rating.periods import Days, format_period, parse_period_days
-from ledgerd.runtime.clock import now_utc
-from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.accounts.lines import UNREAD_GAP
-from ledgerd.settlement.accounts.views import Account, StatementReview
-from ledgerd.settlement.agreements.rates import (
-    NoticeDetails,
-    describe_notice,
-    list_notices,
-    notice_periods,
-    read_agreements,
-    summarize_notice,
-)
-from ledgerd.settlement.agreements.views import PartnerAgreements, list_agreements
-from ledgerd.settlement.calls.billing_totals import CarrierTotals, line_amounts, read_destination_lines
-from ledgerd.settlement.calls.call_database import DatabaseReader
-from ledgerd.settlement.calls.call_quality import read_call_quality
-from ledgerd.settlement.calls.difference_totals import read_balances_by_partner
-from ledgerd.settlement.calls.disputed_calls import CallFilter
-from ledgerd.settlement.calls.moved_calls import read_moved_records
-from ledgerd.settlement.calls.overview import (
+from ledgerd.billing.accounts.lines import UNREAD_GAP
+from ledgerd.billing.accounts.views import Account, StatementReview
+from ledgerd.billing.legs.agent_queries import AgentQueries
+from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.legs.call_quality import read_call_quality
+from ledgerd.billing.legs.moved_calls import read_moved_records
+from ledgerd.billing.legs.transit_margin import MONTHS_MAX, read_transit_routes
+from ledgerd.billing.service.account_reader import AccountReader
+from ledgerd.billing.service.agent_trunks import assign_trunks, list_trunks
+from ledgerd.billing.service.cdr_export import export_cdrs, read_charged_calls
+from ledgerd.billing.service.proven_statement import write_proven_statement
+from ledgerd.billing.service.statement_files import render_statement_pdf, write_calls_csv
+from ledgerd.billing.statements.account_views import iter_posted_calls, read_account, review_statement
+from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
+from ledgerd.billing.statements.issuer_keys import IssuerKeys
+from ledgerd.billing.statements.period_workbook import render_period_workbook
+from ledgerd.billing.sums.billing_totals import CarrierTotals, line_amounts, read_destination_lines
+from ledgerd.billing.sums.difference_totals import read_balances_by_partner
+from ledgerd.billing.sums.overview import (
     count_outcomes,
     find_call,
     find_calls,
@@ -55,29 +52,38 @@ from ledgerd.settlement.calls.overview import (
     read_top_differences,
     read_unpriced_calls,
 )
-from ledgerd.settlement.calls.transit_margin import MONTHS_MAX, read_transit_routes
+from ledgerd.carrier.own_chains import read_own_partner
+from ledgerd.rating.periods import Days, format_period, parse_period_days
+from ledgerd.runtime.clock import now_utc
+from ledgerd.runtime.logs import get_log
+from ledgerd.settlement.agreements.rates import (
+    NoticeDetails,
+    describe_notice,
+    list_notices,
+    notice_periods,
+    summarize_notice,
+)
+from ledgerd.settlement.agreements.views import PartnerAgreements, list_agreements
+from ledgerd.settlement.calls.disputed_calls import CallFilter
 from ledgerd.settlement.disputes.claim_check import PREVIEW_CALLS, ClaimPreview, compare_claimed_calls, preview_claim
 from ledgerd.settlement.disputes.disputes import REASONS, Dispute, reason_name, summarize_dispute
 from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
+from ledgerd.settlement.disputes.signed_steps import read_signatures
 from ledgerd.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
-from ledgerd.settlement.messages.account_log import Step, step_names
-from ledgerd.settlement.messages.settlement_client import SettlementClient
+from ledgerd.settlement.messages.steps import Step, step_names
 from ledgerd.settlement.service import page_responses as responses
-from ledgerd.settlement.service.account_reader import AccountReader
-from ledgerd.settlement.service.agent_queries import AgentQueries
-from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
-from ledgerd.settlement.service.cdr_export import export_cdrs, read_charged_calls
 from ledgerd.settlement.service.page_agreements import AgreementPages
 from ledgerd.settlement.service.page_errors import NoSuchObject, body_fields, make_error_details
-from ledgerd.settlement.service.page_requests import NO_DAYS, RequestErrorDetails, WebPageRequest, WebPageResponse
+from ledgerd.settlement.service.page_requests import (
+    NO_DAYS,
+    RESPONSE_BYTES_MAX,
+    RequestErrorDetails,
+    WebPageRequest,
+    WebPageResponse,
+)
 from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue, reroute
-from ledgerd.settlement.service.proven_statement import write_proven_statement
 from ledgerd.settlement.service.stated_balances import find_digests, read_stated_balances
-from ledgerd.settlement.service.statement_files import read_signatures, render_statement_pdf, write_calls_csv
-from ledgerd.settlement.statements.account_views import iter_posted_calls, read_account, review_statement
-from ledgerd.settlement.statements.balance_pdf import normalize_name_and_address
-from ledgerd.settlement.statements.issuer_keys import IssuerKeys
-from ledgerd.settlement.statements.period_workbook import render_period_workbook
+from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.vault.call_destinations import CallParties
 
 BALANCE_DAYS: Final = 92
@@ -92,6 +98,8 @@ _REASONS: Final = {reason_name(reason): text for reason, text in REASONS.items()
 CACHED_VIEWS: Final = ("overview", "accounts", "balances", "disputes", "rates", "agreements")
 """The views that open pages request again every few seconds, except a review, whose obstacles must be current."""
 EXPORT_KEEP_S: Final = 3_600
+FILE_BYTES_MAX: Final = RESPONSE_BYTES_MAX * 2 // 3
+"""What fits in a response to the node, which has it in Base64."""
 
 
 class ChainOverview(msgspec.Struct, frozen=True):
@@ -135,7 +143,7 @@ class ResponseCache:
 class DisputeCache:
     """Caches the disputes with all partners for REFRESH_INTERVAL_S, or until one of them changes on the chain."""
 
-    def __init__(self, settlement: SettlementClient) -> None:
+    def __init__(self, settlement: SharedAccounts) -> None:
         self._settlement = settlement
         self._states: dict[str, list[DisputeState]] = {}
         self._read_s = float("-inf")
@@ -168,7 +176,7 @@ class PageService:
     def __init__(
         self,
         tables: DatabaseReader,
-        settlement: SettlementClient,
+        settlement: SharedAccounts,
         folder: Path,
         agents: AgentQueries | None = None,
         govern_key: Path | None = None,
@@ -325,12 +333,12 @@ class PageService:
         return responses.CorrectedCalls([responses.PairedCall(**call) for call in calls])
 
     def _list_rate_notices(self) -> responses.RateNotices:
-        agreements = read_agreements(self._settlement)
+        agreements = self._settlement.list_terms()
         notices = [summarize_notice(notice) for notice in list_notices(agreements)]
         return responses.RateNotices(notices=notices, notice_days=notice_periods(agreements))
 
     def _read_rate_notice(self, request: WebPageRequest) -> NoticeDetails:
-        for notice in list_notices(read_agreements(self._settlement)):
+        for notice in list_notices(self._settlement.list_terms()):
             if notice.sent.id == request.subject:
                 return describe_notice(self._tables, notice, limit=RATE_CHANGES_MAX)
         raise NoSuchObject("rate notice not found")
@@ -396,7 +404,10 @@ class PageService:
         review = self._review(request)
         if request.file == "balance" and review.state != "agreed":
             raise ConfigError("the balance has not been agreed yet", where=f"{request.partner}, {review.period}")
-        return WebPageResponse(file=render_statement_pdf(self._settlement, review, self._read_names(request)))
+        signatures = read_signatures(self._settlement, review)
+        return WebPageResponse(
+            file=render_statement_pdf(self._settlement, review, signatures, self._read_names(request))
+        )
 
     def _read_names(self, request: WebPageRequest) -> dict[str, str]:
         typed = zip((self._settlement.member_id, request.partner), request.names, strict=True)
@@ -405,7 +416,7 @@ class PageService:
     def _export_cdrs(self, request: WebPageRequest) -> bytes:
         charged_by = request.partner if request.calls.direction == "outgoing" else self._settlement.member_id
         calls = read_charged_calls(self._settlement, self._tables, self._review(request), charged_by)
-        return export_cdrs(calls, self._settlement, self._agents, request.partner)
+        return export_cdrs(calls, self._settlement, self._agents, request.partner, bytes_max=FILE_BYTES_MAX)
 
     def _export_calls(self, request: WebPageRequest) -> Path:
         """Write every call of a statement to a file in the folder. The node deletes it; if it gave up, we do later."""

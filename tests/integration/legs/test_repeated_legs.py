@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ledgerd.settlement.calls.duplicates import find_repeats
+from ledgerd.billing.legs.duplicates import find_repeats
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
@@ -23,7 +23,7 @@ def test_a_forked_call_is_billed_once(alpha, monkeypatch, is_recorded_twice):
     alpha.deliver([first], "live")
     alpha.advance(60)
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.settlement.legs.repeated_legs.find_repeats", guard := Mock(wraps=find_repeats))
+        patch.setattr("ledgerd.billing.legs.repeated_legs.find_repeats", guard := Mock(wraps=find_repeats))
         for name in ("is_other_branch", "needs_generation") if is_recorded_twice else ():
             patch.setattr(f"ledgerd.agent.routing.call_matcher.{name}", Mock(return_value=False))
         alpha.post_cdrs(call.cdr() for call in calls)
@@ -53,4 +53,7 @@ def test_copies_that_were_recorded_before_the_evidence_are_listed_until_they_are
     assert act("discard", held) == [recorded]
     with pytest.raises(RefusedError, match="already recorded"):
         act("discard", recorded)
+    with pytest.raises(RefusedError, match="may have been recorded twice"):
+        alpha.close_day()
     assert act("dismiss", recorded) == []
+    assert alpha.close_day() == amounts_of(calls + calls[:2])
