@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ledger.cdr import Leg
 from ledgerd.billing.legs.call_quality import CallQuality, DayQuality, read_call_quality
-from ledgerd.billing.legs.partner_records import _mos_of
+from ledgerd.billing.legs.partner_records import mos_of
 from tests.ledgerd.cdr.captures.impaired_calls import Script, Way, record_of
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier
@@ -23,7 +23,7 @@ def test_each_day_has_the_mean_of_its_own_rated_calls() -> None:
         for place, (record, mos, ms) in enumerate(zip(records, moses, later, strict=True))
     ]
     deaf = record_of(Script(to_caller=Way(outage=(0, 20))).captured()).quality
-    rated[1] = rated[1]._replace(mos_scale=_mos_of(deaf)[1])
+    rated[1] = rated[1]._replace(mos_scale=mos_of(deaf)[1])
     # In two steps: the second one adds to the sums of the first.
     carrier.matching.add_records(rated[:3], 1, MIDNIGHT_MS + 2 * DAY_MS)
     carrier.matching.add_records(rated[3:], 2, MIDNIGHT_MS + 2 * DAY_MS + 1)
