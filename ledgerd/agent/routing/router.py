@@ -119,7 +119,28 @@ class Router(SpoolService):
             reserve_bytes=settings.reserve_bytes,
             on_stored=self._note_stored,
         )
-        self.held, self._seen = HeldCalls(self.vault, table.carrier), SeenTrunks(self.vault)
+        try:
+            self._open_tables(table.carrier)
+        except StoreError:
+            self._close()
+            raise
+        self.examined_by_workers = 0
+        self._workers = LocalWorkers(self._spool, self.plans, self.numbers.evidence)
+        self._position = self._spool.cursor
+        self._oldest_ms: int | None = None
+        self._examine_after: int | None = None
+        """While held calls are examined again, the number of the last one so far."""
+        self._examines_all = False
+        """Whether all held calls are examined, or only those that wait for a chain."""
+        self._examine_due_ms = 0
+        self._examined_table: RoutingTable | None = None
+        self._is_behind = self._is_waiting_for_group = self._has_added_sides = False
+        self.stepping = asyncio.Lock()
+        self.set_routes(table, {})
+
+    def _open_tables(self, carrier: str) -> None:
+        settings = self._settings
+        self.held, self._seen = HeldCalls(self.vault, carrier), SeenTrunks(self.vault)
         self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
         vaults = ChainVaults(
             self.vault, settings.vaults, counted_since_ms=self.held.counted_since_ms, now_ms=settings.now_ms()
@@ -138,19 +159,6 @@ class Router(SpoolService):
         self.plans = WorkPlans(
             settings.adapters.by_kind, settings.times, settings.sensitive.region, self.earlier.delivered.keys
         )
-        self.examined_by_workers = 0
-        self._workers = LocalWorkers(self._spool, self.plans, self.numbers.evidence)
-        self._position = self._spool.cursor
-        self._oldest_ms: int | None = None
-        self._examine_after: int | None = None
-        """While held calls are examined again, the number of the last one so far."""
-        self._examines_all = False
-        """Whether all held calls are examined, or only those that wait for a chain."""
-        self._examine_due_ms = 0
-        self._examined_table: RoutingTable | None = None
-        self._is_behind = self._is_waiting_for_group = self._has_added_sides = False
-        self.stepping = asyncio.Lock()
-        self.set_routes(table, {})
 
     def _note_gap(self, db: sqlite3.Connection) -> None:
         mark_forgotten(

@@ -371,3 +371,17 @@ async def test_unreadable_rates_stop_no_call(tmp_path):
         assert await alpha.settle() == {"beta": ["call"]}
         (side,) = alpha.router.held.count_by_day((0, 10**6), 0).open_sides
         assert (side.problem, side.currency) == ("no_customer", "")
+
+
+async def test_a_router_that_cannot_create_its_tables_releases_its_spool(tmp_path, monkeypatch):
+    def fail(_vault):
+        raise StoreFull("the disk is full")
+
+    settings, table = RouterSettings(tmp_path, bytes(range(32))), RoutingTable("alpha", {})
+    with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.agent.routing.router.ManifestLog", fail)
+        with pytest.raises(StoreFull):
+            Router(settings, table)
+    router = Router(settings, table)
+    assert router.backlog == 0
+    await router.stop()
