@@ -60,7 +60,7 @@ _SCHEMA_NAMES: Final[dict[type, str]] = {
 
 
 def _schema_name(kind: type) -> str:
-    prefix = "Settlement" if kind.__module__.startswith("ledgerd.settlement.") else ""
+    prefix = "Settlement" if kind.__module__.startswith(("ledgerd.billing.", "ledgerd.settlement.")) else ""
     return _SCHEMA_NAMES.get(kind, prefix + kind.__name__)
 
 
