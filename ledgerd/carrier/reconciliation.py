@@ -33,6 +33,7 @@ ItemKind = Literal[
     "no_agreement",
     "unreferenced",
     "dead_letters",
+    "recorded_twice",
     "remainder",
     "no_customer",
     "no_supplier",

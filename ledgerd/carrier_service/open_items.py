@@ -67,6 +67,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Correct and retry or discard them",
         "ledger-agent dead list --spool {spool}",
     ),
+    "recorded_twice": (
+        "{size}{with_partner} that may have been recorded twice",
+        "Withdraw the duplicates with a correction, then dismiss them under “Rejected” on the start page",
+        "ledger-settle correction withdraw {partner} {period} FILE --reason TEXT",
+    ),
     "remainder": (
         "{size}{with_partner} received but not accounted for",
         "Send the CDRs since {day} again; no call is recorded twice",

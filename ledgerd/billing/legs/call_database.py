@@ -397,6 +397,10 @@ class CallDatabase(LocalReader):
 
     def use_legs(self) -> None:
         """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""
+        # Earlier releases kept this index for own accounts too.
+        for suffix in ("", "-wal", "-shm") if self._keys_path else ():
+            with suppress(OSError):
+                Path(f"{self._keys_path}{suffix}").unlink()
         if self.has_legs:
             return
         try:

@@ -29,7 +29,7 @@ from ledgerd.billing.legs.leg_table import append_legs
 from ledgerd.billing.legs.making import BilledCall, LegMaker, warn_of_missing_prices
 from ledgerd.billing.legs.partner_records import ChainEvent, RecordToMatch
 from ledgerd.billing.legs.ported_calls import find_ported_numbers, store_ported_calls
-from ledgerd.billing.legs.repeated_legs import find_repeated_legs
+from ledgerd.billing.legs.repeated_legs import RepeatedLegs
 from ledgerd.billing.legs.rereading import KnownNumber, find_known_numbers, reread_height, select_for_rereading
 from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.runtime.batch_turns import batch_turn
@@ -56,6 +56,7 @@ class LegWriter:
         tables.use_legs()
         self._tables, self._look_up_numbers = tables, look_up_numbers
         self._find_billed, self._find_kept = find_billed, find_kept
+        self._repeated = RepeatedLegs(tables)
         self.maker = LegMaker()
         self.unreadable = set[str]()
 
@@ -98,7 +99,7 @@ class LegWriter:
         tables, legs = self._tables, batch.legs
         last_id, is_rereading = tables.read_position().last_id, reread_height(tables) is not None
         try:
-            duplicates = find_repeated_legs(tables, legs, last_id, time_ms, is_rereading=is_rereading)
+            duplicates = self._repeated.find(legs, is_rereading=is_rereading)
             billed = [leg for index, leg in enumerate(legs) if index not in duplicates]
             with tables.transaction():
                 if legs:
