@@ -24,6 +24,7 @@ KEYS = {
     *("live_bytes_per_record", "archived_bytes_per_record", "archive_records_per_s", "aged_rss_mb", "aged_start_s"),
     "snapshot_join_s",
     *("traffic_view_ms", "traffic_slowest_view_ms", "traffic_view_kb", "traffic_call_us", "traffic_call_bytes"),
+    *("traffic_live_call_us", "traffic_today_ms"),
     *("carrier_calls_per_s", "carrier_call_us", "carrier_cpu_ratio", "carrier_aged_cpu_ratio"),
     *("carrier_bytes_per_call", "carrier_trickle_cpu_ratio", "carrier_trickle_kb_per_call"),
     *("carrier_trickle_bytes_per_call", "carrier_kb_per_call"),
