@@ -14,11 +14,22 @@ from typing import Final
 
 MOVED: Final = {
     "consensus.pending_transactions": "consensus.transaction_pool",
+    "ledgerd.billing.accounts.books": "ledgerd.settlement.accounts.books",
+    "ledgerd.billing.accounts.posting": "ledgerd.settlement.accounts.posting",
+    "ledgerd.billing.formats.price_lists": "ledgerd.settlement.messages.terms",
+    "ledgerd.billing.formats.statement": "ledgerd.settlement.messages.statement",
+    "ledgerd.billing.legs.call_database": "ledgerd.settlement.calls.call_database",
+    "ledgerd.billing.legs.partner_records": "ledgerd.settlement.calls.partner_records",
+    "ledgerd.billing.sums.call_sums": "ledgerd.settlement.calls.call_sums",
+    "ledgerd.billing.sums.day_trees": "ledgerd.settlement.calls.day_trees",
+    "ledgerd.billing.terms.partner_terms": "ledgerd.settlement.calls.partner_terms",
+    "ledgerd.billing.terms.proposed_terms": "ledgerd.settlement.agreements.proposed_terms",
     "ledgerd.config.options": "ledgerd.setup.config",
     "ledgerd.node_service.node": "ledgerd.programs.node",
+    "ledgerd.settlement.messages.agreement_terms": "ledgerd.settlement.messages.terms",
     "ledgerd.setup.free_ports": "ledgerd.setup.cluster",
 }
-"""Current name of a module -> the module of release 1.0.0 that has what the benchmarks import from it."""
+"""Current name of a module -> the module of an earlier release that has what the benchmarks import from it."""
 BORROWED: Final = {"ledger.util.time_units": Path(__file__).parents[2] / "ledger" / "util" / "time_units.py"}
 """Modules with constants only, which are taken from the current checkout."""
 

@@ -67,11 +67,18 @@ def test_a_benchmark_runs(environment, module):
     assert msgspec.json.decode(output, type=list[Figure])
 
 
-def test_benchmarks_of_node_and_agent_can_be_imported_on_the_first_release(environment, tmp_path):
+@pytest.mark.parametrize(
+    ("version", "modules"),
+    [
+        ("1.0.0", "audit_chain, calls, dense, four_nodes, memory, overload, single_posts, single_records, way"),
+        ("1.3.0", "partners, settle_follow, settle_scale, settle_seen, start_page, wholesale, wholesale_partners"),
+    ],
+    ids=["first", "last"],
+)
+def test_benchmarks_can_be_imported_on_an_earlier_release(environment, tmp_path, version, modules):
     """If one cannot, add the module that has moved to benchmarks/moved_modules.py."""
-    release = install_release(RELEASES["1.0.0"], tmp_path)
-    modules = "__main__, audit_chain, calls, dense, four_nodes, memory, overload, single_posts, single_records, way"
-    code = f"from benchmarks import {modules}; import ledgerd; print(ledgerd.__file__)"
+    release = install_release(RELEASES[version], tmp_path)
+    code = f"from benchmarks import __main__, {modules}; import ledgerd; print(ledgerd.__file__)"
     output = run(environment | {"PYTHONPATH": str(SCRIPTS)}, python_of(release), "-P", "-c", code)
     assert Path(output.strip()).is_relative_to(release)
 
