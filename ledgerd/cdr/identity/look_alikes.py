@@ -122,19 +122,27 @@ class LookAlikes:
         ]
 
     def count_near(self, rows: Iterable[Row]) -> Counter[int]:
-        """Return, by likeness, an upper bound of the rows that have ``coinciding`` calls, at a fraction of its cost."""
+        """Return, by likeness, an upper bound of the answered rows whose ``sole`` call has their times."""
         counts = Counter[int]()
         for row in rows:
-            if masks := {_likeness_of(row, call.cdr) for call in self._near(row.cdr, EVERYTHING)} - {0}:
-                counts.update(each for each in LIKENESSES if any(each & mask == each for mask in masks))
+            buckets = self._buckets_near(row.cdr, EVERYTHING)
+            masks = {
+                _likeness_of(row, call.cdr)
+                for respect in (CALLED, CALLER, DURATION)
+                for call in self.answered_like(row, respect)
+                if call.cdr.setup_ms // _BUCKET_MS in buckets or call.cdr.answer_ms // _BUCKET_MS in buckets
+            }
+            counts.update(each for each in LIKENESSES if any(each & mask == each for mask in masks))
         return counts
 
     def _near(self, cdr: Fingerprint, likeness: int) -> Iterable[Call]:
-        by_time, is_answered = self._by_time, cdr.is_answered
+        by_time, is_answered, buckets = self._by_time, cdr.is_answered, self._buckets_near(cdr, likeness)
+        return {id(call): call for bucket in buckets for call in by_time.get((bucket, is_answered), ())}.values()
+
+    def _buckets_near(self, cdr: Fingerprint, likeness: int) -> set[int]:
         is_coarse = cdr.has_whole_minutes or self._has_whole_minutes or (likeness == EVERYTHING and not cdr.ring_s)
         reach = 1 + is_coarse * MINUTE_MS // _BUCKET_MS
-        buckets = {at // _BUCKET_MS + step for at in (cdr.setup_ms, cdr.answer_ms) for step in range(-reach, reach + 1)}
-        return {id(call): call for bucket in buckets for call in by_time.get((bucket, is_answered), ())}.values()
+        return {at // _BUCKET_MS + step for at in (cdr.setup_ms, cdr.answer_ms) for step in range(-reach, reach + 1)}
 
     def take(self, candidates: Sequence[tuple[Row, Sequence[Call]]]) -> dict[int, Counterpart]:
         """Pair rows with free calls, one to one at each side; return the calls by the position of their row."""

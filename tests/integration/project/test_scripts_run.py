@@ -71,7 +71,7 @@ def test_a_benchmark_runs(environment, module):
     ("version", "modules"),
     [
         ("1.0.0", "audit_chain, calls, dense, four_nodes, memory, overload, single_posts, single_records, way"),
-        ("1.3.0", "partners, settle_follow, settle_scale, settle_seen, start_page, wholesale, wholesale_partners"),
+        ("68334170", "partners, settle_follow, settle_scale, settle_seen, start_page, wholesale, wholesale_partners"),
     ],
     ids=["first", "last"],
 )
