@@ -159,6 +159,29 @@ async def test_possible_duplicates_are_recorded_on_request(alpha, page, faults):
     await page.goto("about:blank")
 
 
+async def test_copies_that_are_already_recorded_are_named_and_dismissed(alpha, page, faults):
+    end_ms = now_ms() - DAY_MS
+    for durations in ((100, 200), (300, 400)):
+        alpha.send(
+            [
+                kamailio_cdr(f"{server}-{seconds}", OWN_ADDRESS, ADDRESSES["beta"], talk_s=seconds, end_ms=end_ms)
+                | {"to": "sip:+442079460123@example.net"}
+                for seconds in durations
+                for server in "ab"
+            ]
+        )
+        until(lambda: alpha.owed_to("beta") >= 6)
+    until_equal(lambda: len(alpha.request("GET", "/v1/rejected-calls")["groups"]), 2)
+    await sign_in(alpha, page, faults)
+    task = page.get_by_role("listitem").filter(has_text="These calls may be billed twice")
+    await expect(task).to_contain_text("100 s")
+    await task.get_by_role("button", name="Dismiss").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Dismiss").click()
+    await expect(task).to_have_count(0)
+    until_equal(lambda: alpha.owed_to("beta"), 13)
+    await page.goto("about:blank")
+
+
 async def test_only_new_rows_of_known_days_warn_of_double_billing(alpha, page, faults):
     alpha.declare("out", "beta")
     alpha.run_job(alpha.upload(export({9: 100, 8: 200}, trunk="out")), "import", choices={"timezone": "UTC"})
