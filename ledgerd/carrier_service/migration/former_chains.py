@@ -214,13 +214,15 @@ class FormerChains:
                 host.update_routes()
             async with agent.without_retries():
                 await self._wait_until(lambda: not agent.backlog, "it has calls that are not recorded yet")
-                await run_in_thread(partial(move_account, chain, settlement, follower.tables, agent.vault))
-                await self._retire(runner)
+                try:
+                    await run_in_thread(partial(move_account, chain, settlement, follower.tables, agent.vault))
+                finally:
+                    # A move may fail after its rename, and the service may have stopped the chain by then.
+                    if chain.has_moved:
+                        await self._retire(runner)
         finally:
             if not chain.has_moved:
                 runner.is_moving = False
-            elif not runner.stop.is_set():
-                await self._retire(runner)
             host.routes_changed.set()
 
     async def _retire(self, runner: ChainRunner) -> None:

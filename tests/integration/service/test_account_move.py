@@ -20,6 +20,7 @@ from typer.testing import CliRunner
 
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
 from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier_service.migration.former_chains import FormerChains
 from ledgerd.cli.verify import verify
 from tests.integration.service.billing_model import Call
 from tests.integration.service.test_own_records import BETA, DAYS, GAMMA, OwnAccount, at, billed, deck
@@ -162,8 +163,14 @@ def fill_disk_at_each_step(monkeypatch, is_reported):
     """Fail the first sync of a move, then the second of the next attempt, and so on. Return the failures.
 
     No attempt passes its first sync until the event is set, because a successful move removes the task that reports it.
+    A failure after the rename waits until the service has noticed the move, and has stopped the chain by itself.
     """
     sync, failures, steps = os.fsync, [], count()
+    moving, move = [], FormerChains._move
+
+    async def note_and_move(former, runner):
+        moving[:] = [runner]
+        await move(former, runner)
 
     def sync_or_fail(descriptor):
         nonlocal steps
@@ -171,10 +178,13 @@ def fill_disk_at_each_step(monkeypatch, is_reported):
             if is_reported.is_set():
                 failures.append(descriptor)
             steps = count()
+            if is_within("move_account") and moving[0].chain.has_moved:
+                until(moving[0].stop.is_set)
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         sync(descriptor)
 
     monkeypatch.setattr(os, "fsync", sync_or_fail)
+    monkeypatch.setattr(FormerChains, "_move", note_and_move)
     monkeypatch.setattr("ledgerd.carrier_service.migration.former_chains.RETRY_DELAY_S", 0)
     monkeypatch.setattr("ledgerd.carrier_service.migration.former_chains.STEP_INTERVAL_S", 0.05)
     return failures
