@@ -393,7 +393,9 @@ class CallMatcher:
     def save(self, db: sqlite3.Connection, sightings: Sequence[Sighting]) -> None:
         """Remember CDRs, in the open transaction of ``db``."""
         self._delivered.save(db, sightings, self._shared_ids)
-        for save in self._savers:
+        # They refer to this object, and that cycle would keep the step's calls in memory.
+        savers, self._savers = self._savers, []
+        for save in savers:
             save(db)
 
 

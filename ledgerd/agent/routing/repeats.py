@@ -13,7 +13,7 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import repeat
 
 from msgspec.structs import replace
@@ -78,13 +78,10 @@ class RepeatFinder:
         self._fingerprints = [routed.fingerprint or next(made) for routed, _ in calls]
         self._earlier.interrupted.refresh()
         self._matcher = CallMatcher(
-            delivered, self._ends, [read for _, read in calls], self._fingerprints, self._documents_of
+            delivered, self._ends, [read for _, read in calls], self._fingerprints, partial(_documents_of, calls)
         )
         self._search_vaults()
         return self._matcher.in_order()
-
-    def _documents_of(self, index: int) -> list[bytes]:
-        return [document for _, document in self._calls[index][0].documents]
 
     def _search_vaults(self) -> None:
         wanted = defaultdict[str, dict[int, tuple[ReadCall, Fingerprint]]](dict)
@@ -254,6 +251,10 @@ class RepeatFinder:
                 for index, (routed, _) in enumerate(self._calls)
             )
             self._matcher.save(db, list(filter(None, sightings)))
+
+
+def _documents_of(calls: Sequence[tuple[RoutedCall, ReadCall]], index: int) -> list[bytes]:
+    return [document for _, document in calls[index][0].documents]
 
 
 def _with_trunks(delivery: Delivery, present: Sequence[CallRoute]) -> Delivery:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Sequence
+from itertools import islice, zip_longest
 from typing import Final, TypeVar
 
 from ledger.util.time_units import HOUR_MS
@@ -142,6 +143,18 @@ def spread(items: Sequence[T], count: int) -> list[T]:
     if len(items) <= max(count, 2):
         return list(items)
     return [items[step * (len(items) - 1) // (count - 1)] for step in range(count)]
+
+
+def with_rare_durations(rows: Sequence[Row], count: int) -> list[Row]:
+    """Return at most some answered rows, in their order: the longest, but with as many durations as possible.
+
+    Few other calls have these durations, so the rows are cheap to compare, and seldom resemble a call by chance.
+    """
+    by_duration = defaultdict[int, list[Row]](list)
+    for row in sorted(rows, key=lambda row: -row.cdr.talk_ms):
+        by_duration[row.cdr.talk_ms // 2000].append(row)
+    in_turns = (row for turn in zip_longest(*by_duration.values()) for row in turn if row is not None)
+    return sorted(islice(in_turns, count), key=lambda row: row.position)
 
 
 def _between(slots: Sequence[int], slot: int, before: int, after: int) -> Sequence[int]:

@@ -20,7 +20,7 @@ from ledgerd.agent.routing.doubts.doubtful_cdrs import Suspect
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.known_overlaps import MATCHING, Alignment, Budget, Overlap, Suspicions
 from ledgerd.agent.routing.nearby_calls import NearbyCalls
-from ledgerd.agent.routing.overlaps.call_search import CallSearch, spread
+from ledgerd.agent.routing.overlaps.call_search import CallSearch, spread, with_rare_durations
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
 from ledgerd.agent.routing.overlaps.match_check import Match, MatchCheck
 from ledgerd.agent.routing.sightings import Sighting
@@ -51,8 +51,9 @@ from ledgerd.cdr.identity.look_alikes import (
 from ledgerd.cdr.identity.overlap_evidence import FULL_WEIGHT, WITNESSES_MIN, Tally, find_stray_copies, is_large_share
 from ledgerd.cdr.identity.same_call import Verdict
 
-_SAMPLE_ROWS: Final = 100
-"""How many rows test a proposed shift. Twice as many test whether sources overlap at the same times."""
+_SAMPLE_ROWS: Final = 200
+"""How many rows test whether sources overlap at the same times; the next, how many test a proposed shift."""
+_SHIFT_SAMPLE_ROWS: Final = 60
 _TALLY_ROWS: Final = 50
 """After so many rows, evidence that has not sufficed is dropped."""
 _SUSPICIONS_MAX: Final = 6
@@ -343,8 +344,8 @@ def _promising(calls: LookAlikes, rows: Sequence[Row]) -> list[int]:
 def _sample_of(rows: Sequence[Row], shift_ms: int) -> list[Row]:
     """Return the rows that test an alignment. One without a called number can be doubtful by itself."""
     if shift_ms:
-        return spread(rows, _SAMPLE_ROWS)
+        return with_rare_durations(rows, _SHIFT_SAMPLE_ROWS)
     return [
-        *spread([row for row in rows if row.cdr.called], 2 * _SAMPLE_ROWS),
+        *spread([row for row in rows if row.cdr.called], _SAMPLE_ROWS),
         *(row for row in rows if not row.cdr.called),
     ]
