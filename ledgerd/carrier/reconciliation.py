@@ -44,6 +44,7 @@ ItemKind = Literal[
     "silent_days",
     "unread_messages",
     "expired_messages",
+    "uncommitted_messages",
 ]
 
 
@@ -128,6 +129,8 @@ class PartitionProgress(msgspec.Struct, frozen=True):
     end_offset: int
     reader: str
     """The worker that reads it, or the carrier's name if the service does; empty if nobody does."""
+    uncommitted: int = 0
+    """The messages after ``end_offset``, which cannot be read until a producer ends its transaction."""
 
     @property
     def unread(self) -> int:
@@ -144,6 +147,8 @@ class TopicProgress(msgspec.Struct, frozen=True):
     """The messages that the brokers deleted before they were read."""
     error: str
     """Why the end offsets are unknown or out of date; empty if they are current."""
+    was_replaced: bool = False
+    """It was recreated or truncated, perhaps with unread messages."""
 
 
 class Reconciliation(msgspec.Struct, frozen=True):

@@ -31,7 +31,7 @@ def examine_worker(home: Path, timeout_s: float) -> Iterator[Finding]:
     """Yield whether a worker's machine can use its service and its topics."""
     # These load the whole agent.
     from ledgerd.agent.building.settings_copies import deserialize_settings
-    from ledgerd.kafka.clients import read_offset_ranges
+    from ledgerd.kafka.clients import read_partition_states
     from ledgerd.workers.connection import ask_service
     from ledgerd.workers.enrolment import read_service_link
     from ledgerd.workers.messages import Heartbeat, News
@@ -41,7 +41,7 @@ def examine_worker(home: Path, timeout_s: float) -> Iterator[Finding]:
         news = ask_service(link, Heartbeat(is_check=True), News)
         yield good("worker", news.worker, f"the service at {link.endpoint} accepts this worker")
         for topic, _ in deserialize_settings(news.settings).topics:
-            partitions = asyncio.run(read_offset_ranges(topic.address, link.kafka_file, timeout_s))
+            partitions = asyncio.run(read_partition_states(topic.address, link.kafka_file, timeout_s))
             yield good("worker", news.worker, f"{topic.address} has {format_count(len(partitions), 'partition')}")
     except LedgerError as error:
         yield bad("worker", str(error.where), error.summary(), str(error.hint) or "Fix the cause; the worker retries")

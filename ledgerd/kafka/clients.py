@@ -18,6 +18,7 @@ from typing import Any, Final, Protocol
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.client.tls import incomplete_certificate_hint
 from ledgerd.kafka.client_properties import ClientProperties, read_client_properties
+from ledgerd.kafka.partition_states import PartitionState, TopicState
 from ledgerd.kafka.topic_address import TopicAddress
 
 CLIENT_NAME: Final = "ledgerd"
@@ -83,7 +84,9 @@ async def wait_for_answer(request: Awaitable[Any]) -> Any:
         return await request
 
 
-def make_consumer(address: TopicAddress, client_file: Path | None, group: str | None) -> Consumer:
+def make_consumer(
+    address: TopicAddress, client_file: Path | None, group: str | None, *, sees_uncommitted: bool = False
+) -> Consumer:
     """Return a consumer in the consumer group ``group``, or in none, without automatic commits. Raises ConfigError."""
     aiokafka, client = import_aiokafka(), read_client_properties(client_file)
     consumer: Consumer = aiokafka.AIOKafkaConsumer(
@@ -94,7 +97,7 @@ def make_consumer(address: TopicAddress, client_file: Path | None, group: str | 
         # If the messages at the last position were deleted, raise an error instead of skipping them silently.
         auto_offset_reset="none",
         # Skip messages of transactions that a producer has aborted.
-        isolation_level="read_committed",
+        isolation_level="read_uncommitted" if sees_uncommitted else "read_committed",
         fetch_max_bytes=FETCH_BYTES_MAX,
         max_poll_interval_ms=POLL_INTERVAL_MS_MAX,
         session_timeout_ms=SESSION_TIMEOUT_MS,
@@ -307,10 +310,10 @@ ASSIGNMENT_CHECK_S: Final = 0.05
 
 @asynccontextmanager
 async def _whole_topic(
-    address: TopicAddress, client_file: Path | None, timeout_s: float
+    address: TopicAddress, client_file: Path | None, timeout_s: float, *, sees_uncommitted: bool = False
 ) -> AsyncIterator[tuple[Consumer, list[Partition]]]:
     """Yield a new consumer without a group, and all partitions of a topic. Raises LedgerError."""
-    consumer = make_consumer(address, client_file, None)
+    consumer = make_consumer(address, client_file, None, sees_uncommitted=sees_uncommitted)
     try:
         async with asyncio.timeout(timeout_s):
             await consumer.start()
@@ -346,8 +349,19 @@ async def _read_partitions(consumer: Any, partitions: Sequence[Any], count: int)
     return found
 
 
-async def read_offset_ranges(address: TopicAddress, client_file: Path | None, timeout_s: float) -> dict[int, range]:
-    """Return the offsets of the messages that can be read in each partition. Raises LedgerError."""
+async def read_partition_states(address: TopicAddress, client_file: Path | None, timeout_s: float) -> TopicState:
+    """Return the offsets of each partition. Raises LedgerError."""
     async with _whole_topic(address, client_file, timeout_s) as (consumer, partitions):
-        first, end = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
-        return {each.partition: range(first[each], end[each]) for each in partitions}
+        readable_ends = await consumer.end_offsets(partitions)
+    async with _whole_topic(address, client_file, timeout_s, sees_uncommitted=True) as (consumer, _):
+        starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+        oldest = await consumer.offsets_for_times(dict.fromkeys(partitions, 0))
+    return {
+        each.partition: PartitionState(
+            start=starts[each],
+            readable_end=max(starts[each], min(readable_ends[each], ends[each])),
+            end=ends[each],
+            oldest=oldest[each] and (oldest[each].offset, oldest[each].timestamp or 0),
+        )
+        for each in partitions
+    }

@@ -15,7 +15,7 @@ from ledger.util.time_units import HOUR_MS
 
 GAP_FILE: Final = "resend"
 EXPIRED_SUFFIX: Final = ".expired.json"
-"""Of the file in ``watch`` that counts the messages which a topic deleted before they were read."""
+"""Of the files in ``watch`` that record messages which a topic deleted before they were read."""
 
 
 class SpoolGap(msgspec.Struct, frozen=True):

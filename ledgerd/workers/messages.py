@@ -72,6 +72,8 @@ class OffsetReport(msgspec.Struct, frozen=True, tag=True):
     offsets: Offsets
     is_after_deletion: bool = False
     """The brokers no longer have any earlier messages, whether or not these were read."""
+    resets: int = 0
+    """As in ``StoredOffsets`` when the reader joined its group. If it differs now, the offsets are ignored."""
 
 
 class StoredOffsets(msgspec.Struct, frozen=True):
@@ -80,6 +82,8 @@ class StoredOffsets(msgspec.Struct, frozen=True):
     offsets: Offsets
     reread_from_ms: int | None
     """After a restore, where a partition without an offset starts."""
+    resets: int
+    """How often in this session the topic was found to be replaced."""
 
 
 Request = Heartbeat | CdrBatch | OffsetReport

@@ -27,6 +27,14 @@ def find_missing_messages(progress: TopicProgress) -> Iterator[OpenItem]:
             else "Check that the workers, or the service itself, are reading it"
         )
         yield _item("unread_messages", unread, text, remedy, "" if is_being_read else "ledgerctl doctor")
+    if uncommitted := sum(each.uncommitted for each in progress.partitions):
+        text = f"{format_count(uncommitted, 'message')} in or behind an open transaction in {topic}"
+        remedy = "Retry when its producer has ended the transaction, or Kafka has aborted it"
+        yield _item("uncommitted_messages", uncommitted, text, remedy, "")
+    if progress.was_replaced:
+        text = f"an unknown number of messages that were lost when {topic} was recreated or truncated"
+        remedy = "Send the CDRs from before that again, and then confirm that"
+        yield _item("expired_messages", 1, text, remedy, "ledgerctl resent")
     if progress.expired:
         text = f"{format_count(progress.expired, 'message')} that expired unread in {topic}"
         remedy = "Send the CDRs of the outage again, and then confirm that"

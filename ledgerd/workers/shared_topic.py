@@ -6,18 +6,19 @@ Source: docs/operate/workers.md, "Offsets and closing".
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from ledger.errors import LedgerError
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, TopicSettings
 from ledgerd.agent.routing.router import Router
 from ledgerd.carrier.reconciliation import PartitionProgress, TopicProgress
 from ledgerd.cdr.platforms.base import Adapter
-from ledgerd.kafka.clients import KafkaRequestFailed, make_consumer, read_offset_ranges
+from ledgerd.kafka.clients import KafkaRequestFailed, make_consumer, read_partition_states
+from ledgerd.kafka.partition_states import TopicState
 from ledgerd.runtime.clock import steady_ms
 from ledgerd.workers.messages import SILENT_MS
 from ledgerd.workers.offsets import ReportedOffsets, SpoolOffsets
@@ -28,13 +29,6 @@ BROKER_TIMEOUT_S: Final = 5.0
 CATCH_UP_S: Final = 3.0
 """How long a check waits for the readers, which report their offsets every second."""
 POLL_S: Final = 0.05
-
-
-class _Sample(NamedTuple):
-    """The messages that the brokers had at one time, and the service's offsets just before."""
-
-    ranges: Mapping[int, range]
-    stored: Mapping[int, int]
 
 
 class SharedTopic:
@@ -62,7 +56,8 @@ class SharedTopic:
         )
         self.name, self.counters = settings.name, self._reader.counters
         self._kafka_config, self._has_workers = kafka_config, has_workers
-        self._latest = self._previous = _Sample({}, {})
+        self._latest: TopicState = {}
+        self._previous: TopicState = {}
         self._error, self._opened_ms = "", steady_ms()
         self._sampling: asyncio.Task[None] | None = None
 
@@ -97,12 +92,12 @@ class SharedTopic:
     async def check_progress(self) -> TopicProgress:
         """Return the progress with all present messages, after giving the readers a moment. Raises StoreError."""
         sample = self._latest if self._error else await self._sample()
-        behind = [each for each in self._partitions(sample) if each.unread]
+        behind = [each for each in self._partitions(sample) if each.unread or each.uncommitted]
         if self._error or not behind or not all(each.reader for each in behind):
             return self._progress(sample)
         with suppress(TimeoutError):
             async with asyncio.timeout(CATCH_UP_S):
-                while any(each.unread for each in self._partitions(sample)):  # noqa: ASYNC110 - any reader may report
+                while any(each.unread or each.uncommitted for each in self._partitions(sample)):  # noqa: ASYNC110 - any reader may report
                     await asyncio.sleep(POLL_S)
         return self._progress(sample)
 
@@ -112,26 +107,31 @@ class SharedTopic:
             self._latest = await self._sample()
             await asyncio.sleep(SAMPLE_S)
 
-    async def _sample(self) -> _Sample:
+    async def _sample(self) -> TopicState:
         """Ask the brokers. If that fails, note why, and return the latest sample."""
-        stored = self.offsets.stored
+        known = self.offsets.known
         try:
-            ranges = await read_offset_ranges(self.settings.address, self._kafka_config, BROKER_TIMEOUT_S)
+            state = await read_partition_states(self.settings.address, self._kafka_config, BROKER_TIMEOUT_S)
+            await self.offsets.compare(known, state)
         except Exception as error:  # noqa: BLE001 - whatever the library raises, the offsets are unknown
             self._error = error.what if isinstance(error, LedgerError) else f"internal error: {type(error).__name__}"
             return self._latest
         self._error = ""
-        return _Sample(ranges, stored)
+        return state
 
-    def _partitions(self, sample: _Sample) -> list[PartitionProgress]:
+    def _partitions(self, sample: TopicState) -> list[PartitionProgress]:
         readers, partitions = self.offsets.readers, []
-        for number, messages in sample.ranges.items():
-            stored = self.offsets.stored.get(number, messages.start)
-            was_recreated = stored > messages.stop and stored == sample.stored.get(number)
-            offset = messages.start if was_recreated else stored
-            partitions.append(PartitionProgress(number, offset, max(offset, messages.stop), readers.get(number, "")))
+        for number, state in sample.items():
+            offset = self.offsets.stored.get(number, state.start)
+            end = max(offset, state.readable_end)
+            partitions.append(PartitionProgress(number, offset, end, readers.get(number, ""), max(state.end - end, 0)))
         return partitions
 
-    def _progress(self, sample: _Sample) -> TopicProgress:
-        topic = self.settings.address.topic
-        return TopicProgress(topic, self._partitions(sample), self.offsets.count_expired(), self._error)
+    def _progress(self, sample: TopicState) -> TopicProgress:
+        return TopicProgress(
+            topic=self.settings.address.topic,
+            partitions=self._partitions(sample),
+            expired=self.offsets.count_expired(),
+            error=self._error,
+            was_replaced=self.offsets.was_replaced,
+        )

@@ -123,6 +123,15 @@ class KafkaBroker:
         finally:
             await admin.close()
 
+    async def administer(self, method: str, *arguments: object) -> None:
+        """Call a method of aiokafka's administration client."""
+        admin = AIOKafkaAdminClient(bootstrap_servers=self.address)
+        await admin.start()
+        try:
+            await getattr(admin, method)(*arguments)
+        finally:
+            await admin.close()
+
     async def put(self, topic: str, values: Sequence[bytes | None], *, codec: str | None = None) -> None:
         """Hand messages in; all are there on return."""
         producer = AIOKafkaProducer(bootstrap_servers=self.address, compression_type=codec, linger_ms=5)

@@ -15,15 +15,22 @@ import msgspec
 from ledger.storage.durable_files import store_error_of
 from ledgerd.agent.intake.position_file import PositionFile
 from ledgerd.kafka.clients import Consumer, Partition, wait_for_answer
+from ledgerd.kafka.partition_states import PartitionState
 from ledgerd.runtime.spool_gap import reread_from_ms
 
 
-class OffsetsFile(msgspec.Struct, frozen=True):
+class OffsetsFile(msgspec.Struct, frozen=True, omit_defaults=True):
     """The offset in each partition up to which the spool has all messages."""
 
     topic: str
     group: str
     offsets: dict[int, int]
+    partitions: dict[int, PartitionState] = {}
+    """As a carrier's service last saw them."""
+
+
+class OffsetsReset(Exception):
+    """The store has gone back to the beginning of the topic, so its readers have to join their group again."""
 
 
 def offsets_file(directory: Path, name: str) -> PositionFile[OffsetsFile]:
@@ -32,7 +39,7 @@ def offsets_file(directory: Path, name: str) -> PositionFile[OffsetsFile]:
 
 
 class OffsetStore(Protocol):
-    """Knows how far each partition is in the spool. Methods raise LedgerError."""
+    """Knows how far each partition is in the spool. Methods raise LedgerError, and all but ``load`` OffsetsReset."""
 
     async def load(self) -> None:
         """Prepare for joining the consumer group."""

@@ -20,7 +20,7 @@ import structlog
 from ledger.errors import ConfigError, EncodingError, LedgerError, StoreError
 from ledgerd.agent.intake.intake import BATCH_RECORDS, TIME_SLICE_S
 from ledgerd.agent.intake.kafka_messages import MessageReader
-from ledgerd.agent.intake.kafka_offsets import OffsetStore
+from ledgerd.agent.intake.kafka_offsets import OffsetsReset, OffsetStore
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters, check_options
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.kafka.clients import (
@@ -152,6 +152,8 @@ class KafkaTopicReader:
             await self._update_positions(consumer)
             if time.monotonic() - self._committed_s >= COMMIT_S:
                 await self._commit()
+        except OffsetsReset:
+            await self._leave()
         except StoreError:
             if self._consumer is not None:
                 await self._leave_if_disk_is_full()

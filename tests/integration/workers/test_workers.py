@@ -14,8 +14,8 @@ from datetime import timedelta
 from functools import partial
 
 import pytest
-from aiokafka import TopicPartition
-from aiokafka.admin import AIOKafkaAdminClient, RecordsToDelete
+from aiokafka import AIOKafkaProducer, TopicPartition
+from aiokafka.admin import NewPartitions, RecordsToDelete
 from harness.kafka_broker import ROOT, KafkaBroker, why_no_broker
 from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks, first_terms
 from harness.reference_carrier.model import Model
@@ -25,11 +25,14 @@ from harness.warm_start import start_program
 from msgspec.structs import replace
 
 from ledger.errors import PeerError
+from ledgerd.agent.intake.kafka_topic import parse_topic_settings
 from ledgerd.carrier.directory import ChainKeys
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.workers.connection import ask_service
 from ledgerd.workers.enrolment import read_service_link
 from ledgerd.workers.messages import Heartbeat, News, OffsetReport, StoredOffsets
+from ledgerd.workers.open_items import find_missing_messages
+from ledgerd.workers.shared_topic import SharedTopic
 from tests.integration.documented_commands import blocks_of
 from tests.integration.service.test_reference_carrier import TODAY, check_accounts
 from tests.integration.service.whole_way_kit import (
@@ -41,6 +44,8 @@ from tests.integration.service.whole_way_kit import (
     until_equal,
 )
 from tests.integration.standby.kit import ServiceWithStandby, ledgerctl_output
+from tests.ledgerd.agent.routing.test_router import Installation
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker()), pytest.mark.xdist_group("workers")]
 LAST_DAY = TODAY - timedelta(3)
@@ -93,10 +98,8 @@ class Workers(ExitStack):
         asyncio.run(self.broker.put(self.topic, [json.dumps(cdr).encode() for cdr in cdrs]))
 
     async def expire_all(self):
-        admin = AIOKafkaAdminClient(bootstrap_servers=self.broker.address)
-        await admin.start()
-        await admin.delete_records({TopicPartition(self.topic, number): RecordsToDelete(-1) for number in range(2)})
-        await admin.close()
+        partitions = [TopicPartition(self.topic, number) for number in range(2)]
+        await self.broker.administer("delete_records", dict.fromkeys(partitions, RecordsToDelete(-1)))
 
 
 def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, broker):
@@ -203,6 +206,41 @@ def test_no_message_is_missed_silently_after_a_restore_an_outage_or_expiry(tmp_p
         assert alpha.request("POST", path, {"number": number})["records"]
         alpha.command("erase", number, "--reason", "request")
         assert alpha.request("POST", path, {"number": number})["records"] == []
+
+
+async def test_a_new_partition_an_open_transaction_and_a_recreated_topic_are_reported(tmp_path, broker):
+    settings = parse_topic_settings("cdrs", {"source": "kamailio", "topic": f"kafka://{broker.address}/gaps"})
+
+    async def wait_for(expected):
+        """Start the service's side anew, and ask it until the brokers have applied the last change."""
+        adapter = alpha.router.adapters.by_name["kamailio"]
+        topic = SharedTopic(settings, adapter, alpha.router, kafka_config=None, has_workers=lambda: True)
+        async with asyncio.timeout(WAIT_S):
+            while True:
+                items = find_missing_messages(await topic.check_progress())
+                if sorted((item.kind, item.size.calls) for item in items) == expected:
+                    return
+
+    await broker.make_topic("gaps")
+    await broker.put("gaps", [b"{}"] * 4)
+    async with Installation(tmp_path) as alpha:
+        await wait_for([("unread_messages", 4)])
+        await broker.administer("create_partitions", {"gaps": NewPartitions(2)})
+        async with AIOKafkaProducer(bootstrap_servers=broker.address, transactional_id="gaps") as producer:
+            async with asyncio.timeout(WAIT_S):
+                while len(await producer.partitions_for("gaps")) < 2:
+                    await producer.client.force_metadata_update()
+            async with producer.transaction():
+                for _ in range(5):
+                    await producer.send_and_wait("gaps", b"{}", partition=1)
+            await broker.administer("delete_records", {TopicPartition("gaps", 1): RecordsToDelete(3)})
+            async with producer.transaction():
+                await producer.send_and_wait("gaps", b"{}", partition=0)
+                # The end of a transaction has an offset too.
+                await wait_for([("expired_messages", 3), ("uncommitted_messages", 1), ("unread_messages", 4 + 3)])
+        await broker.administer("delete_topics", ["gaps"])
+        await broker.make_topic("gaps", 2)
+        await wait_for([("expired_messages", 1), ("expired_messages", 3)])
 
 
 def test_the_standby_takes_over_with_the_workers(tmp_path, monkeypatch, broker):

@@ -1,6 +1,7 @@
 """A closing sees every message that the topic had when it began."""
 
 from ledgerd.agent.intake.kafka_topic import parse_topic_settings
+from ledgerd.kafka.partition_states import PartitionState
 from ledgerd.workers.hub import WorkerHub
 from tests.ledgerd.agent.routing.test_router import Installation
 
@@ -8,10 +9,10 @@ from tests.ledgerd.agent.routing.test_router import Installation
 async def test_a_closing_does_not_reuse_the_check_of_one_that_is_still_running(tmp_path, monkeypatch):
     ends = iter([0, 5])
 
-    async def read_offset_ranges(*_):
-        return {0: range(next(ends))}
+    async def read_partition_states(*_):
+        return {0: PartitionState(0, end := next(ends), end)}
 
-    monkeypatch.setattr("ledgerd.workers.shared_topic.read_offset_ranges", read_offset_ranges)
+    monkeypatch.setattr("ledgerd.workers.shared_topic.read_partition_states", read_partition_states)
     settings = parse_topic_settings("cdrs", {"source": "kamailio", "topic": "kafka://127.0.0.1/cdrs"})
     async with Installation(tmp_path) as alpha:
         hub = WorkerHub(tmp_path, alpha.router, None)
