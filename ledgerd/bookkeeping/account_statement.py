@@ -41,6 +41,7 @@ def make_statement(books: CarrierBooks, partner: str, currency: str, days: Days)
 
 
 def _make_line(books: CarrierBooks, movement: Movement, balance: int) -> AccountLine:
+    is_in_force = movement.id in books.entries and movement.id not in books.reversals
     return AccountLine(
         id=movement.id,
         date=format_day(movement.effective_day),
@@ -52,7 +53,7 @@ def _make_line(books: CarrierBooks, movement: Movement, balance: int) -> Account
         credit=format_money(max(-movement.amount, 0), movement.currency),
         balance=format_money(balance, movement.currency),
         recorded_by=movement.actor,
-        is_reversible=movement.id in books.entries and movement.id not in books.reversals,
+        is_reversible=is_in_force and movement.type != "invoice_offset",
     )
 
 

@@ -24,7 +24,16 @@ from ledgerd.bookkeeping.requests import (
 )
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.money import AMOUNT
-from ledgerd.rating.periods import EPOCH, PERIOD, Days, format_day, format_period, overlaps, parse_period_days
+from ledgerd.rating.periods import (
+    EPOCH,
+    PERIOD,
+    Days,
+    format_day,
+    format_period,
+    is_within,
+    overlaps,
+    parse_period_days,
+)
 
 _HOLD_BACK: Final = Setting("hold_back")
 _CREDITOR: Final = Setting("creditor")
@@ -101,10 +110,6 @@ def _period_of(request: EntryRequest, day: int) -> Days | None:
     if days[0] < (FIRST_DATE - EPOCH).days:
         raise ConfigError(f"the period is before {FIRST_DATE}", where=PERIOD)
     return days
-
-
-def _is_within(inner: Days, outer: Days) -> bool:
-    return outer[0] <= inner[0] and inner[1] <= outer[1]
 
 
 class _Adjuster:
@@ -196,14 +201,16 @@ class _Adjuster:
 
     def _booked_cost(self, days: Days) -> int:
         """Return the calls and fees that we have booked in the supplier's favour for some closed days."""
-        periods = [period for period in self._periods if _is_within(period.days, days)]
+        periods = [period for period in self._periods if is_within(period.days, days)]
         closed_days = sum(period.days[1] - period.days[0] + 1 for period in periods)
         if closed_days < days[1] - days[0] + 1:
             problem = f"{format_period(days)} does not consist of agreed or closed periods"
             raise ConfigError(problem, where=PERIOD, hint="Close the period first")
         fees = (entry for entry in self._entries if (entry.kind, entry.creditor) == ("fee", "partner"))
         for_fees = sum(fee.face_amount for fee in fees if days[0] <= fee.periods[0][1] <= days[1])
-        return sum(period.cost for period in periods) + for_fees
+        offsets = (entry for entry in self._entries if entry.kind == "invoice_offset")
+        invoiced_earlier = sum(offset.amount for offset in offsets if is_within(offset.periods[0], days))
+        return sum(period.cost for period in periods) + for_fees - invoiced_earlier
 
     def _release(self, days: Days) -> _Effect:
         amount = self._amount_up_to(self._balances.held.get((self._account, days), 0), "held back for this period")
@@ -222,13 +229,15 @@ def _invoice_that_replaced(books: CarrierBooks, entry: Entry) -> Entry | None:
     later_entries = books.entries_in_force[books.entries_in_force.index(entry) :]
     invoices = accepted_invoices(later_entries, AccountKey(entry.partner, entry.currency))
     _, fee_day = entry.periods[0]
-    return next((invoice for invoice in invoices if _is_within((fee_day, fee_day), invoice.periods[0])), None)
+    return next((invoice for invoice in invoices if is_within((fee_day, fee_day), invoice.periods[0])), None)
 
 
 def make_reversal(books: CarrierBooks, entry: Entry, reason: str, author: Author) -> list[Reversal]:
     """Return the reversal of an entry, or nothing if it was reversed before. Raises ConfigError."""
     if entry.id in books.reversals:
         return []
+    if entry.kind == "invoice_offset":
+        raise ConfigError("this entry follows from an accepted invoice", hint="Reverse that invoice instead")
     if entry.kind == "invoice":
         key = AccountKey(entry.partner, entry.currency), entry.periods[0]
         if compute_balances(books, author.today).held.get(key, 0) != entry.held:

@@ -13,6 +13,13 @@ FINAL_PERIODS_FILE: Final = "final-periods.json"
 OpenState = Literal["running", "due", "sent", "received", "adjustments", "difference", "claim"]
 
 
+class EarlierCost(msgspec.Struct, frozen=True):
+    """What a statement adds to the partner's charges for the calls of an earlier period."""
+
+    days: Days
+    amount: int
+
+
 class BilledPeriod(msgspec.Struct, frozen=True):
     """What an agreed or closed period bills in one currency."""
 
@@ -28,6 +35,8 @@ class BilledPeriod(msgspec.Struct, frozen=True):
     """The day on which another statement took its place."""
     actor: str = ""
     """Who signed or closed it for us; empty if that was not recorded."""
+    earlier_costs: tuple[EarlierCost, ...] = ()
+    """They are part of ``cost``. Release 1.3 did not store them."""
 
 
 class OpenAmount(msgspec.Struct, frozen=True):

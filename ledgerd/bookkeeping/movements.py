@@ -15,11 +15,14 @@ Group = Literal["opening", "charges", "notes", "payments"]
 _GROUPS: Final[dict[str, Group]] = {
     "opening_balance": "opening", "fee": "charges", "invoice": "charges", "release": "charges", "credit_note": "notes",
     "debit_note": "notes", "write_off": "notes", "bank_charge": "notes", "payment": "payments",
+    "invoice_offset": "charges",
 }  # fmt: skip
 _FIXED_ROLES: Final[dict[str, AccountRole]] = {
     "payment": "bank", "opening_balance": "opening", "write_off": "write_offs", "bank_charge": "bank_charges",
 }  # fmt: skip
-_TITLES: Final = {"write_off": "Write-off", "release": "Held amount released"}
+_TITLES: Final = {
+    "write_off": "Write-off", "release": "Held amount released", "invoice_offset": "Already in an accepted invoice",
+}  # fmt: skip
 
 
 class Movement(NamedTuple):

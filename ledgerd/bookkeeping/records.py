@@ -9,9 +9,13 @@ import msgspec
 from ledgerd.rating.periods import Days
 
 EntryKind = Literal[
-    "payment", "credit_note", "debit_note", "fee", "opening_balance", "write_off", "bank_charge", "invoice", "release"
-]
-"""``invoice``: what a supplier's accepted invoice adds to our own figure. ``release``: we concede a held amount."""
+    "payment", "credit_note", "debit_note", "fee", "opening_balance", "write_off", "bank_charge", "invoice", "release",
+    "invoice_offset",
+]  # fmt: skip
+"""``invoice``: what a supplier's accepted invoice adds to our own figure. ``release``: we concede a held amount.
+
+``invoice_offset``: the part of a period's cost that the invoice for an earlier period has already charged.
+"""
 Party = Literal["us", "partner"]
 AccountRole = Literal[
     "partner", "bank", "revenue", "cost", "fee_revenue", "fee_cost", "write_offs", "bank_charges", "opening"

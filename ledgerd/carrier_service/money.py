@@ -21,6 +21,7 @@ from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.facts import FINAL_PERIODS_FILE, AccountFacts, BilledPeriod, OpenAmount
+from ledgerd.bookkeeping.invoice_offsets import due_offsets
 from ledgerd.bookkeeping.monthly_fees import due_fees
 from ledgerd.bookkeeping.positions import find_tasks, sum_days, sum_positions
 from ledgerd.bookkeeping.views import MoneyOverview, MoneyProblem
@@ -124,9 +125,9 @@ class MoneyKeeper:
         agreed = {currency for account in accounts if account.partner == partner for currency in account.currencies}
         return sorted(agreed | self.books.read().currencies(partner))
 
-    def book_fees(self) -> CarrierBooks:
-        """Book the monthly fees of the months that have ended, and return the books. Raises StoreError."""
-        return self.books.append(lambda books: due_fees(books, now_ms() // DAY_MS))
+    def book_due_entries(self) -> CarrierBooks:
+        """Book the monthly fees and the offsets of invoices that are due, and return the books. Raises StoreError."""
+        return self.books.append(lambda books: [*due_fees(books, now_ms() // DAY_MS), *due_offsets(books, now_ms())])
 
     async def read_accounts(self, chain: str) -> list[AccountFacts] | None:
         """Return the current accounts of one chain; None if it is not running."""
@@ -149,7 +150,7 @@ class MoneyKeeper:
             for task in (await asyncio.wait(self._tasks.values(), timeout=wait_s))[0]:
                 task.result()
         if not only:
-            self.book_fees()
+            self.book_due_entries()
         return problems + self._keep_only(running)
 
     def _find_running(self) -> tuple[dict[str, tuple[AccountFollower, int]], list[MoneyProblem]]:

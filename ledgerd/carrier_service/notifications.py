@@ -93,7 +93,7 @@ class Notifier:
         file, today = self._service.carrier.books, time_ms // DAY_MS
         version = today, file.exists() and (file.stat().st_mtime_ns, file.stat().st_size)
         if version != self._books_version:
-            debts = compute_balances(self._money.book_fees(), today).debts
+            debts = compute_balances(self._money.book_due_entries(), today).debts
             await self._send(reminders.payment_reminders(debts, today))
             self._books_version = version
 

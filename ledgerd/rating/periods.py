@@ -105,6 +105,11 @@ def runs_of(days: Collection[int]) -> list[Days]:
     return list(zip(firsts, lasts, strict=True))
 
 
+def is_within(inner: Days, outer: Days) -> bool:
+    """Return whether all days of a period are in another."""
+    return outer[0] <= inner[0] and inner[1] <= outer[1]
+
+
 def overlaps(one: Days, other: Days) -> bool:
     """Return whether two periods have a day in common."""
     return one[0] <= other[1] and other[0] <= one[1]

@@ -11,8 +11,9 @@ from decimal import Decimal
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.accounts.books import BilledStatement
+from ledgerd.billing.accounts.earlier_costs import find_earlier_costs
 from ledgerd.billing.accounts.entries import Entry, other_side
-from ledgerd.billing.accounts.lines import charged_total, make_payments
+from ledgerd.billing.accounts.lines import charged_total, make_lines, make_payments
 from ledgerd.billing.accounts.views import AccountPeriod, Payment
 from ledgerd.billing.formats.balance import statement_payments, statement_places
 from ledgerd.billing.statements.account_state import NO_CURRENCY, AccountState
@@ -57,6 +58,7 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
         signers = {each.member: each.actor for each in account.history.signatures(sent, is_agreed=True)}
         successors = [each for each in in_force if overlaps(each.days, statement.days) and statement not in in_force]
         superseded_day = max((max(booked_day, _agreed_day(account, each)) for each in successors), default=None)
+        lines = make_lines(statement.entries, account.members, statement_places(sent.details))
         for currency, balance in _owed_to_us(account, statement_payments(sent.statement, sent.details)).items():
             places = statement_places(sent.details)(currency)
             revenue = charged_total(statement.entries, currency, account.own, places)
@@ -71,6 +73,7 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
                     booked_day=booked_day,
                     superseded_day=superseded_day,
                     actor=signers.get(account.members[account.own], ""),
+                    earlier_costs=find_earlier_costs(lines, statement.days, account.partner, currency),
                 )
                 periods.append(period)
     return periods

@@ -174,7 +174,7 @@ async def post_monthly_fee(request: web.Request) -> MonthlyFees:
     author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
     with as_invalid_input():
         keeper.books.append(lambda books: start_fee(books, asked, author, currencies))
-    return MonthlyFees(_list_fees(keeper.book_fees(), asked.partner))
+    return MonthlyFees(_list_fees(keeper.book_due_entries(), asked.partner))
 
 
 async def post_fee_end(request: web.Request) -> MonthlyFees:
