@@ -22,6 +22,11 @@ def escape_formula(value: str) -> str:
     return f"'{value}" if value.startswith(_FORMULA) else value
 
 
+def unescape_formula(value: str) -> str:
+    """Return the text from which ``escape_formula`` has made a value."""
+    return value[1:] if value.startswith("'") and value[1:].startswith(_FORMULA) else value
+
+
 def add_sheet(book: Workbook, title: str) -> Any:
     """Add a sheet that writes every string as text. By default, ``{=1+1}`` is a formula whatever the options say."""
     sheet = book.add_worksheet(title)

@@ -31,10 +31,16 @@ class LoggedStep(msgspec.Struct, frozen=True, omit_defaults=True):
     """In a closing, the digest of its statement."""
 
 
-def log_of_account(folder: Path) -> BooksLog | None:
-    """Return the log for an account's folder; None while it is being prepared, or is on a chain of release 1.2.0."""
+def home_of_account(folder: Path) -> Path | None:
+    """Return the carrier's directory; None while the account is being prepared, or is on a chain of release 1.2.0."""
     folder = folder.absolute()
-    return open_books_log(folder.parents[4]) if folder.match(f"chains/*/settlement/{ACCOUNTS_DIRECTORY}/*") else None
+    return folder.parents[4] if folder.match(f"chains/*/settlement/{ACCOUNTS_DIRECTORY}/*") else None
+
+
+def log_of_account(folder: Path) -> BooksLog | None:
+    """Return the log for an account's folder, if ``home_of_account`` finds one."""
+    home = home_of_account(folder)
+    return None if home is None else open_books_log(home)
 
 
 def count_matching(logged: Sequence[LogEntry], hashes: Sequence[str]) -> int:

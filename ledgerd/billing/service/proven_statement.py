@@ -29,6 +29,7 @@ from ledgerd.audit.statements.record_tree import RecordGroup
 from ledgerd.audit.statements.verdict import LIMITS, UNSIGNED
 from ledgerd.billing.accounts.views import StatementReview
 from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.service.chain_records import group_by_transaction, read_transactions
 from ledgerd.billing.service.statement_files import render_statement_pdf
 from ledgerd.billing.service.timestamping import RecordsStamp, read_records_stamps, read_statement_stamp
@@ -50,9 +51,9 @@ from ledgerd.remote.governance import TransactionSubmitter
 
 _LINE_RECORDS: Final = 1_024
 _HOW_TO_VERIFY: Final = (
-    "statement.pdf has the amount to pay, destinations.csv the totals by destination, and calls.csv every call. To "
-    "verify this ZIP file, drop it on ledgerd's offline verification page, or run its verifier, ledger-verify, "
-    "with the subcommand statement."
+    "statement.pdf has the amount to pay, with any fees and notes, destinations.csv the totals by destination, and "
+    "calls.csv every call. To verify this ZIP file, drop it on ledgerd's offline verification page, or run its "
+    "verifier, ledger-verify, with the subcommand statement."
 )
 _SIGNED: Final = (
     "rates.csv has the rates of these calls. The issuer has signed all files. Any .tsr files are RFC 3161 time stamps, "
@@ -62,7 +63,13 @@ _SIGNED: Final = (
 
 
 def write_proven_statement(
-    path: Path, log: AccountLog, review: StatementReview, names: Mapping[str, str], *, keys: IssuerKeys
+    path: Path,
+    log: AccountLog,
+    tables: DatabaseReader,
+    review: StatementReview,
+    names: Mapping[str, str],
+    *,
+    keys: IssuerKeys,
 ) -> None:
     """Write a new ZIP file. names: as for ``render_statement_pdf``. Raises LedgerError."""
     journal, client, digest = log.journal_of(review.partner), log.signer.clients[0], review.digest
@@ -74,7 +81,7 @@ def write_proven_statement(
     csv.writer(totals).writerows([files.DESTINATION_COLUMNS, *rows])
     with ZipFile(path, "x", ZIP_DEFLATED) as archive:
         archive.writestr(files.README_FILE, _make_readme(review, closed, journal))
-        archive.writestr(files.PDF_FILE, render_statement_pdf(log, review, statement_signatures(review), names))
+        archive.writestr(files.PDF_FILE, render_statement_pdf(log, tables, review, statement_signatures(review), names))
         archive.writestr(files.DESTINATIONS_FILE, totals.getvalue())
         archive.writestr(files.GENESIS_FILE, genesis_to_json(keys.genesis_of(journal)))
         _copy_table(archive, journal, "calls", digest)

@@ -13,14 +13,24 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Final, NamedTuple, TextIO
 
+import msgspec
+
+from ledgerd.audit.statements.files import ClosedStatement
 from ledgerd.billing.accounts.views import BilledCalls, Payment, PostedCall, StatementReview
+from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_log import AccountLog
-from ledgerd.billing.statements.balance_pdf import render_balance_pdf
+from ledgerd.billing.statements.balance_pdf import OwnDetails, render_balance_pdf
+from ledgerd.billing.statements.booked_amounts import add_booked_amounts
+from ledgerd.billing.statements.closed_charges import read_closed_charges
+from ledgerd.billing.statements.closed_files import read_closed_statement
 from ledgerd.billing.statements.issuer_keys import issuer_chain_id
 from ledgerd.billing.statements.statement_rows import (
     SignedRow,
     signed_amount,
 )
+from ledgerd.billing.sums.period_quality import describe_period_quality
+from ledgerd.rating.periods import parse_period_days
 from ledgerd.tables.workbooks import escape_formula
 
 CSV_COLUMNS: Final = (
@@ -32,6 +42,7 @@ _NO_PARTNER_RECORD: Final = dict.fromkeys(("outcome", "seconds_theirs", "price_t
 
 def render_statement_pdf(
     log: AccountLog,
+    tables: DatabaseReader | None,
     review: StatementReview,
     signatures: Sequence[SignedRow],
     names: Mapping[str, str],
@@ -44,7 +55,20 @@ def render_statement_pdf(
         names = {review.partner: journal.listing.title, **names}
     both = {member: names.get(member, member) for member in (log.member_id, review.partner)}
     chain_id = issuer_chain_id(journal, log.signer.chain_id)
-    return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts)
+    details = None if journal is None else _read_own_details(journal, tables, review)
+    return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts, details=details)
+
+
+def _read_own_details(journal: OwnJournal, tables: DatabaseReader | None, review: StatementReview) -> OwnDetails:
+    closed = read_closed_statement(journal, review.digest) if review.state == "agreed" else None
+    number = f"{review.partner}-{msgspec.json.decode(closed, type=ClosedStatement).number:04}" if closed else ""
+    days = parse_period_days(review.period)
+    return OwnDetails(
+        booked=add_booked_amounts(review, journal),
+        number=number,
+        charges=read_closed_charges(journal, review) or [],
+        quality=[] if tables is None else describe_period_quality(tables, review.partner, days),
+    )
 
 
 class _Charges(NamedTuple):

@@ -11,40 +11,43 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
+from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal, cast
+from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.billing.accounts.views import DOUBT_KINDS, MISSING_CALLS, Payment, StatementReview
+from ledgerd.billing.statements.booked_amounts import ENTRY, AccountRow, BookedStatement
+from ledgerd.billing.statements.closed_charges import Charge
+from ledgerd.billing.statements.pdf_page import GOOD, INK, SOFT, WARN, Column, Page
 from ledgerd.billing.statements.statement_rows import (
     SignedRow,
     comparison_texts,
+    describe_payments,
     describe_state,
     line_rows,
     minutes_of,
 )
-from ledgerd.runtime.fonts import LATIN, Font, find_fonts
 
-if TYPE_CHECKING:
-    from fpdf import FPDF
-
-MARGIN_MM: Final = 18
-WIDTH_MM: Final = 174
-LINE_HEIGHT: Final = 0.48
-"""Line height in mm for each point of the font size."""
-PADDING_MM: Final = 1.4
 NAME_CHARACTERS: Final = 1_000
 """Largest length of a carrier's name, address and account."""
-FONT_PREFIX: Final = "names"
-"""Prefix for fonts that are used for text in other scripts than Latin."""
-_INK, _SOFT, _RULE, _GOOD, _WARN = (23, 32, 43), (86, 97, 110), (205, 208, 203), (11, 93, 76), (160, 33, 29)
+CHARGE_ROWS_MAX: Final = 1_000
+"""For each carrier and currency. The smallest further ones share a row."""
+_PARTIES: Final[Sequence[Column]] = ((87, "L"), (87, "L"))
+_LINES: Final[Sequence[Column]] = ((78, "L"), (28, "L"), (18, "R"), (22, "R"), (28, "R"))
+_ACCOUNT: Final[Sequence[Column]] = ((24, "L"), (122, "L"), (28, "R"))
+_CHARGES: Final[Sequence[Column]] = ((26, "L"), (60, "L"), (18, "R"), (22, "R"), (22, "R"), (26, "R"))
+_SIGNATURES: Final[Sequence[Column]] = ((34, "L"), (40, "L"), (100, "L"))
 
-_Column = tuple[float, Literal["L", "R"]]
-"""Width in mm, and alignment."""
-_FULL: Final[Sequence[_Column]] = ((WIDTH_MM, "L"),)
-_PARTIES: Final[Sequence[_Column]] = ((87, "L"), (87, "L"))
-_LINES: Final[Sequence[_Column]] = ((78, "L"), (28, "L"), (18, "R"), (22, "R"), (28, "R"))
-_SIGNATURES: Final[Sequence[_Column]] = ((34, "L"), (40, "L"), (100, "L"))
+
+class OwnDetails(NamedTuple):
+    """What only the statement of an own account has."""
+
+    booked: BookedStatement
+    number: str
+    """Empty for a draft, and for a period that release 1.2.0 closed."""
+    charges: Sequence[Charge]
+    quality: Sequence[str]
 
 
 def render_balance_pdf(
@@ -54,39 +57,110 @@ def render_balance_pdf(
     *,
     chain_id: bytes,
     user_fonts: Sequence[Path] = (),
+    details: OwnDetails | None = None,
 ) -> bytes:
     """Return the PDF of a statement.
 
     names: name, address and account of both members, in any script. Raises ConfigError if no font has their letters.
     """
-    fonts, actors = _choose_fonts(names, [row.actor for row in signatures], user_fonts)
-    page = _new_page(fonts)
-    members = sorted(names)
-    page.set_creation_date(datetime.fromisoformat(review.last_day).replace(tzinfo=UTC))
-    page.set_title(f"Statement between {' and '.join(members)}, {review.first_day} to {review.last_day}")
-    _write_row(page, ["Interconnect statement"], _FULL, size=20, is_bold=True)
-    _write_row(page, [f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"], _FULL, colour=_SOFT)
-    _write_row(page, [describe_state(review)], _FULL, is_bold=True, colour=_GOOD if review.state == "agreed" else _WARN)
+    details = details or OwnDetails(BookedStatement(review), "", (), ())
+    booked = details.booked
+    texts = [
+        *(row.actor for row in signatures),
+        *(line.text for line in booked.review.lines),
+        *(row.text for rows in booked.accounts.values() for row in rows),
+        *(text for charge in details.charges for text in charge.key),
+    ]
+    page = Page(names.values(), texts, user_fonts)
+    page.file.set_creation_date(datetime.fromisoformat(review.last_day).replace(tzinfo=UTC))
+    page.file.set_title(f"Statement between {' and '.join(sorted(names))}, {review.first_day} to {review.last_day}")
+    _write_head(page, review, names, details.number)
+    for payment in booked.review.payments:
+        _write_payment(page, booked.review, payment)
+    if booked.due_date and any(Decimal(payment.amount) for payment in booked.review.payments):
+        reference = f", with the reference {details.number}" if details.number else ""
+        page.row([f"Payment is due by {booked.due_date}{reference}. Amounts exclude tax; this is not a tax invoice."])
+    for text in comparison_texts(review):
+        page.row([f"{text}."], colour=WARN)
+    for currency, rows in booked.accounts.items():
+        _write_account(page, review, currency, rows)
+    _write_gaps(page, review)
+    if details.quality:
+        page.heading("Quality and emissions")
+        page.row(["\n".join(details.quality)])
+    has_entries = any(line.causes == [ENTRY] for line in booked.review.lines)
+    if signatures:
+        scope = " for the calls" if has_entries else ""
+        _write_signatures(page, [row._replace(amount=row.amount and row.amount + scope) for row in signatures])
+    if review.state != "draft":
+        _write_verification(page, review, has_entries=has_entries)
+        page.row([f"Digest {review.digest}\nChain {chain_id.hex()}"], size=8, colour=SOFT)
+    if details.charges:
+        page.file.add_page()
+    for _, charges in groupby(details.charges, lambda charge: (charge.key.charged_by, charge.key.currency)):
+        _write_charges(page, list(charges))
+    return bytes(page.file.output())
+
+
+def _write_head(page: Page, review: StatementReview, names: Mapping[str, str], number: str) -> None:
+    page.row([f"Interconnect statement {number}".strip()], size=20, is_bold=True)
+    page.row([f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"], colour=SOFT)
+    page.row([describe_state(review)], is_bold=True, colour=GOOD if review.state == "agreed" else WARN)
     for obstacle in review.obstacles if review.state == "agreed" else ():
         warning = obstacle.hint if obstacle.code == "supersedes" else "Do not pay"
-        _write_row(page, [f"{warning}: {obstacle.text}."], _FULL, is_bold=True, colour=_WARN)
-    page.ln(3)
-    _write_row(page, members, _PARTIES, size=11, is_bold=True, has_rule=True)
+        page.row([f"{warning}: {obstacle.text}."], is_bold=True, colour=WARN)
+    page.file.ln(3)
+    members = [review.made_by, review.partner] if review.is_own_records else sorted(names)
+    titles = [f"From {members[0]}", f"To {members[1]}"] if review.is_own_records else members
+    page.row(titles, _PARTIES, size=11, is_bold=True, has_rule=True)
     if any(names[member] != member for member in members):
-        _write_row(page, [names[member] if names[member] != member else "" for member in members], _PARTIES, size=10)
-    for payment in review.payments:
-        _write_payment(page, review, payment)
-    for text in comparison_texts(review):
-        _write_row(page, [f"{text}."], _FULL, colour=_WARN)
-    _write_gaps(page, review)
-    if signatures:
-        _write_signatures(page, signatures, actors)
-    if review.state != "draft":
-        _write_heading(page, "Verification")
-        place = f"the explorer of {review.made_by}" if review.is_own_records else "either carrier's explorer"
-        _write_row(page, [f"To find this statement, search for its digest in {place}."], _FULL)
-        _write_row(page, [f"Digest {review.digest}\nChain {chain_id.hex()}"], _FULL, size=8, colour=_SOFT)
-    return bytes(page.output())
+        page.row([names[member] if names[member] != member else "" for member in members], _PARTIES, size=10)
+
+
+def _write_verification(page: Page, review: StatementReview, *, has_entries: bool) -> None:
+    page.heading("Verification")
+    if not review.is_own_records:
+        page.row(["To find this statement, search for its digest in either carrier's explorer."])
+        return
+    text = (
+        f"{review.made_by} can give you this statement as a signed ZIP file with every call. To check its signature "
+        "and prices, drop the file on ledgerd's offline verification page, or give it to ledger-verify."
+    )
+    if has_entries:
+        text += f" That check covers the calls alone, for which {describe_payments(review.payments)}."
+    page.row([text])
+
+
+def _write_account(page: Page, review: StatementReview, currency: str, rows: Sequence[AccountRow]) -> None:
+    page.heading(f"Account of {review.partner}")
+    header = ["Date", f"A negative amount is in favour of {review.partner}", f"Amount, {currency}"]
+    page.row(header, _ACCOUNT, size=8, colour=SOFT, has_rule=True)
+    for row in rows:
+        is_last = row is rows[-1]
+        page.row([row.date, row.text, f"{Decimal(row.amount):,}"], _ACCOUNT, is_bold=is_last, has_rule=not is_last)
+
+
+def _write_charges(page: Page, charges: Sequence[Charge]) -> None:
+    """Write what one carrier charges for the period's calls in one currency."""
+
+    def write(names: tuple[str, str], rate: str, parts: Sequence[Charge], *, is_total: bool = False) -> None:
+        calls, seconds = sum(part.calls for part in parts), sum(part.seconds for part in parts)
+        amount = sum(Decimal(part.amount) for part in parts)
+        cells = [*names, f"{calls:,}", f"{minutes_of(seconds):,}", rate, f"{amount:,}"]
+        page.row(cells, _CHARGES, size=8, is_bold=is_total, has_rule=not is_total, header=header)
+
+    first = charges[0].key
+    header = ["Product", "Destination", "Calls", "Minutes", "Rate a minute", f"Amount, {first.currency}"]
+    smallest = set(sorted(charges, key=lambda charge: -Decimal(charge.amount))[CHARGE_ROWS_MAX:])
+    page.heading(f"Calls charged by {first.charged_by}")
+    page.row(["Amounts include any billing increments, connection fees and minimum charges."], size=8, colour=SOFT)
+    page.row(header, _CHARGES, size=8, colour=SOFT, has_rule=True)
+    for charge in charges:
+        if charge not in smallest:
+            write((charge.key.product, charge.key.destination), charge.key.rate, [charge])
+    if smallest:
+        write(("", f"{len(smallest):,} further destinations and rates"), "", list(smallest))
+    write(("Total", ""), "", charges, is_total=True)
 
 
 def normalize_name_and_address(text: str) -> str:
@@ -101,70 +175,37 @@ def normalize_name_and_address(text: str) -> str:
     return "\n".join(lines)
 
 
-def _choose_fonts(
-    names: Mapping[str, str], actors: Sequence[str], user_fonts: Sequence[Path]
-) -> tuple[list[Font], dict[str, str]]:
-    """Return the fonts for all text in other scripts, and how each signer's name is printed."""
-    texts = "".join(text for text in sorted(names.values()) if not _is_latin(text))
-    try:
-        fonts = find_fonts(texts + "".join(actor for actor in actors if not _is_latin(actor)), user_fonts)
-    except ConfigError:
-        # The name of the partner's user must not prevent the document.
-        escaped = {actor: actor.encode("latin-1", "backslashreplace").decode("latin-1") for actor in actors}
-        return find_fonts(texts, user_fonts), escaped
-    return fonts, {actor: actor for actor in actors}
-
-
-def _is_latin(text: str) -> bool:
-    return set(text) - {"\n"} <= LATIN
-
-
-def _new_page(fonts: Sequence[Font]) -> FPDF:
-    from fpdf import FPDF
-
-    page = FPDF(format="A4")
-    # By default, {nb} in any text is replaced by the number of pages.
-    page.alias_nb_pages("")
-    page.set_margins(MARGIN_MM, MARGIN_MM)
-    page.c_margin = 0
-    page.set_draw_color(*_RULE)
-    page.add_page()
-    for number, font in enumerate(fonts):
-        page.add_font(f"{FONT_PREFIX}{number}", fname=font.path, collection_font_number=font.number)
-    return page
-
-
-def _write_gaps(page: FPDF, review: StatementReview) -> None:
+def _write_gaps(page: Page, review: StatementReview) -> None:
     for gap in review.gaps:
         if gap.kind in DOUBT_KINDS:
-            _write_row(page, [f"{gap.text}."], _FULL, is_bold=True, colour=_WARN)
+            page.row([f"{gap.text}."], is_bold=True, colour=WARN)
     left_out = [gap.text for gap in review.gaps if gap.kind not in DOUBT_KINDS]
     is_accepted = any(text.endswith(MISSING_CALLS) for signature in review.signatures for text in signature.overrides)
     if is_accepted or any(obstacle.code in {"missing", "waiting"} for obstacle in review.obstacles):
         # Without a count: the partner gets this document, and must not learn about our other traffic.
         left_out.append("calls that had not reached the account may be missing")
-    _write_heading(page, "Not included in this amount")
+    page.heading("Not included in this amount")
     for text in left_out or ["No calls were excluded."]:
-        _write_row(page, [text[:1].upper() + text[1:]], _FULL, colour=_WARN if left_out else _INK)
+        page.row([text[:1].upper() + text[1:]], colour=WARN if left_out else INK)
 
 
-def _write_payment(page: FPDF, review: StatementReview, payment: Payment) -> None:
+def _write_payment(page: Page, review: StatementReview, payment: Payment) -> None:
     """Write the amount to pay in one currency, and the lines that add up to it."""
     amount = Decimal(payment.amount)
     who = f"{payment.pays} pays {payment.to}" if amount else "Nothing to pay"
-    _write_heading(page, who)
-    _write_row(page, [f"{amount:,} {payment.currency}"], _FULL, size=20, is_bold=True)
+    page.heading(who)
+    page.row([f"{amount:,} {payment.currency}"], size=20, is_bold=True)
     header = ["Line", "Charged by", "Calls", "Minutes", f"Amount, {payment.currency}"]
-    _write_row(page, header, _LINES, size=8, colour=_SOFT, has_rule=True)
+    page.row(header, _LINES, size=8, colour=SOFT, has_rule=True)
     for line, signed in line_rows(review, payment):
         counts = [f"{line.calls:,}", f"{minutes_of(line.seconds):,}"] if line.calls or line.seconds else ["", ""]
-        _write_row(page, [line.text, line.charged_by, *counts, f"{signed:,}"], _LINES, has_rule=True)
-    _write_row(page, ["Total", "", "", "", f"{amount:,}"], _LINES, is_bold=True)
+        page.row([line.text, line.charged_by, *counts, f"{signed:,}"], _LINES, has_rule=True)
+    page.row(["Total", "", "", "", f"{amount:,}"], _LINES, is_bold=True)
 
 
-def _write_signatures(page: FPDF, signatures: Sequence[SignedRow], actors: Mapping[str, str]) -> None:
-    _write_heading(page, "Signatures")
-    _write_row(page, ["Time, UTC", "Signed by", "Step"], _SIGNATURES, size=8, colour=_SOFT, has_rule=True)
+def _write_signatures(page: Page, signatures: Sequence[SignedRow]) -> None:
+    page.heading("Signatures")
+    page.row(["Time, UTC", "Signed by", "Step"], _SIGNATURES, size=8, colour=SOFT, has_rule=True)
     for row in signatures:
         time = (
             f"{datetime.fromtimestamp(row.time_ms // 1000, UTC):%Y-%m-%d %H:%M:%S}" if row.time_ms else "not recorded"
@@ -175,62 +216,5 @@ def _write_signatures(page: FPDF, signatures: Sequence[SignedRow], actors: Mappi
                 *(text[:1].upper() + text[1:] for text in row.overrides),
             ]
         )
-        who = f"{actors[row.actor]}\nfor {row.member}" if row.actor else row.member
-        _write_row(page, [time, who, step], _SIGNATURES, has_rule=True)
-
-
-def _write_heading(page: FPDF, text: str) -> None:
-    page.ln(6)
-    if page.will_page_break(24):
-        page.add_page()
-    _write_row(page, [text], _FULL, size=11, is_bold=True)
-
-
-def _write_row(
-    page: FPDF,
-    cells: Sequence[str],
-    columns: Sequence[_Column],
-    *,
-    size: int = 9,
-    is_bold: bool = False,
-    colour: tuple[int, int, int] = _INK,
-    has_rule: bool = False,
-) -> None:
-    """Write cells side by side, on a new page if they do not fit. Each line of a cell may be in another script."""
-    line_mm = size * LINE_HEIGHT
-
-    def write(text: str, column: _Column, *, is_dry: bool) -> float:
-        _use_font(page, text, size, is_bold=is_bold)
-        width_mm, align = column
-        # Text that is aligned left keeps a distance from the next column.
-        width_mm -= 3 if align == "L" and len(columns) > 1 else 0
-        lines = page.multi_cell(width_mm, line_mm, text, align=align, dry_run=is_dry, output="LINES", new_x="LEFT")
-        return line_mm * len(cast("list[str]", lines))
-
-    texts = [cell.split("\n") for cell in cells]
-    height_mm = 2 * PADDING_MM + max(
-        sum(write(text, column, is_dry=True) for text in cell) for cell, column in zip(texts, columns, strict=True)
-    )
-    if page.will_page_break(height_mm):
-        page.add_page()
-    top_mm, left_mm = page.get_y(), float(MARGIN_MM)
-    page.set_text_color(*colour)
-    for cell, column in zip(texts, columns, strict=True):
-        page.set_xy(left_mm, top_mm + PADDING_MM)
-        for text in cell:
-            write(text, column, is_dry=False)
-        left_mm += column[0]
-    page.set_y(top_mm + height_mm - (0 if has_rule else PADDING_MM))
-    if has_rule:
-        page.line(MARGIN_MM, page.get_y(), MARGIN_MM + WIDTH_MM, page.get_y())
-
-
-def _use_font(page: FPDF, text: str, size: int, *, is_bold: bool) -> None:
-    fonts = [name for name in page.fonts if name.startswith(FONT_PREFIX)]
-    if _is_latin(text):
-        page.set_text_shaping(use_shaping_engine=False)
-        page.set_font("helvetica", style="B" if is_bold else "", size=size)
-    else:
-        page.set_font(fonts[0], size=size)
-        page.set_fallback_fonts(fonts[1:])
-        page.set_text_shaping(use_shaping_engine=True)
+        who = f"{row.actor}\nfor {row.member}" if row.actor else row.member
+        page.row([time, who, step], _SIGNATURES, has_rule=True)

@@ -5,6 +5,7 @@ Source: docs/operate/settlement-service.md, "In the browser".
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -14,6 +15,9 @@ from typing import Any, Final
 from ledgerd.billing.accounts.lines import count_calls
 from ledgerd.billing.accounts.views import DOUBT_KINDS, StatementReview
 from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.account_log import AccountLog
+from ledgerd.billing.statements.booked_amounts import add_booked_amounts
+from ledgerd.billing.statements.closed_charges import Charge, read_closed_charges
 from ledgerd.billing.statements.statement_rows import (
     SignedRow,
     comparison_texts,
@@ -26,7 +30,7 @@ from ledgerd.billing.sums.billing_totals import line_amounts, read_destination_l
 from ledgerd.billing.sums.difference_totals import PeriodBalance, read_balances_by_partner
 from ledgerd.billing.sums.overview import CallQuery, read_differences
 from ledgerd.rating.periods import Days
-from ledgerd.rating.schedule.rates import INCOMING
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
 
 CALLS_MAX: Final = 100_000
@@ -47,21 +51,33 @@ CALLS: Final = (
 
 
 def render_period_workbook(
-    tables: DatabaseReader, days: Days, partner: str = "", statements: Sequence[SignedStatement] = ()
+    log: AccountLog, tables: DatabaseReader, days: Days, partner: str = "", statements: Sequence[SignedStatement] = ()
 ) -> bytes:
-    """Return a workbook with the statements, charges and differing calls of a period. partner: empty for all."""
+    """Return a workbook with the statements, charges and differing calls of a period. partner: empty for all.
+
+    A closed period of an own account has the calls as they were billed.
+    """
     import xlsxwriter
 
     balances, file = read_balances_by_partner(tables, days, partner), BytesIO()
     is_own_records = any(review.is_own_records for review, _ in statements)
+    journals = {review.partner: log.journal_of(review.partner) for review, _ in statements}
+    booked = [add_booked_amounts(review, journals[review.partner]).review for review, _ in statements]
+    charges = {review.partner: read_closed_charges(journals[review.partner], review) for review, _ in statements}
+    closed = {name: own for name, own in charges.items() if own is not None}
     with xlsxwriter.Workbook(file, {**TEXT_STAYS_TEXT, "remove_timezone": True, "in_memory": True}) as book:
         if statements:
-            write_sheet(book, "Amount to pay", LINES, (row for review, _ in statements for row in _line_rows(review)))
+            write_sheet(book, "Amount to pay", LINES, (row for review in booked for row in _line_rows(review)))
             book.worksheets()[0].set_column(3, 3, 50)
             write_sheet(book, "Signatures", SIGNATURES, _signature_rows(statements))
-        partners = sorted({balance.partner for balance in balances})
-        balance_rows = (row for balance in balances for row in _balance_rows(balance))
-        statement_rows = (row for name in partners for row in _statement_rows(tables, name, days))
+        balance_rows, statement_rows = list[Sequence[Any]](), list[Sequence[Any]]()
+        for name in sorted({*closed, *(balance.partner for balance in balances)}):
+            if name in closed:
+                balance_rows += _closed_balance_rows(name, closed[name])
+                statement_rows += _closed_statement_rows(name, closed[name])
+            else:
+                balance_rows += [row for each in balances if each.partner == name for row in _balance_rows(each)]
+                statement_rows += _statement_rows(tables, name, days)
         calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
         for title, columns, rows in (
             ("Balance", BALANCE, balance_rows),
@@ -128,6 +144,29 @@ def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:
         yield *names, f"of which: {reason.reason}", None, None, _known(Decimal(reason.amount), reason.unpriced)
     if unpriced:
         yield *names, f"not included: {count_calls(unpriced)} whose price is unknown"
+
+
+def _closed_balance_rows(partner: str, charges: Sequence[Charge]) -> Iterable[Sequence[Any]]:
+    for currency in sorted({charge.key.currency for charge in charges}):
+        own = [charge for charge in charges if charge.key.currency == currency]
+        revenue = sum(Decimal(charge.amount) for charge in own if charge.key.charged_by != partner)
+        cost = sum(Decimal(charge.amount) for charge in own if charge.key.charged_by == partner)
+        for text, amount in (("you charge", revenue), ("they charge", cost), ("owed to you", revenue - cost)):
+            yield partner, currency, text, Decimal(amount)
+
+
+def _closed_statement_rows(partner: str, charges: Sequence[Charge]) -> Iterable[Sequence[Any]]:
+    by_destination = defaultdict[tuple[str, str, str], list[Charge]](list)
+    for charge in charges:
+        direction = OUTGOING if charge.key.charged_by == partner else INCOMING
+        by_destination[direction, charge.key.destination, charge.key.currency].append(charge)
+    # In the order of ``read_destination_lines``.
+    for (direction, destination, currency), own in sorted(
+        by_destination.items(), key=lambda item: (item[0][0] == INCOMING, item[0])
+    ):
+        calls, seconds = sum(charge.calls for charge in own), sum(charge.seconds for charge in own)
+        amount = sum(Decimal(charge.amount) for charge in own)
+        yield partner, direction, destination, calls, None, seconds, None, amount, None, currency
 
 
 def _known(amount: Decimal, unpriced: int) -> Decimal | str:

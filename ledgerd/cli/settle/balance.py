@@ -6,7 +6,7 @@ Source: docs/settle/balances.md, "Agree on a balance".
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -279,7 +279,9 @@ def show(
 
         names = _parse_names(name or [], sorted((settlement.member_id, partner)))
         signatures = read_signatures(settlement, found)
-        write_private_file(pdf, render_statement_pdf(settlement, found, signatures, names, fonts=font or []))
+        with open_tables(at.folder) if (at.folder / FILE_NAME).exists() else nullcontext() as reader:
+            rendered = render_statement_pdf(settlement, reader, found, signatures, names, fonts=font or [])
+        write_private_file(pdf, rendered)
     if as_json:
         sent = settlement.read_statements(partner).find(bytes.fromhex(found.digest))
         assert sent is not None

@@ -212,7 +212,7 @@ function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
       button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
     h("p", { class: "note" }, "The PDF, the workbook and the CSV file contain the lines above. The amount column in the CSV file adds " +
-      "up to the total."),
+      "up to the total." + (isAlone ? " The PDF and the workbook add the period's fees and notes from the statement of account." : "")),
     roles.includes("private") ? [h("p", { class: "downloads" }, cdrButton(`CDRs from ${partner}, with numbers`, "incoming"), " · ", cdrButton(`CDRs to ${partner}, with numbers`, "outgoing")),
       h("p", { class: "note" }, "These CSV files contain personal data. Each download is logged with your name.")] : null,
     h("details", { class: "own" }, h("summary", null, "Names, addresses and bank details for the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));

@@ -396,7 +396,9 @@ class PageService:
             partners = self._partners(request.partner)
             reviews = [self._review(msgspec.structs.replace(request, partner=name)) for name in partners]
             statements = [(review, read_signatures(self._settlement, review)) for review in reviews]
-            return WebPageResponse(file=render_period_workbook(self._tables, request.days, request.partner, statements))
+            return WebPageResponse(
+                file=render_period_workbook(self._settlement, self._tables, request.days, request.partner, statements)
+            )
         if request.file == "cdrs":
             return WebPageResponse(file=self._export_cdrs(request))
         if request.file in {"calls", "proof"}:
@@ -406,7 +408,7 @@ class PageService:
             raise ConfigError("the balance has not been agreed yet", where=f"{request.partner}, {review.period}")
         signatures = read_signatures(self._settlement, review)
         return WebPageResponse(
-            file=render_statement_pdf(self._settlement, review, signatures, self._read_names(request))
+            file=render_statement_pdf(self._settlement, self._tables, review, signatures, self._read_names(request))
         )
 
     def _read_names(self, request: WebPageRequest) -> dict[str, str]:
@@ -427,7 +429,7 @@ class PageService:
         review, path = self._review(request), self._folder / f"export-{secrets.token_hex(8)}.csv"
         if request.file == "proof":
             names, keys = self._read_names(request), IssuerKeys(self._settlement, self._govern_key)
-            write_proven_statement(path.with_suffix(".zip"), self._settlement, review, names, keys=keys)
+            write_proven_statement(path.with_suffix(".zip"), self._settlement, self._tables, review, names, keys=keys)
             return path.with_suffix(".zip")
         calls = iter_posted_calls(self._settlement, self._tables, review)
         with path.open("x", encoding="utf-8", newline="") as file:

@@ -40,9 +40,10 @@ def send(alpha, day, seconds, called=LONDON, *, address=BETA, sender="beta", at_
     alpha.send([alpha.cdr(Call(f"=call-{seconds}", sender, start_s, seconds, called), address)])
 
 
-def get(alpha, path, token=None):
+def get(alpha, path, token=None, partner="beta"):
     headers = {"Authorization": f"Bearer {token or alpha.carrier.read_admin_token()}"}
-    request = urllib.request.Request(f"{alpha.carrier.chain('beta-own').api_url}/v1/settlement{path}", headers=headers)
+    chain = alpha.carrier.chain(f"{partner}-own")
+    request = urllib.request.Request(f"{chain.api_url}/v1/settlement{path}", headers=headers)
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=WAIT_S) as response:
         return response.read()
 

@@ -1,0 +1,119 @@
+"""The PDF, the workbook and the books have the same amounts as a model, before and after later changes."""
+
+import io
+import math
+import re
+from collections import Counter
+from datetime import timedelta
+from decimal import Decimal
+
+import pytest
+from python_calamine import CalamineWorkbook
+
+from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
+from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.statements.kit import get
+from tests.ledgerd.billing.statements.test_balance_pdf import text_of
+
+NEXT_DAY = DAY + timedelta(1)
+
+
+class Bookkeeper(Carrier):
+    def close(self, day):
+        self.wait_until_idle()
+        assert self.request("POST", "/v1/books/closing", {"last_day": str(day)})["problems"] == []
+
+    def enter(self, kind, partner, amount, reference, day=DAY, **more):
+        entry = {"kind": kind, "partner": partner, "amount": str(amount), "reference": reference}
+        return self.request("POST", "/v1/books/entries", entry | {"period": str(day), "date": str(day), **more})
+
+    def balance(self, partner):
+        (account,) = self.request("GET", f"/v1/books/accounts/{partner}")["currencies"]
+        return Decimal(account["closing_balance"])
+
+    def download(self, partner, path):
+        return get(self, f"/{path}", partner=partner)
+
+    def pdf(self, partner, day):
+        return text_of(self.download(partner, f"statements/{partner}/{day}/pdf")).splitlines()
+
+    def sheets(self, partner, day):
+        file = io.BytesIO(self.download(partner, f"workbook?partner={partner}&period={day}"))
+        workbook = CalamineWorkbook.from_filelike(file)
+        return {name: workbook.get_sheet_by_name(name).to_python()[1:] for name in workbook.sheet_names}
+
+
+@pytest.fixture
+def alpha(tmp_path):
+    with virtual_carrier(tmp_path, kind=Bookkeeper) as carrier:
+        carrier.add_partners()
+        yield carrier
+
+
+def media(call):
+    """Return the relay's figures. Every tenth call loses a fifth of its packets."""
+    packets, loss = 50 * call.talk_s, 20 * (call.serial % 10 == 0)
+    figures = {"codec": "PCMA/8000", "packets": packets, "octets": 160 * packets, "loss_avg": loss, "jitter_avg": 5}
+    figures |= {"mos_samples": 5, "mos_avg": 4.3 - loss / 10, "rtt_avg": 60_000}
+    return {f"{name}_{side}": str(value) for name, value in figures.items() for side in "ab"}
+
+
+def rows_by_rate(calls):
+    """Return the lines that the customer's PDF must have for its destinations."""
+    counts, seconds, cents = Counter(), Counter(), Counter()
+    for call in calls:
+        prefix = "447" if "+447" in call.called else "44"
+        counts[prefix] += 1
+        seconds[prefix] += call.talk_s
+        cents[prefix] += CENTS_A_MINUTE["beta"][prefix] * math.ceil(call.talk_s / 60)
+    rates = {prefix: rate / 100 for prefix, rate in CENTS_A_MINUTE["beta"].items()}
+    # The deck names no destinations.
+    names = {"44": "442", "447": "447"}
+    minutes = {prefix: Decimal(total) / 60 for prefix, total in seconds.items()}
+    return {f"{names[key]} {counts[key]} {minutes[key]:.1f} {rates[key]} {cents[key] / 100:.2f}" for key in counts}
+
+
+def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(alpha):
+    calls = make_calls(120)
+    on_time, late, next_calls = calls[:80], calls[80:96], calls[96:]
+    cheaper = CENTS_A_MINUTE | {"gamma": {"44": 2, "447": 12}}
+    first = amounts_of(on_time)
+    alpha.post_cdrs(call.cdr() | media(call) for call in on_time + next_calls)
+    alpha.wait_until_idle()
+    alpha.enter("fee", "beta", 150, "Trunk =1+1 回線", creditor="us")
+    alpha.enter("credit_note", "beta", 5, "Outage", creditor="us")
+    mistake = alpha.enter("debit_note", "beta", 77, "Typing error", creditor="us")
+    alpha.request("POST", f"/v1/books/entries/{mistake['id']}/reversal", {"reason": "internal remark"})
+    total = first["beta"] + 150 - 5
+    assert f"Total {total}" in alpha.pdf("beta", DAY)
+    alpha.close(DAY)
+
+    # Before the service has copied the period to its books, and afterwards.
+    pdf, sheets = alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)
+    assert alpha.balance("beta") == total
+    assert alpha.pdf("beta", DAY) == pdf
+    assert {"Interconnect statement beta-0001", f"Total {total}", f"{DAY} Balance {total}"} <= set(pdf)
+    assert rows_by_rate(on_time) <= set(pdf)
+    assert f"due by {DAY + timedelta(30)}, with the reference beta-0001" in " ".join(pdf)
+    assert re.search(r"Mean MOS 4\.\d\d \(.*\) over 80 calls, with 8 below 3.6", " ".join(pdf))
+    assert not re.search("Typing error|internal remark|explorer|gamma", " ".join(pdf))
+    assert [row[7] for row in sheets["Amount to pay"]] == [float(first["beta"]), 150, -5, float(total)]
+
+    invoiced = amounts_of(on_time + late, cheaper)["gamma"]
+    alpha.enter("invoice", "gamma", invoiced, "I-1")
+    payment = {"partner": "beta", "period": str(DAY), "date": str(NEXT_DAY), "reference": "Bank 1", "amount": "100"}
+    alpha.request("POST", "/v1/payments", payment)
+    alpha.deliver(late, "live")
+    rates = {"first_day": str(DAY), "their_prices": deck(cheaper["gamma"]), "mode": "replace", "is_confirmed": True}
+    alpha.request("POST", "/v1/partners/gamma/rates", rates)
+    alpha.close(NEXT_DAY)
+
+    assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
+    assert [row[3] for row in sheets["Balance"]] == [float(first["beta"]), 0, float(first["beta"])]
+    assert sum(Decimal(str(row[7])) for row in sheets["Statement"]) == first["beta"]
+    second, balance = amounts_of(late + next_calls)["beta"], amounts_of(calls)["beta"] + 150 - 5 - 100
+    account = [f"Balance brought forward {total}", "Payment received: Bank 1 -100.00", f"This statement {second}"]
+    assert {f"{NEXT_DAY} {row}" for row in (*account, f"Balance {balance}")} <= set(alpha.pdf("beta", NEXT_DAY))
+    assert alpha.balance("beta") == balance
+    assert f"Total {amounts_of(next_calls, cheaper)['gamma']:.2f}" in alpha.pdf("gamma", NEXT_DAY)
+    assert alpha.balance("gamma") == -amounts_of(calls, cheaper)["gamma"]
