@@ -26,6 +26,8 @@ from tests.ledgerd.agent.routing.test_router import Installation
 
 ADDRESSES = {"ash": "192.0.2.10", "birch": "192.0.2.20", "dune": "192.0.2.40", "elm": "192.0.2.50", "alpha": "10.0.0.1"}
 NOON_MS = (now_ms() // DAY_MS - 3) * DAY_MS + DAY_MS // 2
+_EXPORTS = {}
+"""The rows of each file and time zone. Reading even the smallest file costs as much as routing hundreds of calls."""
 
 
 class Call(NamedTuple):
@@ -117,8 +119,10 @@ class Carrier(Installation):
             writer = csv.DictWriter(file, [name for name in rows[0] if name not in without], extrasaction="ignore")
             writer.writeheader()
             writer.writerows(rows)
-        with ExportFile(path, Choices(timezone=zone)) as export:
-            return to_documents(list(export.rows(IMPORTED)))
+        if (name := (path.read_bytes(), zone)) not in _EXPORTS:
+            with ExportFile(path, Choices(timezone=zone)) as export:
+                _EXPORTS[name] = to_documents(list(export.rows(IMPORTED)))
+        return list(_EXPORTS[name])
 
     async def store_rows(self, rows):
         assert not any(await self.router.intake.keep(export_adapter(), rows))
