@@ -86,6 +86,8 @@ class RejectedCallsAction(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
     cause: str
     last_ms: Count
     """That of the group as it was listed. CDRs that were rejected later are left alone."""
+    ids: list[str] | None = None
+    """Limits the action to these of the group's dead letters, as `ledger-agent dead list` shows them."""
 
 
 def list_rejected(spools: Sequence[Path]) -> list[RejectedGroup]:
@@ -178,6 +180,7 @@ def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAct
         with closing(DeadLetterQueue(spool)) as letters:
             listed = (letter for letter in letters if letter.time_ms <= asked.last_ms)
             ids = [letter.id for letter in listed if cause_of(letter.reason) == asked.cause]
+            ids = ids if asked.ids is None else [id_ for id_ in ids if id_ in asked.ids]
             if asked.action == "record":
                 router.earlier.delivered.mark_separate((letters.get(id_).data for id_ in ids), time_ms)
             if asked.action == "discard":
@@ -214,6 +217,8 @@ async def post_rejected_calls(request: web.Request) -> RejectedCalls:
         raise FieldError("these calls are already recorded", where="action", actual=asked.action, hint=hint)
     if asked.action == "dismiss" and asked.cause != RECORDED_COPIES:
         raise FieldError("only possible duplicates that are already recorded can be dismissed", where="action")
+    if asked.action == "dismiss" and asked.ids is not None:
+        raise FieldError("calls that are already recorded can only be dismissed together", where="ids")
     if asked.action == "record" and not asked.cause.startswith(DOUBT):
         raise FieldError("only possible duplicates can be recorded as they are", where="action", actual=asked.action)
     async with service.paused_router() as router:

@@ -18,6 +18,7 @@ from ledger.errors import ConfigError
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, corrected_document_event, letter_to_json
 from ledgerd.agent.intake.intake import find_fault
 from ledgerd.carrier.location import is_in_use
+from ledgerd.cdr.identity.same_call import DOUBT
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.mapping.adapter import decode_document
 from ledgerd.cdr.platforms.registry import Adapters
@@ -154,11 +155,18 @@ def _check_corrected_cdr(kind: int, data: bytes) -> None:
 
 @dead_app.command()
 def drop(spool: SpoolOption = None, ids: Ids = None, is_all: All = False, home: Home = None) -> None:
-    """Drop CDRs permanently, so that they are never recorded.
+    """Drop CDRs permanently, so that they are never recorded. Discard possible duplicates on the start page instead.
 
     Example: ledger-agent dead drop 17
     """
     selected = _select(_open_queues(spool, home), ids, is_all=is_all)
+    for queue, chosen in selected:
+        for id_ in (id_ for id_ in chosen if queue.letters.get(id_).reason.startswith(DOUBT)):
+            raise ConfigError(
+                "a possible duplicate cannot be dropped, because it may have a side that the recorded call lacks",
+                where=id_,
+                hint="Select Discard on the start page, or post the action discard to /v1/rejected-calls",
+            )
     for queue, chosen in selected:
         queue.add([QueueEvent("dropped", id_, now_ms()) for id_ in chosen])
     print_line(f"{sum(len(chosen) for _, chosen in selected)} dropped")

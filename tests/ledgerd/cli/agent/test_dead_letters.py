@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from ledger.errors import EncodingError
+from ledger.errors import ConfigError, EncodingError
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.cdr.platforms.base import DocumentKind
@@ -57,3 +57,15 @@ def test_unreadable_input_is_refused_at_once(tmp_path: Path, kind: DocumentKind,
     with pytest.raises(EncodingError):
         retried(tmp_path, kind, mended)
     assert DeadLetterQueue(tmp_path / "spool").retries() == []
+
+
+def test_a_possible_duplicate_is_not_dropped_whole(tmp_path: Path) -> None:
+    Spool(tmp_path).close()
+    letters, reasons = DeadLetterQueue(tmp_path), ["unreadable", "possible duplicate of a call that was recorded with"]
+    letters.add(
+        [dead_letter_event(each.encode(), kind=1, stage="building", reason=each, time_ms=1) for each in reasons]
+    )
+    error = CliRunner().invoke(app, ["dead", "drop", "--all", "--spool", str(tmp_path)]).exception
+    letters.refresh()
+    assert isinstance(error, ConfigError)
+    assert ("Select Discard" in error.sentence(), len(letters)) == (True, 2)
