@@ -39,7 +39,9 @@ from ledgerd.cdr.identity.fingerprint import (
     CALL_ID_MASK,
     NUMBER_SLOT_BITS,
     NUMBER_SLOT_SHIFT,
+    PLATFORM,
     UNDONE,
+    Fingerprint,
     first_key_at,
 )
 from ledgerd.cdr.identity.same_call import LONG_CALL_MS
@@ -140,16 +142,19 @@ class DeliveredCalls:
         with self._vault.read_connection() as db:
             return msgspec.json.decode(db.execute(query, (str(sorted(slots)), *values)).fetchone()[0], type=list[int])
 
-    def keys_with_numbers(
-        self, key_slots: Collection[int], numbers: Iterable[tuple[int, int]], limit: int
+    def keys_like(
+        self, key_slots: Collection[int], cdrs: Sequence[Fingerprint], *, has_both: bool, limit: int
     ) -> list[int]:
-        """Return up to some keys of the CDRs with a called number and a caller, in some slots of a key."""
+        """Return up to some keys of the CDRs with the duration and one or both numbers of any, in slots of a key."""
+        among = "IN (SELECT value FROM json_each(?))"
         query = f"""SELECT call.key FROM json_each(?) AS slot CROSS JOIN delivered_call AS call
             WHERE call.key >= slot.value << {CALL_ID_BITS} AND call.key < slot.value + 1 << {CALL_ID_BITS}
-                AND identity >> {CALLER_SHIFT} IN (SELECT value FROM json_each(?)) LIMIT ?"""  # noqa: S608 - constants
-        hashes = [called << CALLER_BITS | caller for called, caller in numbers]
+                AND talk_ms > 0 AND talk_ms / 1000 {among} AND (identity >> {CALLED_SHIFT} {among}
+                {"AND" if has_both else "OR"} (identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} {among}) LIMIT ?"""  # noqa: S608 - constants
+        seconds = {cdr.talk_ms // 1000 + step for cdr in cdrs for step in (-1, 0, 1)}
+        values = key_slots, seconds, {cdr.called for cdr in cdrs}, {cdr.caller for cdr in cdrs}
         with self._vault.read_connection() as db:
-            return [key for (key,) in db.execute(query, (str([*key_slots]), str(hashes), limit))]
+            return [key for (key,) in db.execute(query, (*(str([*each]) for each in values), limit))]
 
     def count_in_slots(self, slots: Collection[int]) -> int:
         """Return the number of rows in some slots."""
@@ -186,13 +191,13 @@ class DeliveredCalls:
         numbers = msgspec.json.decode(db.execute(query, (distinct,)).fetchone()[0])
         tags = {sighting.cdr.platform for sighting in sightings} - {0}
         db.executemany("INSERT OR IGNORE INTO platform (tag) VALUES (?)", [(tag,) for tag in tags])
-        rows, platforms = [], _read_platforms(db)
+        rows, platforms, has_long_identity = [], _read_platforms(db), _have_platforms_sent_copies(db, sightings)
         pairs_by_ids = dict[tuple[int, ...], list[tuple[int, int]]]()
         for sighting in sightings:
             if (pairs := pairs_by_ids.get(ids := tuple(map(id, sighting.passages)))) is None:
                 own = [numbers[encoded[each]] for each in ids] or [0]
                 pairs = pairs_by_ids[ids] = list(zip_longest(own[::2], own[1::2], fillvalue=0))
-            values = pack_sighting(sighting, platforms)
+            values = pack_sighting(sighting, platforms, has_long_identity=has_long_identity)
             for pair in pairs:
                 rows.append(values + pair)  # noqa: PERF401 - nearly always one
         rows.sort(key=itemgetter(0))
@@ -282,6 +287,14 @@ class DeliveredCalls:
 
 def _keys_of_slot(slot: int) -> tuple[int, int]:
     return first_key_at(slot << NUMBER_SLOT_BITS), first_key_at(slot + 1 << NUMBER_SLOT_BITS)
+
+
+def _have_platforms_sent_copies(db: sqlite3.Connection, sightings: Iterable[Sighting]) -> bool:
+    """Return whether platforms have ever sent a call in two forms. Only then are two From tags compared."""
+    if any(each.originals and each.cdr.source == PLATFORM for each in sightings):
+        db.execute("INSERT OR IGNORE INTO shared_call_ids VALUES (?, ?)", (PLATFORM, PLATFORM))
+    query = "SELECT 1 FROM shared_call_ids WHERE layout = ? AND other = ?"
+    return db.execute(query, (PLATFORM, PLATFORM)).fetchone() is not None
 
 
 def _read_platforms(db: sqlite3.Connection) -> list[int]:

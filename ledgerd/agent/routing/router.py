@@ -32,6 +32,7 @@ from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS, LocalWorkers
 from ledgerd.agent.routing.manifests import Manifest, ManifestLog
 from ledgerd.agent.routing.open_moves import OpenMoves
+from ledgerd.agent.routing.overlaps.hindsight import Hindsight
 from ledgerd.agent.routing.quotes import PriceCalls, without_rates
 from ledgerd.agent.routing.recent_deliveries import RecentDeliveries
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
@@ -146,13 +147,16 @@ class Router(SpoolService):
             self.vault, settings.vaults, counted_since_ms=self.held.counted_since_ms, now_ms=settings.now_ms()
         )
         recovery = CdrRecovery(settings.adapters, self.sorter)
+        delivered = DeliveredCalls(self.vault)
+        self._forgotten = ForgottenCalls(self.vault, vaults, delivered, recovery)
         self.earlier = EarlierCalls(
-            delivered=DeliveredCalls(self.vault),
+            delivered=delivered,
             interrupted=InterruptedSteps(self.vault),
             vaults=vaults,
             recover=recovery.recover,
+            read_in_full=self._forgotten.read_in_full,
         )
-        self._forgotten = ForgottenCalls(self.vault, vaults, self.earlier.delivered, recovery)
+        self._hindsight = Hindsight(self.vault, delivered)
         self.moves, self.manifests = OpenMoves(self.vault), ManifestLog(self.vault)
         self.unjoined, self.recent = UnjoinedCalls(self._waiting, self.sorter), RecentDeliveries()
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
@@ -309,7 +313,10 @@ class Router(SpoolService):
         if is_busy:
             await asyncio.gather(*(self._deliver(name, chains[name], result) for name in result.deliveries))
             await self._in_thread(partial(self._commit, result, end, examined))
-        return is_busy or is_remembering
+        if is_looking_back := self.earlier.delivered.overlaps.may_have_look_backs:
+            await self._in_thread(partial(self._hindsight.take_step, self.table.leg))
+            self._is_behind = True
+        return is_busy or is_remembering or is_looking_back
 
     def _remember(self, time_ms: int) -> bool:
         """Remember some forgotten calls; once a chain is read, release the calls that were held for it."""

@@ -67,11 +67,11 @@ class CallSearch:
             keys += self._delivered.keys_in_slots([slot], condition, (called, callers, _seconds_around(own)))
         self._nearby.read(set(keys))
 
-    def read_with_called_number(self, rows: Sequence[Row]) -> None:
-        """Read the calls around rows that have one of their called numbers."""
+    def read_with_a_number(self, rows: Sequence[Row]) -> None:
+        """Read the calls around rows that have one of their numbers."""
         slots = {slot for row in rows for slot in row.numbers}
-        called = str([*{numbers[0] for row in rows for numbers in row.numbers.values()} - {0}])
-        self._nearby.read(set(self._delivered.keys_in_slots(slots, _CALLED, (called,))))
+        numbers = [str([*{own[at] for row in rows for own in row.numbers.values()} - {0}]) for at in (0, 1)]
+        self._nearby.read(set(self._delivered.keys_in_slots(slots, f"{_CALLED} OR {_CALLER}", numbers)))
 
     def read_unanswered(self, rows: Sequence[Row], *, by_number: bool) -> None:
         """Read the unanswered calls around rows: all of them, or those with their called numbers."""

@@ -17,14 +17,12 @@ from typing import Final, NamedTuple
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.doubtful_cdrs import Suspect
-from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.known_overlaps import MATCHING, Alignment, Budget, Overlap, Suspicions
 from ledgerd.agent.routing.nearby_calls import NearbyCalls
 from ledgerd.agent.routing.overlaps.call_search import CallSearch, spread, with_rare_durations
-from ledgerd.agent.routing.overlaps.hindsight import Hindsight
 from ledgerd.agent.routing.overlaps.match_check import Match, MatchCheck
 from ledgerd.agent.routing.sightings import Sighting
-from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS, Hits, is_zone_shift, propose_shifts
+from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX, SHIFT_SLOTS, Hits, is_zone_shift, propose_shifts
 from ledgerd.cdr.identity.fingerprint import (
     NUMBER_SLOT_BITS,
     PLATFORM,
@@ -94,7 +92,6 @@ class SourceJudge:
         """The calls and the answered rows under each alignment that is more than a proposal."""
         self._described: dict[Sighting, Call] = {}
         self._doubts: dict[int, Suspect] = {}
-        self._recorded: list[RecordedCopy] = []
 
     @property
     def has_rivals(self) -> bool:
@@ -140,22 +137,18 @@ class SourceJudge:
         for alignment, (calls, answered) in self._aligned.items():
             self._hold_strays(calls, answered, alignment)
         self._hold_parts(covered, suspicions.long_call_budget)
-        self._look_back()
         return self._doubts
 
     def save(self, db: sqlite3.Connection) -> None:
         """Remember the overlaps that were found, in the open transaction of ``db``."""
         if self._learnt:
-            self._delivered.overlaps.save(db, self._learnt, max(self._step_slots))
-            self._delivered.copies.save(db, self._recorded)
+            self._delivered.overlaps.save(db, self._learnt, self._writer, max(self._step_slots))
 
     def _proposals(self, hits: Sequence[Hits], tried: Collection[Alignment]) -> Iterator[Alignment]:
         for other in self._covered if hits else ():
             own = [Hits(row, self._of(other, numbered), self._of(other, timed)) for row, numbered, timed in hits]
             for shift_ms in propose_shifts(own, [each.shift_ms for each in tried if each.other == other]):
-                # Successive files may have the same scheduled calls.
-                if other != layout_of(self._writer) or abs(shift_ms) != DAY_MS:
-                    yield Alignment(other, shift_ms)
+                yield Alignment(other, shift_ms)
 
     def _weigh_matches(self) -> None:
         """Learn which sources match, and doubt the matches with others that may be chance."""
@@ -224,6 +217,10 @@ class SourceJudge:
             return False
         if tally.has_call_id:
             return True
+        is_next_file = abs(alignment.shift_ms) == DAY_MS and alignment.other == layout_of(self._writer)
+        if is_next_file or abs(alignment.shift_ms) > SHIFT_MS_MAX:
+            # Other days may have the same scheduled calls.
+            return False
         is_likely = is_zone_shift(alignment.shift_ms) and alignment.other != layout_of(self._writer)
         rows = tally.rows + self._common_slots(alignment)
         return tally.weight >= (1 if is_likely else 2) * FULL_WEIGHT and is_large_share(tally.witnesses, rows)
@@ -278,20 +275,6 @@ class SourceJudge:
         if alignment.other < PRESETS.stop and self._writer < PRESETS.stop:
             # Of two sources that keep sending, either may be the first to report a call.
             self._learnt.append(Overlap(alignment.other, Alignment(self._writer, -alignment.shift_ms), likeness))
-
-    def _look_back(self) -> None:
-        """Find the copies that were recorded before this step showed an overlap."""
-        hindsight, taken = Hindsight(self._delivered, self._nearby, self._writer, self._describe), set(self._rows.taken)
-        for writer, alignment, likeness in self._learnt:
-            if writer == self._writer and likeness != MATCHING:
-                self._recorded += hindsight.find_copies(
-                    max(self._step_slots),
-                    shift_ms=alignment.shift_ms,
-                    likeness=likeness,
-                    covered=self._covered[alignment.other],
-                    is_other=partial(self._belongs_to, alignment.other),
-                    taken=taken,
-                )
 
     def _open(self, rows: Iterable[Row] | None = None) -> list[Row]:
         """Return those of some rows, by default all the unmatched ones, that are not held yet."""
