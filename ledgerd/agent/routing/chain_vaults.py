@@ -91,9 +91,14 @@ class ChainVaults:
         self.unread: Mapping[str, int] = {}
         self.erased = ErasedSides(own, now_ms)
 
+    @property
+    def began_ms(self) -> int:
+        """When the router began to remember its deliveries."""
+        return self._beginning.time_ms
+
     def earlier_chains(self, call: SourceCall) -> frozenset[str]:
         """Return the chains that may have a call although the router does not remember it. Raises StoreError."""
-        chains = self._chains_before_beginning(call)
+        chains = self.chains_before_beginning(call)
         if with_erased := self.erased.chains_near(call.setup_ms):
             chains = chains.union(with_erased)
         if self.unread:
@@ -111,7 +116,8 @@ class ChainVaults:
         """Return whether the router's counts of a call began together with its memory of it."""
         return not self._beginning.chains or setup_ms >= self._beginning.time_ms
 
-    def _chains_before_beginning(self, call: SourceCall) -> frozenset[str]:
+    def chains_before_beginning(self, call: SourceCall) -> frozenset[str]:
+        """Return the chains that may have got a call from release 1.2.0. Raises StoreError."""
         chains, day = self._beginning.chains, call.setup_ms // DAY_MS
         if not chains or call.setup_ms >= self._beginning.time_ms:
             return frozenset()

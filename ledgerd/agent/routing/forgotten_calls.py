@@ -43,6 +43,7 @@ from ledgerd.vault.vault import NumberedRecord, Vault, VaultRow
 STEP_RECORDS: Final = 1_000
 SPOOL_WAIT_MS: Final = 60_000
 """The longest wait for a chain to record the calls that are still in its spool."""
+_READ_IN_FULL: Final = "read in full: "
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS forgotten (
     chain TEXT PRIMARY KEY,
     noticed_ms INTEGER NOT NULL,
@@ -101,6 +102,15 @@ class ForgottenCalls:
                 db.execute("INSERT OR REPLACE INTO routing VALUES ('restored', ?)", (gap.until_ms,))
                 mark_forgotten(db, chains, gap.until_ms)
 
+    def read_in_full(self, chains: Iterable[str]) -> None:
+        """Begin to read those chains that have never been read back to their first record."""
+        for chain in (name for name in chains if name in self._vaults.by_chain and self._vaults.by_chain[name].exists):
+            progress = self._chains.get(chain)
+            with self._own.read_connection() as db:
+                is_read = db.execute("SELECT 1 FROM routing WHERE name = ?", (_READ_IN_FULL + chain,)).fetchone()
+            if not is_read and (progress is None or progress.newest != 0):
+                self._save(chain, _Progress(progress.noticed_ms if progress else self._vaults.began_ms, 0, None))
+
     def _publish(self) -> None:
         self._vaults.unread = {chain: progress.noticed_ms for chain, progress in self._chains.items()}
 
@@ -145,6 +155,8 @@ class ForgottenCalls:
             self._delivered.save(db, sightings, ())
             self._vaults.erased.save(db, erased)
             counts.save(db, now_ms)
+            if not records:
+                db.execute("INSERT OR IGNORE INTO routing VALUES (?, 1)", (_READ_IN_FULL + chain,))
 
         self._save(chain, None if is_finished else progress._replace(next=records[-1].number), save)
         return True
