@@ -145,10 +145,12 @@ async def _find_uncorrected(service: CarrierService, partner: str, from_ms: int,
 
 
 def _find_recorded_copies(router: Router) -> list[Missing]:
-    """Return the calls that were recorded before they became possible duplicates. Blocks."""
-    return [
+    """Return the calls that were recorded before they became possible duplicates, or may still become so. Blocks."""
+    delivered = router.earlier.delivered
+    uncompared = [Missing("waiting", "", 0, now_ms(), Size(1))] if delivered.overlaps.look_backs() else []
+    return uncompared + [
         Missing("recorded_twice", copy.partner, copy.setup_ms, copy.setup_ms + 1, Size(1, copy.seconds))
-        for copy in router.earlier.delivered.copies.read()
+        for copy in delivered.copies.read()
     ]
 
 

@@ -94,8 +94,11 @@ def pack_source(source: int) -> bytes:
     return source.to_bytes(SOURCE_BYTES, signed=True)
 
 
-def pack_sighting(sighting: Sighting, platforms: Sequence[int]) -> Columns:
-    """Return the columns of ``delivered_call`` that do not describe a delivery. platforms: the tags by number."""
+def pack_sighting(sighting: Sighting, platforms: Sequence[int], *, has_long_identity: bool) -> Columns:
+    """Return the columns of ``delivered_call`` that do not describe a delivery.
+
+    platforms: the tags by number. has_long_identity: spend two bytes on ``Fingerprint.last_identity``.
+    """
     cdr, origin = sighting.cdr, None
     identity = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << _RING_SHIFT | cdr.identity
     flags = _KNOWN_SOURCE_FLAG | cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG
@@ -109,7 +112,8 @@ def pack_sighting(sighting: Sighting, platforms: Sequence[int]) -> Columns:
     if cdr.more_identity:
         identity |= _SPLIT_OUTCOME_FLAG
         outcome = (cdr.more_identity - BYTE_VALUES // 2) * BYTE_VALUES + outcome % BYTE_VALUES
-    return cdr.key, offset, cdr.talk_ms, identity, outcome, sighting.name[1], cdr.trunks, origin
+    trunks = cdr.last_identity << TRUNKS_BITS | cdr.trunks if has_long_identity else cdr.trunks
+    return cdr.key, offset, cdr.talk_ms, identity, outcome, sighting.name[1], trunks, origin
 
 
 def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
@@ -141,6 +145,7 @@ def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
         is_ported=bool(flags & _PORTED_FLAG),
         platform=platforms[flags >> _PLATFORM_SHIFT],
         more_identity=outcome // BYTE_VALUES + BYTE_VALUES // 2 if is_outcome_split else 0,
+        last_identity=trunks >> TRUNKS_BITS if is_outcome_split else 0,
     )
     sides = _ORIGINAL.iter_unpack(origin[SOURCE_BYTES:]) if origin else ()
     originals = {INCOMING if is_incoming else OUTGOING: (key, content) for is_incoming, key, content in sides}

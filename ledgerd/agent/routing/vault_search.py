@@ -27,6 +27,7 @@ class VaultSearch:
     """The searches of one step, whose calls are given by their index. Methods block.
 
     Attributes:
+        searched: the calls that were looked up.
         recorded: the routes of each call's records.
         doubts: about the calls that may be ones whose CDRs were erased.
         undecided: the calls that may be in a vault which could not be searched.
@@ -35,6 +36,7 @@ class VaultSearch:
 
     def __init__(self, vaults: ChainVaults, recover: Recover, keys: FingerprintKeys, ends: CallEnds) -> None:
         self._vaults, self._recover, self._keys, self._ends = vaults, recover, keys, ends
+        self.searched: set[int] = set()
         self.recorded: dict[int, list[CallRoute]] = {}
         self.doubts: dict[int, Doubt] = {}
         self.undecided: set[int] = set()
@@ -42,6 +44,7 @@ class VaultSearch:
 
     def search(self, chain: str, table: RoutingTable, calls: Mapping[int, tuple[ReadCall, Fingerprint]]) -> None:
         """Look calls up in the vault of a chain."""
+        self.searched.update(calls)
         try:
             records = self._vaults.find(chain, table, [read.call for read, _ in calls.values()])
         except LedgerError as error:
