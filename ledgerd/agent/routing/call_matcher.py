@@ -22,6 +22,7 @@ from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.nearby_calls import NearbyCalls, keys_of_copies
 from ledgerd.agent.routing.overlaps.call_search import CallSearch
 from ledgerd.agent.routing.overlaps.match_check import Match
+from ledgerd.agent.routing.overlaps.other_dates import OtherDates
 from ledgerd.agent.routing.overlaps.source_judge import SourceJudge, SourceRows
 from ledgerd.agent.routing.overlaps.twin_finder import TwinFinder
 from ledgerd.agent.routing.sightings import CdrName, Sighting, name_of
@@ -105,6 +106,7 @@ class CallMatcher:
         twins = TwinFinder(self._delivered, self.nearby, self._search, {index: self._cdrs[index] for index in indexes})
         self._match_discarded()
         misses = self._match_with_other_sources(indexes) if self.nearby.has_several_sources else []
+        OtherDates(self._delivered, self.nearby, writer, self._cdrs).propose(indexes, self._matches)
         if self.nearby.slots_by_writer or writer == UNNAMED_EXPORT:
             self._judge_as_a_whole(writer, indexes)
         if misses:

@@ -38,7 +38,7 @@ from ledgerd.cdr.ported_numbers import find_lrn
 from ledgerd.cdr.trunks.number_formats import dial_string
 
 IDENTITY_BITS: Final = 16
-"""Among the CDRs with one Call-ID. A collision would bill an answered call twice, so it has a further byte."""
+"""Among the CDRs with one Call-ID. A collision would bill an answered call twice, so it has three further bytes."""
 TRUNKS_BITS: Final = 15
 """Compared only among the CDRs with one Call-ID, and only after a trunk has changed."""
 CALLED_BITS: Final = 24
@@ -47,6 +47,8 @@ RING_BITS: Final = 8
 _UUID_CHARACTERS: Final = 36
 _KEY_SLOT_MS: Final = 1 << KEY_SLOT_BITS
 _IDENTITIES: Final = 1 << IDENTITY_BITS
+_LAST_IDENTITY_SHIFT: Final = IDENTITY_BITS + 8
+_LAST_IDENTITIES: Final = 1 << 16
 _TRUNKS: Final = 1 << TRUNKS_BITS
 _CALLED_NUMBERS: Final = 1 << CALLED_BITS
 _CALLERS: Final = 1 << CALLER_BITS
@@ -75,7 +77,7 @@ def make_fingerprints(
     key = keys.cdrs
     dialled = [(dial_string(call.caller), dial_string(call.callee), dial_string(call.request_uri)) for call in calls]
     call_ids = _hashes(key, [call.call_id for call in calls], "I")
-    identities = _hashes(key, [f"{call.call_id} {call.from_tag} {call.invite_cseq} {call.leg}" for call in calls], "i")
+    identities = _hashes(key, [f"{call.call_id} {call.from_tag} {call.invite_cseq} {call.leg}" for call in calls], "q")
     outcomes = _hashes(key, list(map(_outcome_of, calls, dialled)), "h")
     contents = _hashes(key, [without_export_id(call.raw).replace(" ", "") for call in calls], "i")
     ends = _hashes(
@@ -103,6 +105,7 @@ def make_fingerprints(
             is_ported=bool(call.answer_ms and find_lrn(call, callee)),
             platform=_tag_of(call.platform),
             more_identity=((identity >> IDENTITY_BITS) % BYTE_VALUES or 1) if call.answer_ms else 0,
+            last_identity=((identity >> _LAST_IDENTITY_SHIFT) % _LAST_IDENTITIES or 1) if call.answer_ms else 0,
         )
         for call, (_, callee, _), call_id, identity, outcome, content, end, (called, caller) in zip(
             calls, dialled, call_ids, identities, outcomes, contents, ends, numbers, strict=True

@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
 from itertools import repeat
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -31,9 +32,12 @@ from ledgerd.agent.routing.sightings import name_of
 from ledgerd.agent.routing.table import Delivery, Route, RoutingTable
 from ledgerd.agent.routing.vault_search import Recover, VaultSearch
 from ledgerd.cdr.call_routes import CallRoute, talk_seconds
-from ledgerd.cdr.identity.fingerprint import Fingerprint
+from ledgerd.cdr.identity.fingerprint import PLATFORM, Fingerprint
 from ledgerd.cdr.identity.same_call import Doubt
 from ledgerd.cdr.platforms.leg_direction import INCOMING
+
+UPGRADE_MS: Final = DAY_MS
+"""How long before an upgrade a call may have ended if its platform reports it only afterwards."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +48,8 @@ class EarlierCalls:
     interrupted: InterruptedSteps
     vaults: ChainVaults
     recover: Recover
+    read_in_full: Callable[[Iterable[str]], None]
+    """As ``ForgottenCalls.read_in_full``."""
 
 
 class RepeatFinder:
@@ -81,6 +87,7 @@ class RepeatFinder:
             delivered, self._ends, [read for _, read in calls], self._fingerprints, partial(_documents_of, calls)
         )
         self._search_vaults()
+        self._wait_for_earlier_releases()
         return self._matcher.in_order()
 
     def _search_vaults(self) -> None:
@@ -97,6 +104,18 @@ class RepeatFinder:
                     wanted[chain][index] = read, cdr
         for chain, calls in wanted.items():
             self.vaults.search(chain, self._table, calls)
+
+    def _wait_for_earlier_releases(self) -> None:
+        """Hold the calls that release 1.2.0 may have recorded from another source, until its records have been read."""
+        vaults, wanted = self._earlier.vaults, dict[int, frozenset[str]]()
+        for index in self.vaults.searched.difference(self.vaults.recorded):
+            (routed, read), cdr = self._calls[index], self._fingerprints[index]
+            # Platforms send the calls that were in progress or queued during the upgrade. These are new.
+            is_late = cdr.source != PLATFORM or read.call.end_ms < vaults.began_ms - UPGRADE_MS
+            if is_late and cdr.is_answered and not (routed.sent or self._matcher.nearby.with_call_id(index)):
+                wanted[index] = vaults.chains_before_beginning(read.call)
+        self._earlier.read_in_full(frozenset[str]().union(*wanted.values()))
+        self.vaults.undecided.update(index for index, chains in wanted.items() if not chains.isdisjoint(vaults.unread))
 
     def route_of(self, index: int) -> Route | Doubt | None:
         """Return the route of a call that has to do with an earlier one, or the doubt about it; None for any other."""

@@ -80,6 +80,8 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One of PLATFORM_TAGS; 0 for a row of a file, and for a CDR that release 1.3 stored."""
     more_identity: int = 0
     """A further byte of the hash in ``identity``; 0 if the call was not answered, or an earlier release stored it."""
+    last_identity: int = 0
+    """Two more bytes of that hash, or 0 likewise. They are stored only once platforms have sent a copy."""
 
     @property
     def setup_ms(self) -> int:
@@ -132,7 +134,8 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
         if (self.is_export or other.is_export) and self.source != other.source and other.source >= PLATFORM:
             # Rows of different files have one key for certain only if they are equal.
             return self.content == other.content
-        return self.more_identity == other.more_identity or 0 in {self.more_identity, other.more_identity}
+        further = (self.more_identity, other.more_identity), (self.last_identity, other.last_identity)
+        return all(own == theirs or 0 in {own, theirs} for own, theirs in further)
 
     def has_outcome_of(self, other: Fingerprint) -> bool:
         """Return whether two CDRs agree in as much of ``outcome`` as both have."""

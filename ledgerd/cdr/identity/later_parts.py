@@ -9,13 +9,14 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.cdr.identity.look_alikes import Call, Counterpart, Row, shared_sides
 from ledgerd.cdr.identity.parts import TIMER_STEP_MS
 from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS, START_TOLERANCE_MS
 
 _PHASE_MS: Final = START_TOLERANCE_MS
-_PHASES: Final = TIMER_STEP_MS // _PHASE_MS
+_PHASES: Final = MINUTE_MS // _PHASE_MS
 _NEAR: Final = (-1, 0, 1)
 
 
@@ -74,9 +75,11 @@ def _fits_between_cuts(cdr: Fingerprint, whole: Fingerprint) -> bool:
     elapsed_ms = [cdr.setup_ms - start_ms for start_ms in (whole.setup_ms, whole.answer_ms)]
     rests_ms = [whole.talk_ms - each - cdr.talk_ms for each in elapsed_ms]
     is_last = min(map(abs, rests_ms)) <= START_TOLERANCE_MS + EXPORT_DURATION_TOLERANCE_MS
-    if any(_is_at_cut(each, TIMER_STEP_MS) for each in elapsed_ms):
-        return is_last or (max(rests_ms) > 0 and _is_at_cut(cdr.talk_ms, TIMER_STEP_MS))
     # With an unusual timer, the times show less, so both callers must be known.
+    for step_ms in (TIMER_STEP_MS, MINUTE_MS) if cdr.caller and whole.caller else (TIMER_STEP_MS,):
+        ends_at_cut = is_last or (max(rests_ms) > 0 and _is_at_cut(cdr.talk_ms, step_ms))
+        if ends_at_cut and any(_is_at_cut(each, step_ms) for each in elapsed_ms):
+            return True
     if not (cdr.caller and whole.caller and max(elapsed_ms) >= TIMER_STEP_MS):
         return False
     is_full_part = cdr.talk_ms >= TIMER_STEP_MS and any(_is_at_cut(each, cdr.talk_ms) for each in elapsed_ms)

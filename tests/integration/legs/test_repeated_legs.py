@@ -1,9 +1,13 @@
 """The router decides which new calls are repeats, and those that earlier releases recorded stay duplicates."""
 
+import sqlite3
+from contextlib import closing
 from unittest.mock import Mock
 
 import pytest
 
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.agent.routing.known_overlaps import ITSELF, KnownOverlaps, LookBack
 from ledgerd.billing.legs.duplicates import find_repeats
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
@@ -36,6 +40,16 @@ def test_a_forked_call_is_billed_once(alpha, monkeypatch, is_recorded_twice):
     assert not list(alpha.carrier.path.rglob("calls.duckdb.index"))
 
 
+def test_no_period_closes_while_recorded_calls_are_still_being_compared(alpha, monkeypatch):
+    calls = make_calls(3)
+    with monkeypatch.context() as patch:
+        patch.setattr(KnownOverlaps, "look_backs", lambda _: [LookBack(0, ITSELF, 0, -1, 0)])
+        alpha.deliver(calls, "live")
+        with pytest.raises(RefusedError):
+            alpha.close_day()
+    assert alpha.close_day() == amounts_of(calls)
+
+
 def test_copies_that_were_recorded_before_the_evidence_are_listed_until_they_are_dismissed(alpha):
     calls = make_calls(4)
     for own in (calls[:2], calls[2:]):
@@ -46,10 +60,13 @@ def test_copies_that_were_recorded_before_the_evidence_are_listed_until_they_are
     expected = [(partner, call.talk_s) for call in calls[:2] for partner in ("beta", "gamma")]
     assert [(call["partner"], call["seconds"]) for call in recorded["recorded"]] == expected
 
-    def act(action, group):
-        body = {"action": action, "cause": group["cause"], "last_ms": group["last_ms"]}
+    def act(action, group, **fields):
+        body = {"action": action, "cause": group["cause"], "last_ms": group["last_ms"], **fields}
         return alpha.request("POST", "/v1/rejected-calls", body)["groups"]
 
+    with closing(DeadLetterQueue(alpha.carrier.spool)) as letters:
+        held, _ = act("discard", held, ids=[next(iter(letters)).id])
+    assert held["cdrs"] == 1
     assert act("discard", held) == [recorded]
     with pytest.raises(RefusedError, match="already recorded"):
         act("discard", recorded)
@@ -57,3 +74,18 @@ def test_copies_that_were_recorded_before_the_evidence_are_listed_until_they_are
         alpha.close_day()
     assert act("dismiss", recorded) == []
     assert alpha.close_day() == amounts_of(calls + calls[:2])
+
+
+@pytest.mark.parametrize("sources", [("live", "import"), ("import", "live")])
+def test_calls_from_before_the_router_remembered_any_are_recognised_in_another_source(alpha, sources):
+    calls = make_calls(6)
+    alpha.deliver(calls[:3], sources[0])
+    alpha.stop()
+    # Leave the router's vault as release 1.2.0 wrote it.
+    with closing(sqlite3.connect(alpha.carrier.spool / "vault" / "vault.sqlite")) as db:
+        db.executescript(
+            "DROP TABLE delivered_call; DROP TABLE source_slot; DELETE FROM routing WHERE name = 'remembered since'"
+        )
+    alpha.restart()
+    alpha.deliver(calls[1:], sources[1])
+    assert alpha.close_day() == amounts_of(calls)

@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.integration.fault_kit import fill, small_disk
-from tests.integration.legs.kit import DAY
-from tests.integration.legs.upgrade_kit import BETA, EVE, UpgradedCarrier
+from tests.integration.legs.kit import DAY, amounts_of
+from tests.integration.legs.upgrade_kit import BETA, CALLS, ERASED, EVE, UpgradedCarrier
 from tests.integration.service.whole_way_kit import RefusedError
 
 DAYS = f"first_day={EVE}&last_day={DAY}"
@@ -112,6 +112,14 @@ def test_a_backup_is_restored(alpha):
         alpha.wait_until_upgraded()
         alpha.command("books", "confirm", "--yes")
         alpha.check_books()
+
+
+def test_an_export_that_overlaps_the_earlier_calls_adds_only_the_others(alpha):
+    with alpha.on_virtual_time():
+        alpha.start()
+        alpha.wait_until_upgraded()
+        alpha.deliver([call for call in CALLS if call != ERASED], "import")
+        assert alpha.close_day() == amounts_of(CALLS)
 
 
 def check_after_restart(alpha):

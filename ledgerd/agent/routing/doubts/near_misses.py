@@ -15,7 +15,7 @@ from ledgerd.agent.routing.doubts.doubtful_cdrs import BY_CALL_ID, Claims, Suspe
 from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.cdr.identity.look_alikes import SideName
 from ledgerd.cdr.identity.one_to_one import Distance, match_one_to_one
-from ledgerd.cdr.identity.same_call import Verdict, apart_ms
+from ledgerd.cdr.identity.same_call import NEAR_MS, START_TOLERANCE_MS, Verdict, apart_ms, may_be_same_duration
 
 
 class NearMiss(NamedTuple):
@@ -30,8 +30,12 @@ class NearMiss(NamedTuple):
 
     @property
     def rank(self) -> int:
-        """As in ``Suspect``."""
-        return BY_CALL_ID if self.cdr.call_id == self.earlier.call_id else apart_ms(self.cdr, self.earlier)
+        """As in ``Suspect``. A CDR that has neither the start nor the duration of the call is probably a redial."""
+        if self.cdr.call_id == self.earlier.call_id:
+            return BY_CALL_ID
+        gap_ms = apart_ms(self.cdr, self.earlier)
+        is_explained = gap_ms <= START_TOLERANCE_MS or may_be_same_duration(self.cdr, self.earlier)
+        return gap_ms if is_explained else gap_ms + NEAR_MS
 
 
 def pair_near_misses(

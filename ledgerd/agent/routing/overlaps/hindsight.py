@@ -1,94 +1,127 @@
 """Finds the copies that were recorded before their source was known to repeat another, or itself.
 
-Only fingerprints are left of them, so their numbers cannot be compared across a clock offset.
+The router does this in pieces, between its steps. Only fingerprints are left of the calls, so their numbers cannot be
+compared across a clock offset.
 
 Source: docs/operate/duplicates.md, "Copies that are already recorded".
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
+from ledger.cdr import Leg
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
+from ledgerd.agent.routing.doubts.doubtful_cdrs import BY_SOURCE, Claims
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
-from ledgerd.agent.routing.nearby_calls import NearbyCalls
-from ledgerd.agent.routing.sightings import Sighting, name_of
+from ledgerd.agent.routing.known_overlaps import ITSELF, Alignment, LookBack
+from ledgerd.agent.routing.sightings import CdrName, Sighting, name_of
 from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS
-from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, Fingerprint, slots_around
-from ledgerd.cdr.identity.look_alikes import CALLED, DURATION, Call, Counterpart, LookAlikes, Row, SideName
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, layout_of
+from ledgerd.cdr.identity.look_alikes import CALLED, DURATION, LIKENESSES, Call, Counterpart, LookAlikes, Row
 from ledgerd.cdr.identity.overlap_evidence import is_large_share
 from ledgerd.cdr.identity.twins import pair_twins
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.vault.vault import Vault
 
-CALLS_MAX: Final = 50_000
-"""How many recorded calls are read at each end of an overlap, those nearest to the step first."""
+PIECE_CALLS: Final = 5_000
+"""A piece ends with the slot in which it reaches so many answered calls."""
+CLEAN_SLOTS_MAX: Final = SHIFT_SLOTS
+"""After a day of a source's calls without a copy, the overlap has ended."""
+_DIRECTIONS: Final = (INCOMING, OUTGOING)
+_AROUND: Final = (-1, 0, 1)
+_ANSWERED: Final = "talk_ms > 0"
 
 
 class Hindsight:
-    """Looks back from one step at the answered calls of a writer. Methods block, and raise StoreError."""
+    """Carries out the look-backs that steps have begun. Methods block, and raise StoreError."""
 
-    def __init__(
-        self, delivered: DeliveredCalls, nearby: NearbyCalls, writer: int, describe: Callable[[Sighting], Call]
-    ) -> None:
-        self._delivered, self._nearby, self._writer, self._describe = delivered, nearby, writer, describe
+    def __init__(self, vault: Vault, delivered: DeliveredCalls) -> None:
+        self._vault, self._delivered, self._overlaps = vault, delivered, delivered.overlaps
 
-    def find_twins(self, slot: int, taken: set[SideName]) -> list[RecordedCopy]:
-        """Return the recorded twins within a day of a slot. taken: the sides whose twin is doubtful instead."""
-        rows, calls = self._read_rows(self._own_slots(slot))
-        look_alikes = LookAlikes(calls.values(), taken)
-        rows = [row for row in rows if look_alikes.is_free(row, calls[row.position])]
-        return _as_copies(rows, calls, _where_frequent(rows, pair_twins(rows, look_alikes, calls)))
+    def take_step(self, leg: Leg) -> None:
+        """Compare the next piece of each look-back. leg: that of the calls whose sides release 1.3 did not store."""
+        for look_back in self._overlaps.look_backs():
+            slots, keys = list[int](), list[int]()
+            for slot in (ahead := self._overlaps.slots_of(look_back, CLEAN_SLOTS_MAX + 1))[:CLEAN_SLOTS_MAX]:
+                if len(keys) < PIECE_CALLS:
+                    slots.append(slot)
+                    keys += self._delivered.keys_in_slots([slot], _ANSWERED, ())
+            copies = self._find_copies(look_back, slots, leg) if keys else []
+            with_copies = {copy.setup_ms >> NUMBER_SLOT_BITS for copy in copies}
+            for slot in slots:
+                clean_slots = 0 if slot in with_copies else look_back.clean_slots + 1
+                look_back = look_back._replace(slot=slot + look_back.direction, clean_slots=clean_slots)  # noqa: PLW2901
+            is_finished = len(slots) == len(ahead) or look_back.clean_slots >= CLEAN_SLOTS_MAX
+            with self._vault.transaction() as db:
+                self._delivered.copies.save(db, copies)
+                self._overlaps.save_look_back(db, look_back, is_finished=is_finished)
+        self._overlaps.may_have_look_backs = bool(self._overlaps.look_backs())
 
-    def find_copies(
-        self,
-        slot: int,
-        *,
-        shift_ms: int,
-        likeness: int,
-        covered: Collection[int],
-        is_other: Callable[[Fingerprint], bool],
-        taken: set[SideName],
-    ) -> list[RecordedCopy]:
-        """Return the recorded calls within a day of a slot that have a counterpart in another source.
-
-        covered: the slots in which that source has calls. taken: its sides that are accounted for; this adds to it.
-        """
+    def _find_copies(self, look_back: LookBack, slots: Collection[int], leg: Leg) -> list[RecordedCopy]:
+        writer, other, shift_ms = look_back[:3]
         shift = shift_ms >> NUMBER_SLOT_BITS
-        rows, own = self._read_rows([at for at in self._own_slots(slot) if {at + shift, at + shift + 1} & {*covered}])
-        if not rows:
-            return []
-        if shift_ms:
-            rows = [Row(row.position, row.cdr.shifted(shift_ms), row.partners) for row in rows]
-            likeness &= DURATION
-        self._read(sorted({at for row in rows for at in slots_around(row.cdr)}, key=lambda at: abs(at - shift - slot)))
-        others = (each for each in self._nearby.sightings if each.cdr.is_answered and is_other(each.cdr))
-        own_names = {call.names for call in own.values()}
-        calls = LookAlikes((call for call in map(self._describe, others) if call.names not in own_names), taken)
-        pairs = calls.take([(row, calls.coinciding(row, likeness)) for row in rows])
-        is_precise = likeness & CALLED and likeness != CALLED
-        return _as_copies(rows, own, pairs if is_precise else _where_frequent(rows, pairs))
-
-    def _own_slots(self, slot: int) -> list[int]:
-        stored = self._delivered.sources_between(slot - SHIFT_SLOTS, slot + SHIFT_SLOTS, other_than=None)
-        return sorted((at for at, writer in stored if writer == self._writer), key=lambda at: abs(at - slot))
-
-    def _read(self, slots: Iterable[int]) -> set[int]:
-        keys = list[int]()
-        for slot in slots:
-            if len(keys) < CALLS_MAX:
-                keys += self._delivered.keys_in_slots([slot], "talk_ms > 0", ())
-        self._nearby.read(wanted := set(keys[:CALLS_MAX]))
-        return wanted
-
-    def _read_rows(self, slots: Iterable[int]) -> tuple[list[Row], dict[int, Call]]:
-        """Return the calls that were first delivered from the writer's CDRs, except those that a person has judged."""
-        keys = self._read(slots)
+        around = {slot + step for slot in slots for step in (*_AROUND, *(shift + step for step in (*_AROUND, 2)))}
+        keys = self._delivered.keys_in_slots(slots if other == ITSELF else around, _ANSWERED, ())
+        sightings = self._delivered.find(set(keys), {})
+        calls = dict(_describe(sightings, Claims(self._delivered.doubts, writer, (), ()), writer, leg))
+        # A person has already judged the CDRs that were doubtful.
         judged = {(side.key, side.content) for side in self._delivered.doubts.with_keys(keys)}
-        sightings = (each for each in self._nearby.sightings if each.cdr.key in keys and each.name not in judged)
-        recorded = [each for each in sightings if each.cdr.writer == self._writer and each.passages]
-        calls = dict(enumerate(map(self._describe, sorted(recorded, key=lambda each: each.cdr.setup_ms))))
-        return [_as_row(position, call) for position, call in calls.items() if call.cdr.talk_ms > 0], calls
+        recorded = [call for each, call in calls.items() if each.passages and each.name not in judged]
+        recorded = [call for call in recorded if call.cdr.writer == writer and call.cdr.talk_ms > 0]
+        own = dict(enumerate(sorted(recorded, key=lambda call: call.cdr.setup_ms)))
+        rows = [_as_row(position, call) for position, call in own.items() if call.cdr.number_slot in slots]
+        if other == ITSELF:
+            look_alikes = LookAlikes(own.values(), set())
+            rows = [row for row in rows if look_alikes.is_free(row, own[row.position])]
+            return _as_copies(rows, own, {at: twin for at, (_, twin) in pair_twins(rows, look_alikes, own).items()})
+        own_names = {call.names for call in own.values()}
+        rivals = (call for call in calls.values() if layout_of(call.cdr.writer) == other and call.cdr.writer != writer)
+        look_alikes = LookAlikes((call for call in rivals if call.names not in own_names), set())
+        likenesses = self._overlaps.read(writer).get(Alignment(other, shift_ms), ())
+        return _as_copies(rows, own, _pair_with_calls(rows, look_alikes, likenesses, shift_ms))
+
+
+def _describe(
+    sightings: Mapping[CdrName, Sighting], claims: Claims, writer: int, leg: Leg
+) -> Iterator[tuple[Sighting, Call]]:
+    """Yield stored CDRs as they are compared with those of a writer."""
+    names: dict[Sighting, dict[str, CdrName]] = {}
+    partners, reporters = dict[tuple[str, CdrName | None], str](), defaultdict[tuple[str, CdrName], set[Sighting]](set)
+    for each in sightings.values():
+        delivered = [
+            (passage.ends[at].direction if passage.ends else route.direction(leg), route.partner)
+            for passage in each.passages
+            for at, route in enumerate(passage.delivery.routes)
+        ]
+        originals = {direction: name for direction, name in each.originals.items() if name in sightings}
+        names[each] = {direction: each.name for direction, _ in delivered} | originals
+        for direction, partner in delivered:
+            side = direction, names[each][direction]
+            partners[side] = max(partners.get(side, ""), partner)
+        for side in names[each].items() if each.cdr.writer == writer else ():
+            reporters[side].add(each)
+    for each, own in names.items():
+        customer, supplier = (partners.get((direction, own.get(direction)), "") for direction in _DIRECTIONS)
+        sides = own.get(INCOMING), own.get(OUTGOING)
+        is_claimed = any(claims.is_claimed(side, BY_SOURCE) for side in enumerate(sides))
+        is_matched = any(reporters.get(side, set()) - {each} for side in own.items())
+        yield each, Call(each.cdr, (customer, supplier), sides, is_reported=is_claimed or is_matched)
+
+
+def _pair_with_calls(
+    rows: Sequence[Row], calls: LookAlikes, likenesses: Collection[int], shift_ms: int
+) -> dict[int, Counterpart]:
+    if shift_ms:
+        rows = [Row(row.position, row.cdr.shifted(shift_ms), row.partners) for row in rows]
+    pairs: dict[int, Counterpart] = {}
+    for likeness in (each & DURATION if shift_ms else each for each in LIKENESSES if each in likenesses):
+        own = calls.take([(row, calls.coinciding(row, likeness)) for row in rows if row.position not in pairs])
+        is_precise = likeness & CALLED and likeness != CALLED
+        pairs |= own if is_precise else _where_frequent(rows, own)
+    return pairs
 
 
 def _as_row(position: int, call: Call) -> Row:

@@ -1,6 +1,6 @@
 """Finds the CDRs of a step that repeat a call of their own source under another Call-ID.
 
-A source without twins pays for one count of its step's numbers, and one query.
+A source without twins pays for one count of its step's numbers, and a query for a sample of them.
 
 Source: docs/operate/duplicates.md, "Two servers".
 """
@@ -9,22 +9,19 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from itertools import combinations
 from typing import Final
 
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.doubtful_cdrs import Suspect
-from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.nearby_calls import NearbyCalls
 from ledgerd.agent.routing.overlaps.call_search import CallSearch, spread
-from ledgerd.agent.routing.overlaps.hindsight import Hindsight
 from ledgerd.agent.routing.sightings import Sighting
 from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS
 from ledgerd.cdr.identity.fingerprint import CALL_ID_BITS, Fingerprint
-from ledgerd.cdr.identity.look_alikes import Call, LookAlikes, Partners, Row
-from ledgerd.cdr.identity.same_call import Verdict
-from ledgerd.cdr.identity.twins import GROUP_MAX, count_pairs, may_be_twins, pair_twins
+from ledgerd.cdr.identity.look_alikes import CALLED, CALLER, EVERYTHING, Call, LookAlikes, Partners, Row
+from ledgerd.cdr.identity.twins import ALL_PARTNERS, GROUP_MAX, count_pairs, may_be_twins, pair_twins
 
 _PROBED_SLOTS: Final = 3
 """Of about a minute each. Searching all that a step touches would cost as much as the rest of the matching."""
@@ -49,36 +46,36 @@ class TwinFinder:
         self._tallies = delivered.overlaps.suspicions_of(self._writer).pair_tallies
         self.is_known = delivered.overlaps.has_twins(self._writer, self._slot - SHIFT_SLOTS, self._slot + SHIFT_SLOTS)
         self._is_shown = False
-        self._recorded: list[RecordedCopy] = []
 
     def is_suspected(self, partners_of: Callable[[int], Partners], describe: Callable[[Sighting], Call]) -> bool:
         """Return whether the step's CDRs are worth examining."""
         if self.is_known or self._tallies:
             return True
         answered = {index: cdr for index, cdr in self._cdrs.items() if cdr.talk_ms > 0 and cdr.called}
-        return any(
-            may_be_twins(answered[one], answered[other]) and _share_partner(partners_of(one), partners_of(other))
-            for group in _small_groups(answered)
-            for one, other in combinations(group, 2)
-        ) or any(_share_partner(partners_of(index), describe(twin).partners) for index, twin in self._probe(answered))
-
-    def _probe(self, answered: dict[int, Fingerprint]) -> Iterable[tuple[int, Sighting]]:
-        """Yield stored twins of a sample of the step's CDRs."""
         key_slots = {cdr.key >> CALL_ID_BITS for cdr in spread([*answered.values()], _PROBED_SLOTS)}
         probes = spread([index for index, cdr in answered.items() if cdr.key >> CALL_ID_BITS in key_slots], _PROBES)
-        by_numbers = {(answered[index].called, answered[index].caller): index for index in probes}
-        keys = self._delivered.keys_with_numbers(key_slots, by_numbers, limit=GROUP_MAX * len(by_numbers) + 1)
-        keys = [*set(keys) - {cdr.key for cdr in answered.values()}] if len(keys) <= GROUP_MAX * len(by_numbers) else []
+        by_number = _group_by_number(answered, [answered[index] for index in {*probes, *spread([*answered], _PROBES)}])
+        busy = {number for number, group in by_number.items() if len(group) > GROUP_MAX}
+        return any(
+            _are_twins(answered[one], answered[other], busy) and _share_partner(partners_of(one), partners_of(other))
+            for group in (*_small_groups(answered), *(own for number, own in by_number.items() if number not in busy))
+            for one, other in combinations(group, 2)
+        ) or any(
+            _are_twins(answered[index], twin.cdr, busy) and _share_partner(partners_of(index), describe(twin).partners)
+            for twin in self._probe(key_slots, [answered[index] for index in probes])
+            for index in probes
+        )
+
+    def _probe(self, key_slots: set[int], probes: Sequence[Fingerprint]) -> list[Sighting]:
+        """Return the stored CDRs with the duration of a probe and one of its numbers, or both if those are many."""
+        limit, keys = GROUP_MAX * len(probes), list[int]()
+        for has_both in (False, True) if probes else ():
+            if len(keys := self._delivered.keys_like(key_slots, probes, has_both=has_both, limit=limit + 1)) <= limit:
+                break
+        keys = [*set(keys) - {cdr.key for cdr in self._cdrs.values()}] if 0 < len(keys) <= limit else []
         if keys:
             self._nearby.read(keys)
-        for sighting in (each for key in keys for each in self._nearby.with_key(key)):
-            index = by_numbers.get((sighting.cdr.called, sighting.cdr.caller))
-            if (
-                index is not None
-                and sighting.cdr.writer == self._writer
-                and may_be_twins(answered[index], sighting.cdr)
-            ):
-                yield index, sighting
+        return [each for key in keys for each in self._nearby.with_key(key) if each.cdr.writer == self._writer]
 
     def find_doubts(
         self,
@@ -98,32 +95,33 @@ class TwinFinder:
         excluded = set(judged)
         answered = ((index, call) for index, call in own.items() if call.cdr.talk_ms > 0 and index not in excluded)
         new = [Row(index, call.cdr, call.partners) for index, call in answered]
-        suspected = [row for row in new if not self._tallies.keys().isdisjoint(row.partners)]
+        partners = {partner for partner, _ in self._tallies} - {ALL_PARTNERS}
+        suspected = [row for row in new if not partners.isdisjoint(row.partners)]
         sample = {row.position: row for part in (suspected, new) for row in spread(part, _SAMPLE_ROWS)}
         count_pairs(*self._look_alikes([*sample.values()], own, describe), self._tallies)
-        for partner, tally in list(self._tallies.items()):
+        tallies = self._tallies.values()
+        is_decided = self.is_known or any(tally.shows_two_servers for tally in tallies)
+        if not is_decided and len(sample) < len(new) and any(tally.is_promising for tally in tallies):
+            count_pairs(*self._look_alikes(new, own, describe), self._tallies)
+        for name, tally in list(self._tallies.items()):
             self._is_shown |= tally.shows_two_servers
             if tally.shows_two_servers or tally.is_refuted:
-                del self._tallies[partner]
+                del self._tallies[name]
         if not (self._is_shown or self.is_known):
             return {}
         twins = pair_twins(*self._look_alikes(rows, own, describe), own)
-        if not self.is_known:
-            taken = {side for twin in twins.values() for side in twin.sides}
-            self._recorded = Hindsight(self._delivered, self._nearby, self._writer, describe).find_twins(
-                self._slot, taken
-            )
-        return {position: Suspect(Verdict.OTHER_CALL_ID, *twin) for position, twin in twins.items()}
+        return {position: Suspect(verdict, *twin) for position, (verdict, twin) in twins.items()}
 
     def _look_alikes(
         self, rows: Sequence[Row], own: dict[int, Call], describe: Callable[[Sighting], Call]
     ) -> tuple[list[Row], LookAlikes]:
         rows = self._search.with_numbers(rows)
-        self._search.read_with_called_number(rows)
-        wanted = {(slot, called) for row in rows for slot, (called, _) in row.numbers.items()}
+        self._search.read_with_a_number(rows)
+        called, callers = ({(slot, own[at]) for row in rows for slot, own in row.numbers.items()} for at in (0, 1))
 
         def is_wanted(cdr: Fingerprint) -> bool:
-            return (cdr.number_slot, cdr.called) in wanted and cdr.writer == self._writer
+            has_number = (cdr.number_slot, cdr.called) in called or (cdr.number_slot, cdr.caller) in callers
+            return has_number and cdr.writer == self._writer
 
         stored = [describe(each) for each in self._nearby.sightings if is_wanted(each.cdr)]
         return rows, LookAlikes([*stored, *(call for call in own.values() if is_wanted(call.cdr))], set())
@@ -131,8 +129,27 @@ class TwinFinder:
     def save(self, db: sqlite3.Connection) -> None:
         """Remember what was found, in the open transaction of ``db``."""
         if self._is_shown:
-            self._delivered.overlaps.save_twins(db, self._writer, self._slot)
-            self._delivered.copies.save(db, self._recorded)
+            self._delivered.overlaps.save_twins(db, self._writer, self._slot, is_new=not self.is_known)
+
+
+def _are_twins(cdr: Fingerprint, other: Fingerprint, busy: Container[tuple[int, int]]) -> bool:
+    """Return whether two CDRs are twins. With a busy number, only those count that differ in nothing."""
+    likeness = CALLED * (cdr.called == other.called) | CALLER * (cdr.caller == other.caller)
+    if any(likeness & role and (role, number) in busy for role, number in ((CALLED, cdr.called), (CALLER, cdr.caller))):
+        return likeness == CALLED | CALLER and may_be_twins(cdr, other, EVERYTHING)
+    return bool(likeness & CALLED or (likeness and cdr.caller)) and may_be_twins(cdr, other, likeness)
+
+
+def _group_by_number(cdrs: dict[int, Fingerprint], probes: Sequence[Fingerprint]) -> dict[tuple[int, int], list[int]]:
+    """Return the CDRs that have each number of some probes, by CALLED or CALLER and that number."""
+    groups = defaultdict[tuple[int, int], list[int]](list)
+    called, callers = {cdr.called for cdr in probes}, {cdr.caller for cdr in probes} - {0}
+    for index, cdr in cdrs.items():
+        if cdr.called in called:
+            groups[CALLED, cdr.called].append(index)
+        if cdr.caller in callers:
+            groups[CALLER, cdr.caller].append(index)
+    return groups
 
 
 def _small_groups(cdrs: dict[int, Fingerprint]) -> Iterable[list[int]]:

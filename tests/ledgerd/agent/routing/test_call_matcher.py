@@ -1,10 +1,13 @@
 """However calls are spread over live CDRs and exports, each side is recorded once, or a person is asked."""
 
 import io
+import json
 import random
 from datetime import UTC, datetime
+from itertools import count, product
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.intake.document_reader import read_documents
@@ -131,6 +134,22 @@ async def test_discarding_keeps_a_redial_that_resembles_the_same_call_as_its_cop
         assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, redial]), [])
 
 
+@pytest.mark.parametrize("is_copy_first", [False, True])
+async def test_discarding_drops_the_row_with_the_duration_of_the_call_even_if_another_began_closer(
+    tmp_path, is_copy_first
+):
+    copy = CALL._replace(setup_ms=CALL.setup_ms + 70_000, talk_ms=120_000)
+    other = CALL._replace(setup_ms=CALL.setup_ms - 20_000, talk_ms=60_000)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        rows = alpha.read_export([other, copy], without=NO_ID)
+        for row in rows[::-1] if is_copy_first else rows:
+            await alpha.store_rows([row])
+            await alpha.settle()
+        await alpha.decide("discard")
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, other]), [])
+
+
 async def test_discarding_a_row_keeps_the_side_that_its_call_lacks(tmp_path):
     live, row = CALL._replace(customer="alpha"), CALL._replace(talk_ms=120_000)
     async with Carrier(tmp_path) as alpha:
@@ -228,6 +247,21 @@ async def test_a_copy_is_not_recorded_if_the_short_hashes_of_two_record_keys_col
         await alpha.post(CALL.cdr() | {"from_tag": "second proxy"})
         await alpha.settle()
         assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, failed]), [])
+
+
+async def test_a_copy_is_not_recorded_if_three_bytes_of_the_hashes_of_two_from_tags_collide(tmp_path):
+    async with Carrier(tmp_path) as alpha:
+        keys, by_hash = alpha.router.earlier.delivered.keys, {}
+        call = alpha.router.sorter.parse(DocumentKind.KAMAILIO, json.dumps(CALL.cdr()).encode())
+        for tag in map(str, count()):
+            (cdr,) = make_fingerprints(keys, [replace(call, from_tag=tag)], [[]])
+            if (first := by_hash.setdefault((cdr.identity, cdr.more_identity), tag)) != tag:
+                break
+        earlier = CALL._replace(call_id="1" * 16 + "@a", called="+442079460999", talk_ms=5_000)
+        for own, from_tag in product((earlier, CALL), (first, tag)):
+            await alpha.post(own.cdr() | {"from_tag": from_tag})
+            await alpha.settle()
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([earlier, CALL]), [])
 
 
 async def test_a_switchs_own_identifier_is_not_taken_for_a_call_id(tmp_path):

@@ -66,6 +66,7 @@ DIFFERENCES = {
     "clock with Call-IDs": ([later(-11 * MINUTE_MS)], []),
     "slightly wrong clock": ([later(40_000)], NO_ID),
     "date": ([later(-DAY_MS)], NO_ID + NO_CALLER),
+    "month": ([later(-30 * DAY_MS + HOUR_MS)], NO_ID + NO_ANSWER),
     "zone and duration": ([later(HOUR_MS), in_minutes], NO_ID),
     "zone and both numbers": ([later(HOUR_MS), translated, screened], NO_ID),
     "called number and duration": ([translated, in_minutes], NO_ID),
@@ -118,11 +119,12 @@ async def test_held_rows_are_recorded_after_a_decision(tmp_path):
         assert alpha.sides() == sides_of(calls + calls)
 
 
-async def test_two_files_with_the_same_columns_and_other_clocks_are_asked_about(tmp_path):
+@pytest.mark.parametrize("shift_ms", [HOUR_MS, -DAY_MS, -88 * DAY_MS])
+async def test_two_files_with_the_same_columns_and_other_clocks_are_asked_about(tmp_path, shift_ms):
     calls = draw_calls(30)
     async with Carrier(tmp_path) as alpha:
         await alpha.load(*calls, without=NO_ID)
-        await alpha.load(*changed(calls, later(HOUR_MS)), without=NO_ID)
+        await alpha.load(*changed(calls, later(shift_ms)), without=NO_ID)
         assert (alpha.sides(), set(alpha.doubts())) == (sides_of(calls), {CLOCK})
 
 
@@ -223,6 +225,64 @@ async def test_two_servers_of_one_kind_that_report_the_same_calls_are_asked_abou
         assert (alpha.sides(), alpha.doubts()) == (sides_of(calls + copies), [])
 
 
+@pytest.mark.parametrize("step", [20, 1_000])
+@pytest.mark.parametrize(
+    ("changes", "doubt"),
+    [
+        ([], CALL_ID),
+        ([translated], "another number"),
+        ([screened], "another number"),
+        ([later(4_000)], "another start time"),
+    ],
+    ids=["equal", "translated", "screened", "clock"],
+)
+async def test_a_server_that_repeats_a_tenth_of_the_calls_is_asked_about(tmp_path, changes, doubt, step):
+    calls = [call._replace(talk_ms=call.talk_ms + 5_000) for call in draw_calls(300) if call.talk_ms]
+    cdrs = sorted(calls + changed(calls[::10], other_leg, later(15), *changes), key=lambda call: call.setup_ms)
+    async with Carrier(tmp_path) as alpha:
+        for first in range(0, len(cdrs), step):
+            await alpha.send(*cdrs[first : first + step])
+        assert (alpha.sides() - alpha.recorded_copies(), set(alpha.doubts())) == (sides_of(calls), {doubt})
+
+
+async def test_conferences_redials_and_forwarded_calls_are_no_twins(tmp_path):
+    draw, calls = Random(1), [call._replace(talk_ms=call.talk_ms + 5_000) for call in draw_calls(400)]
+    further = changed(calls[1::40], translated)
+    further += [later(call.ring_ms + call.talk_ms + 1_000)(call) for call in calls[2::20]]
+    for call in calls[3::20]:
+        # Colleagues with one caller number join within seconds, and all are disconnected together.
+        delays_ms = [draw.randrange(-9_000, 1_000) for _ in range(2)]
+        further += [later(delay_ms)(call)._replace(talk_ms=call.talk_ms - delay_ms) for delay_ms in delays_ms]
+    calls += [call._replace(call_id=f"{number}-{call.call_id}") for number, call in enumerate(further)]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        assert (alpha.sides(), alpha.doubts(), alpha.recorded_copies()) == (sides_of(calls), [], {})
+
+
+@pytest.mark.parametrize("platform", ["kamailio", "opensips"])
+async def test_the_look_back_covers_days_in_pieces_and_continues_after_a_restart(tmp_path, monkeypatch, platform):
+    monkeypatch.setattr("ledgerd.agent.routing.overlaps.hindsight.PIECE_CALLS", 4)
+    calls = [call for call in changed(draw_calls(60, span_ms=5 * DAY_MS), later(-4 * DAY_MS)) if call.talk_ms]
+    last = draw_calls(12, span_ms=MINUTE_MS, seed=2)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        await alpha.send(*(copies := changed(calls, other_leg)), platform=platform)
+        # Record them, as if they had arrived before there was enough evidence.
+        await alpha.decide("record")
+        with alpha.router.vault.transaction() as db:
+            for table in ("doubtful_side", "source_overlap", "twin_slot", "recorded_copy"):
+                db.execute(f"DELETE FROM {table}")
+        await alpha.send(*last)
+        cdrs = (call.cdr() if platform == "kamailio" else call.opensips_event() for call in changed(last, other_leg))
+        await alpha.post(*cdrs, platform=platform)
+        await alpha.router.step()
+        assert alpha.router.earlier.delivered.overlaps.look_backs()
+        await alpha.__aexit__()
+        await alpha.__aenter__()
+        await alpha.settle()
+        assert (alpha.recorded_copies(), alpha.router.earlier.delivered.overlaps.look_backs()) == (sides_of(copies), [])
+
+
 async def test_a_cdr_for_each_side_and_a_few_real_twins_ask_nothing(tmp_path):
     calls = draw_calls(80)
     calls += changed(calls[::8], later(7), lambda call: call._replace(call_id=f"twin-{call.call_id}"))
@@ -233,15 +293,15 @@ async def test_a_cdr_for_each_side_and_a_few_real_twins_ask_nothing(tmp_path):
 
 
 @pytest.mark.parametrize("without", [NO_ID, NO_ID + NO_SETUP])
-@pytest.mark.parametrize("timer_ms", [1_800_000, 1_680_000])
+@pytest.mark.parametrize("timer_ms", [1_800_000, 1_680_000, 180_000])
 async def test_the_unmarked_parts_of_a_call_that_was_recorded_whole_are_held(tmp_path, without, timer_ms):
-    whole, answer_ms = CALL._replace(talk_ms=4_000_000), CALL.setup_ms + CALL.ring_ms
+    whole, answer_ms = CALL._replace(talk_ms=2 * timer_ms + 100_000), CALL.setup_ms + CALL.ring_ms
     parts = [
         CALL._replace(talk_ms=timer_ms),
         CALL._replace(setup_ms=answer_ms + timer_ms, ring_ms=0, talk_ms=timer_ms),
         CALL._replace(setup_ms=answer_ms + 2 * timer_ms, ring_ms=0, talk_ms=whole.talk_ms - 2 * timer_ms),
     ]
-    other = CALL._replace(setup_ms=answer_ms + 1_000_000, ring_ms=0, talk_ms=200_000)
+    other = CALL._replace(setup_ms=answer_ms + 200_000, ring_ms=0, talk_ms=200_000)
     async with Carrier(tmp_path) as alpha:
         await alpha.send(whole)
         for row in alpha.read_export([other, *parts[::-1]], without=without):
