@@ -247,7 +247,7 @@ class AccountState(ABC):
 
     def is_outdated(self, sent: SentStatement, draft: Draft) -> bool:
         """Return whether a statement must be sent again. draft: the same period as it is now."""
-        has_other_lines = self._has_changed_since(sent, draft) and deviation(draft.entries, sent.entries)
+        has_other_lines = deviation(draft.entries, sent.entries) and self._has_changed_since(sent, draft)
         return draft.billed_height > sent.cut_off or bool(has_other_lines)
 
     def _has_changed_since(self, sent: SentStatement, draft: Draft) -> bool:

@@ -22,7 +22,7 @@ from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.statement_messages import list_unreported_prices
 
 PAUSE_MS: Final = 480_000
-"""Pause after a message to a partner, because the chain accepts only a limited number per day."""
+"""Pause after a message to a partner, because the chain accepts only a limited number per day. An agreement ends it."""
 DAYS_BACK: Final = 7
 """Number of past days whose calls are sent. Calls of earlier days are sent with the statement."""
 
@@ -40,6 +40,7 @@ class CallPriceSender:
         self._applied: dict[str, int] = {}
         """For each partner, how many changes the calls reflected when all their prices had last been sent."""
         self._due_ms: dict[str, int] = {}
+        self._agreements: dict[str, int] = {}
         self._checked_ms: int | None = None
         """The database's time when it was last searched for new calls."""
         self._new_since: dict[str, int] = {}
@@ -56,6 +57,11 @@ class CallPriceSender:
             return False
         self._find_new_calls()
         applied = dict(self._tables.fetch_rows("SELECT partner, count(*) FROM book.applied GROUP BY partner"))
+        agreements = dict(self._tables.fetch_rows("SELECT partner, count(*) FROM book.calendar GROUP BY partner"))
+        # The partner's next statement needs the new prices. It cannot use up our messages this way, because we agreed.
+        for partner, _ in agreements.items() - self._agreements.items():
+            self._due_ms.pop(partner, None)
+        self._agreements = agreements
 
         def has_news(partner: str) -> bool:
             return partner in self._new_since or self._applied.get(partner) != applied.get(partner, 0)

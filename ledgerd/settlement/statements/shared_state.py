@@ -18,6 +18,7 @@ from ledger.state.disputes import is_over
 from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDigest, is_month
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.accounts.books import Basis, Books, RateChange, Ruling
+from ledgerd.billing.accounts.entries import other_side
 from ledgerd.billing.accounts.lines import ID_DIGITS_SHOWN
 from ledgerd.billing.accounts.obstacles import (
     find_disagreements,
@@ -25,7 +26,7 @@ from ledgerd.billing.accounts.obstacles import (
     find_overcharges,
     find_unconfirmed,
 )
-from ledgerd.billing.accounts.posting import Draft
+from ledgerd.billing.accounts.posting import Draft, deviation
 from ledgerd.billing.accounts.views import Account, Gap, Obstacle
 from ledgerd.billing.formats.account_parts import StatementDetails
 from ledgerd.billing.formats.statement import StatementWithSecret, statement_digest
@@ -51,7 +52,13 @@ from ledgerd.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.settlement.messages.partner_messages import CarryOver
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.settlement.statements.shared_doubts import find_shared_doubts
-from ledgerd.settlement.statements.statement_messages import PRICE_MESSAGES_MAX, list_unreported_prices, signed_step
+from ledgerd.settlement.statements.statement_messages import (
+    PRICE_MESSAGES_MAX,
+    has_unreported_revisions,
+    last_revision_height,
+    list_unreported_prices,
+    signed_step,
+)
 
 
 class SharedAccountState(AccountState):
@@ -153,7 +160,7 @@ class SharedAccountState(AccountState):
         if received is None:
             yield from find_overcharges(draft, threshold)
             return
-        is_outdated = self._has_changed_since(received, draft)
+        is_outdated = bool(deviation(draft.entries, received.entries)) and self._has_changed_since(received, draft)
         disagreements = list(find_disagreements(draft, received.entries, threshold, is_outdated=is_outdated))
         yield from disagreements
         if draft.billed_height > received.cut_off and all(obstacle.code != "stale" for obstacle in disagreements):
@@ -167,6 +174,20 @@ class SharedAccountState(AccountState):
             super()._has_changed_since(sent, draft)
             or (sent.details is not None and max(heights) > sent.cut_off)
             or any(is_over(case.state) and case.state.changed_ms > made_ms for case in self.cases)
+            or self._has_outdated_prices(sent)
+        )
+
+    def _has_outdated_prices(self, sent: SentStatement) -> bool:
+        """Return whether its sender lacked the present prices of billed calls that only the other carrier recorded."""
+        other = other_side(sent.basis.sender)
+        closed = [each.days for each in self.closed.in_force if each.basis.sender == other]
+        if not closed:
+            return False
+        if last_revision_height(self.mail, self.members[other], other) > sent.cut_off:
+            return True
+        span = min(first for first, _ in closed), max(last for _, last in closed)
+        return other == self.own and has_unreported_revisions(
+            self.tables, self.members[self.own], self.partner, self.mail, span
         )
 
     def find_doubts(self, days: Days | None = None) -> Iterator[Gap]:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from itertools import chain, islice
 from typing import Any, Final, cast
 
-from ledgerd.billing.accounts.entries import member_index, other_side
+from ledgerd.billing.accounts.entries import Side, member_index, other_side
 from ledgerd.billing.formats.account_parts import (
     clean_actor,
 )
@@ -60,3 +60,23 @@ def list_unreported_prices(
     )
     calls = list(islice(unreported, PRICE_MESSAGES_MAX * MESSAGE_CALLS_MAX))
     return [MessageContents(calls=CallList(part)) for part in split_for_messages(calls) if part]
+
+
+def has_unreported_revisions(tables: DatabaseReader, own: str, partner: str, mail: Correspondence, days: Days) -> bool:
+    """Return whether a price that we have reported has changed since, e.g. by a backdated agreement."""
+    side = member_index(own, partner)
+    reported = {one.place: one.units for one in find_reported_prices(partner, own, mail)}
+    records = (call.sides[side] for call in iter_calls_unknown_to_partner(tables, partner, days, own=side))
+    return any(record and reported.get(record.record_place, record.amount) != record.amount for record in records)
+
+
+def last_revision_height(mail: Correspondence, member: str, side: Side) -> int:
+    """Return the last block in which a member has changed a price that it had reported; 0 if it never has."""
+    amounts, height = dict[str, int](), 0
+    for message in sorted(mail.others.values(), key=lambda each: each.height):
+        if message.sender == member and message.contents.calls is not None:
+            for record in filter(None, (call.sides[side] for call in message.contents.calls.calls)):
+                if amounts.get(record.record_place, record.amount) != record.amount:
+                    height = message.height
+                amounts[record.record_place] = record.amount
+    return height
