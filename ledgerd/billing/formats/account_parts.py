@@ -119,6 +119,18 @@ class Correction(Wire, frozen=True, tag=3):
     actor: Actor
 
 
+class TimeShift(Wire, frozen=True, tag=9):
+    """Corrects the times of the sender's records up to the block of this message. Release 1.1.0 ignores it."""
+
+    from_ms: TimeMs
+    """With ``until_ms``, which is excluded, the times at which the calls were recorded to begin."""
+    until_ms: TimeMs
+    minutes: Annotated[int, Meta(ge=-SHIFT_MINUTES_MAX, le=SHIFT_MINUTES_MAX)]
+    """Added to the recorded times. It replaces earlier shifts of the same records."""
+    reason: Comment
+    actor: Actor
+
+
 class IsoStatementDetails(StatementDetails, frozen=True, tag=12):
     """The lines of a statement whose totals have the ISO 4217 decimals of their currencies, instead of two."""
 

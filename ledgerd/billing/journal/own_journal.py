@@ -33,7 +33,7 @@ from ledgerd.billing.journal.logged_steps import (
     log_of_account,
     lost_step,
 )
-from ledgerd.billing.journal.own_steps import Closing, RecordedCorrection, TermsVersion
+from ledgerd.billing.journal.own_steps import Closing, RecordedCorrection, RecordedShift, TermsVersion
 from ledgerd.billing.link_keys import NONCE_BYTES, lock_directory
 from ledgerd.carrier.activity import present_actor
 from ledgerd.carrier.books_log import LogContents, LogEntry, make_entry
@@ -83,6 +83,7 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """The block from which it counts."""
     terms: list[TermsVersion] = []
     corrections: list[RecordedCorrection] = []
+    shift: RecordedShift | None = None
     closing: Closing | None = None
     payment_days: int | None = None
     handover: Handover | None = None
@@ -112,6 +113,7 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
             "terms": self.terms,
             "rates": self.rate_steps,
             "correction": self.corrections,
+            "time shift": self.shift,
             "statement": earlier_journals.has_statement(self.messages),
             "closing": self.closing,
             "handover": self.handover,

@@ -15,6 +15,7 @@ from ledgerd.billing.formats.account_parts import (
     Correction,
     IsoStatementDetails,
     StatementDetails,
+    TimeShift,
 )
 from ledgerd.billing.formats.statement import Statement
 from ledgerd.rating.decks.increments import CallRounding
@@ -66,6 +67,15 @@ class RecordedCorrection(msgspec.Struct, frozen=True):
 
     id: bytes
     correction: Correction
+
+
+class RecordedShift(msgspec.Struct, frozen=True):
+    """A shift of times, and the ID by which users and the database know it."""
+
+    id: bytes
+    shift: TimeShift
+    last_height: int
+    """The last block whose records it shifts."""
 
 
 class Closing(msgspec.Struct, frozen=True):

@@ -253,6 +253,8 @@ class LocalReader(DatabaseReader):
                 for (definition,) in cursor.execute(_DEFINITIONS_SQL).fetchall():
                     cursor.execute(f"USE copied; {definition.replace(COMPRESSION, '')}")
                 legs = leg_table.VIEWS if self.has_legs else ""
+                if "shift_ms" not in self._leg_columns:
+                    legs = legs.replace("leg.shift_ms", "NULL::BIGINT AS shift_ms")
                 cursor.execute(
                     (legs.replace(leg_table.PLACE, "place") if "place" in self._leg_columns else legs) + VIEWS
                 )
@@ -394,6 +396,8 @@ class CallDatabase(LocalReader):
             )
         if ("place",) in self.db.execute(_LEG_COLUMNS_SQL).fetchall():
             self.db.execute(f"USE book; BEGIN; {SPLIT_PLACES} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
+        if (columns := self.db.execute(_LEG_COLUMNS_SQL).fetchall()) and ("shift_ms",) not in columns:
+            self.db.execute(f"USE book; BEGIN; {leg_table.ADD_SHIFT} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
 
     def use_legs(self) -> None:
         """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""

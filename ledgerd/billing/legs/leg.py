@@ -22,7 +22,7 @@ class PortedNumber(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Leg(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
-    """One side of a call. Its times are those on the chain; a correction only sets ``corrected_talk_ms``."""
+    """One side of a call. Its times are those on the chain plus ``shift_ms``, whatever its corrected duration."""
 
     partner: str
     agreement: int
@@ -37,6 +37,7 @@ class Leg(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     talk_ms: int = 0
     corrected_talk_ms: int | None = None
     """The duration that a correction has given it; 0 if it is withdrawn."""
+    shift_ms: int | None = None
     is_corrected: bool = False
     call_key: int | None = None
     """A keyed hash of the Call-ID."""

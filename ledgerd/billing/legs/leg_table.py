@@ -23,7 +23,7 @@ TABLE: Final = f"""CREATE TABLE leg (
     call_key BIGINT, number_key BIGINT, transit_key BIGINT, height BIGINT, found_ms BIGINT,
     start_ms BIGINT, recorded_ring_ms BIGINT, recorded_talk_ms BIGINT, corrected_talk_ms BIGINT,
     is_corrected BOOLEAN, direction VARCHAR, trunk VARCHAR, product VARCHAR, origin BIGINT, prefix VARCHAR,
-    destination VARCHAR, price DECIMAL(18, 4), currency VARCHAR, facts {FACTS_TYPE}
+    destination VARCHAR, price DECIMAL(18, 4), currency VARCHAR, facts {FACTS_TYPE}, shift_ms BIGINT
 );"""
 """``outcome`` is ``matched``, or ``duplicate`` for a leg that is not billed. ``id`` numbers the legs that count in the
 traffic figures, in the order in which they were added."""
@@ -47,12 +47,14 @@ CREATE OR REPLACE VIEW settled AS
 CREATE OR REPLACE VIEW seen AS
     SELECT partner, true AS is_ours, {PLACE} AS place, call_key, number_key, start_ms,
         start_ms + recorded_ring_ms AS answer_ms, recorded_talk_ms AS talk_ms, origin,
-        outcome = 'duplicate' AS is_duplicate, NULL::BIGINT AS shift_ms
+        outcome = 'duplicate' AS is_duplicate, leg.shift_ms
     FROM leg;
 """
+ADD_SHIFT: Final = "ALTER TABLE leg ADD COLUMN shift_ms BIGINT;"
+"""For a table from before time shifts."""
 _INTEGERS: Final = (
     "call_id", "agreement", "call_key", "number_key", "transit_key", "height", "start_ms", "answer_ms",
-    "talk_ms", "corrected_talk_ms", "origin", "units",
+    "talk_ms", "corrected_talk_ms", "shift_ms", "origin", "units",
 )  # fmt: skip
 _TEXTS: Final = "partner", "place", "direction", "trunk", "product", "prefix", "destination", "currency"
 _FIELD_TYPES: Final = {
@@ -65,7 +67,7 @@ _FIELD_TYPES: Final = {
 # The legs of a call are stored next to each other, where their equal keys take the space of one.
 _INSERT: Final = f"""INSERT INTO book.leg BY NAME
     SELECT partner, agreement, {SPLIT_PLACE}, call_key, number_key, start_ms, corrected_talk_ms, direction, trunk,
-        product, origin, prefix, destination, currency, $found_ms AS found_ms,
+        shift_ms, product, origin, prefix, destination, currency, $found_ms AS found_ms,
         answer_ms - start_ms AS recorded_ring_ms, coalesce(talk_ms, 0) AS recorded_talk_ms,
         if(is_billed, 'matched', 'duplicate') AS outcome, if(is_billed, {price_sql("units")}, NULL) AS price,
         if(is_billed, height, NULL) AS height, is_billed AND is_corrected IS TRUE AS is_corrected,

@@ -16,6 +16,7 @@ from ledgerd.billing.legs.called_numbers import HashedCalledNumber, LookUpNumber
 from ledgerd.billing.legs.leg import Leg
 from ledgerd.billing.legs.partner_records import RecordToMatch
 from ledgerd.billing.legs.pricing import NumberToRate, price_legs
+from ledgerd.billing.legs.shifted_times import ShiftedTimes
 from ledgerd.billing.terms.partner_terms import Amendment, PartnerTerms
 from ledgerd.rating.call_matching import DUPLICATE_MS
 from ledgerd.rating.schedule.rates import Tariff
@@ -51,6 +52,7 @@ class LegMaker:
         self._amendments = {each.partner: each.amendments for each in terms if each.amendments}
         self._digits = dict(sorted((each.partner, each.digits) for each in terms if each.currency))
         self._digits_needed: dict[tuple[str, int], int] = {}
+        self.shifts = ShiftedTimes(terms)
 
     def has_rates(self, partner: str) -> bool:
         """Return whether the rate schedule of a partner could be read."""
@@ -70,6 +72,8 @@ class LegMaker:
     def look_up(self, records: Sequence[RecordToMatch], look_up_numbers: LookUpNumbers) -> list[HashedCalledNumber]:
         """Return the route and number of each record. Raises LedgerError."""
         groups = defaultdict[tuple[str, int, int], list[int]](list)
+        # The hashes of a number are those of the recorded minute.
+        records = [record._replace(start_ms=record.recorded_ms) if record.shift_ms else record for record in records]
         for index, record in enumerate(records):
             groups[record.partner, record.agreement, record.key_number].append(index)
         numbers: dict[int, HashedCalledNumber] = {}
@@ -122,7 +126,8 @@ class LegMaker:
             answer_ms=record.answer_ms,
             talk_ms=record.talk_ms,
             corrected_talk_ms=corrected_talk_ms,
-            is_corrected=amendment is not None,
+            shift_ms=record.shift_ms,
+            is_corrected=amendment is not None or record.shift_ms is not None,
             call_key=record.call_key,
             number_key=record.number_key,
             minutes=called.minutes,
@@ -138,7 +143,7 @@ class LegMaker:
 
     def _amendment_of(self, record: RecordToMatch) -> Amendment | None:
         amendment = self._amendments.get(record.partner, {}).get((True, record.place))
-        return amendment if amendment is not None and record.start_ms // DAY_MS in amendment.days else None
+        return amendment if amendment is not None and record.recorded_ms // DAY_MS in amendment.days else None
 
     def currency_of(self, partner: str, agreement: int, direction: str) -> str | None:
         """Return the currency of a leg; None if its terms are unknown."""

@@ -289,8 +289,10 @@ def join_records(
     wanted = [{"partner": record.partner, "place": record.place} for record in records]
     create_table(tables.db, "wanted", {"partner": "VARCHAR", "place": "VARCHAR"}, wanted)
     starts = [record.start_ms for record in records]
+    # A row may be from before a shift, or from before one that went the other way.
+    margin_ms = 2 * SHIFT_MS_MAX if any(record.shift_ms is not None for record in records) else 0
     return tables.db.execute(
         f"""SELECT partner, place{more} FROM book.{table} SEMI JOIN wanted USING (partner, place)
         WHERE start_ms BETWEEN ? AND ?""",
-        [min(starts), max(starts)],
+        [min(starts) - margin_ms, max(starts) + margin_ms],
     ).fetchall()

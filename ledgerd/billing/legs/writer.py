@@ -72,18 +72,18 @@ class LegWriter:
         self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
     ) -> None:
         """Rebuild and add the legs of the records of final blocks up to ``height``."""
-        self._store(self._rebuild(records, {}), events, *self._advancing_to(height, time_ms))
+        self._store(self._rebuild(self.maker.shifts.apply(records), {}), events, *self._advancing_to(height, time_ms))
 
     def add_records_again(
         self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
     ) -> None:
         """Add the legs of those records of earlier blocks, up to ``height``, that ``rereading`` has removed."""
-        records = select_for_rereading(self._tables, records)
+        records = select_for_rereading(self._tables, self.maker.shifts.apply(records))
         self._store(self._rebuild(records, {}), events, time_ms, f"reread_height = {height + 1}")
 
     def add_moved_calls(self, calls: Sequence[tuple[RecordToMatch, KnownNumber]], time_ms: int) -> None:
         """Add the legs of those calls from an account's former chain that ``rereading`` awaits."""
-        records = select_for_rereading(self._tables, [record for record, _ in calls])
+        records = select_for_rereading(self._tables, self.maker.shifts.apply([record for record, _ in calls]))
         moved = {(record.partner, record.place): known for record, known in calls}
         self._store(self._rebuild(records, moved), (), time_ms, "reread_height = reread_height")
 

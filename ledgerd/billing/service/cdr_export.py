@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from ledger.cdr import read_record, record_key_of
 from ledger.errors import ConfigError
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.billing.accounts.views import PostedCall, StatementReview
 from ledgerd.billing.legs.agent_queries import AgentQueries
@@ -46,6 +47,8 @@ class ChargedCall(NamedTuple):
     currency: str
     record: str
     """As the statement names it."""
+    start_ms: int
+    """As the statement has it, to a second."""
 
 
 def read_charged_calls(
@@ -56,8 +59,9 @@ def read_charged_calls(
     if journal is not None and review.state == "agreed":
         for place, row in read_closed_calls(journal, review.digest):
             if row["charged_by"] == charged_by:
-                cells = (row[name] for name in ("destination", "price", "currency", "record"))
-                yield place, ChargedCall(int(row["seconds"]), *cells)
+                cells = row["destination"], row["price"], row["currency"], row["record"]
+                start = datetime.fromisoformat(row["start_utc"]).replace(tzinfo=UTC)
+                yield place, ChargedCall(int(row["seconds"]), *cells, 1000 * int(start.timestamp()))
         return
     for call in iter_posted_calls(log, tables, review):
         if not isinstance(call, PostedCall) or call.adjusted_period:
@@ -65,7 +69,8 @@ def read_charged_calls(
         if call.record_ours and call.charged_by == charged_by:
             destination, price = escape_formula(call.destination), call.price_ours or ""
             record = call.record_ours if journal is None else record_id(call.record_ours)
-            yield call.record_ours, ChargedCall(call.seconds_ours or 0, destination, price, call.currency, record)
+            cells = destination, price, call.currency, record
+            yield call.record_ours, ChargedCall(call.seconds_ours or 0, *cells, call.start_ms)
 
 
 def export_cdrs(
@@ -94,13 +99,16 @@ def _list_rows(
     calls: Mapping[str, ChargedCall], log: AccountLog, agents: AgentQueries, partner: str
 ) -> Iterator[tuple[object, ...]]:
     yield COLUMNS
-    records = _read_records(log, partner, calls)
+    records, is_own_account = _read_records(log, partner, calls), log.journal_of(partner) is not None
     while batch := dict(islice(records, CALLS_MAX)):
         keys = [record.key.hex() for record in batch.values()]
         for (place, record), parties in zip(batch.items(), agents.look_up_all_parties(partner, keys), strict=True):
             private = map(_as_cell, (parties.call_id, parties.caller, parties.callee))
-            times = map(_format_time, (record.setup_ms, record.answer_ms or record.setup_ms))
-            yield *private, *times, *calls[place]
+            *cells, start_ms = calls[place]
+            # On a private chain, the statement may have the partner's clock instead.
+            shift_ms = MINUTE_MS * round((start_ms - record.setup_ms) / MINUTE_MS) if is_own_account else 0
+            times = (_format_time(each + shift_ms) for each in (record.setup_ms, record.answer_ms or record.setup_ms))
+            yield *private, *times, *cells
 
 
 class _Record(NamedTuple):

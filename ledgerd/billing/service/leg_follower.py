@@ -12,6 +12,7 @@ from functools import cache
 from ledger.errors import StoreError
 from ledger.partner_references import ReferenceSecret
 from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.billing.journal.own_journal import Move
 from ledgerd.billing.legs.erased_calls import read_kept_numbers
 from ledgerd.billing.legs.moved_calls import read_moved_calls, with_account_heights
@@ -124,7 +125,9 @@ class LegFollower(AccountFollower):
         self.is_incomplete |= bool(self._writer.unreadable)
 
     def _read_moved_calls(self) -> None:
-        for partner, days in days_to_reread(self.tables).items():
+        for partner, (first_day, last_day) in days_to_reread(self.tables).items():
+            margin = SHIFT_DAYS if self._writer.maker.shifts.affects(partner) else 0
+            days = first_day - margin, last_day + margin
             try:
                 if (move := self._moves.get(partner)) is not None:
                     for calls in read_moved_calls(self._account_log.journal_of(partner), days):

@@ -14,7 +14,7 @@ from ledger.partner_references import ReferenceSecret
 from ledgerd.billing.accounts.obstacles import (
     find_overlap,
 )
-from ledgerd.billing.formats.account_parts import Correction
+from ledgerd.billing.formats.account_parts import Correction, TimeShift
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.legs.partner_records import ChainEvent
@@ -60,6 +60,10 @@ class AccountLog(MemberClient, ABC):
     @abstractmethod
     def add_corrections(self, partner: str, corrections: Sequence[Correction]) -> list[bytes]:
         """Add corrections in order, and return their IDs once they are durable."""
+
+    @abstractmethod
+    def add_shift(self, partner: str, shift: TimeShift) -> bytes:
+        """Add a shift of our records so far, and return its ID once it is durable."""
 
     @abstractmethod
     def open_state(self, tables: DatabaseReader, partner: str, final_height: int) -> AccountState:

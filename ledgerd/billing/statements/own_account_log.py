@@ -12,10 +12,10 @@ from pathlib import Path
 
 from ledger.errors import LedgerError
 from ledger.partner_references import ReferenceSecret
-from ledgerd.billing.formats.account_parts import Correction
+from ledgerd.billing.formats.account_parts import Correction, TimeShift
 from ledgerd.billing.journal.own_accounts import OwnAccounts
 from ledgerd.billing.journal.own_journal import JournalEntry, OwnJournal
-from ledgerd.billing.journal.own_steps import ID_BYTES, RecordedCorrection
+from ledgerd.billing.journal.own_steps import ID_BYTES, RecordedCorrection, RecordedShift
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.legs.partner_records import ChainEvent
 from ledgerd.billing.statements.account_log import AccountLog
@@ -85,6 +85,15 @@ class OwnAccountLog(AccountLog):
             height = journal.next_height(self.read_final_height())
             journal.append(JournalEntry(now_ms(), height, corrections=recorded, actor=corrections[0].actor))
         return [each.id for each in recorded]
+
+    def add_shift(self, partner: str, shift: TimeShift) -> bytes:
+        """Add a shift to an account's journal, and return its ID."""
+        journal = self.journal_of(partner)
+        with journal.changing():
+            final_height = self.read_final_height()
+            recorded = RecordedShift(secrets.token_bytes(ID_BYTES), shift, journal.account_height(final_height))
+            journal.append(JournalEntry(now_ms(), journal.next_height(final_height), shift=recorded, actor=shift.actor))
+        return recorded.id
 
     def open_state(self, tables: DatabaseReader, partner: str, final_height: int) -> AccountState:
         """Return an account with its present steps, and the calls of a snapshot."""

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, Literal, NamedTuple
 
-from ledger.util.time_units import DAY_MS
-from ledgerd.billing.accounts.views import CorrectionView
-from ledgerd.billing.formats.account_parts import Correction, CorrectionKind
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.billing.accounts.views import CorrectionView, ShiftView
+from ledgerd.billing.formats.account_parts import SHIFT_DAYS, Correction, CorrectionKind, TimeShift
 from ledgerd.billing.formats.comments import comment_text
 from ledgerd.billing.terms.partner_terms import Amendment, Assignment, TermsChange
-from ledgerd.rating.periods import Days, format_day
+from ledgerd.rating.periods import Days, format_day, format_time_offset
 
 TALK_MS_MAX: Final = 7 * DAY_MS
 """Longest duration to which a call can be corrected."""
@@ -44,19 +44,39 @@ class MadeCorrection(NamedTuple):
         return range(self.correction.first_day, self.correction.last_day + 1)
 
 
+class MadeShift(NamedTuple):
+    """A shift of times, with who made it and when."""
+
+    id: bytes
+    member: str
+    height: int
+    time_ms: int
+    shift: TimeShift
+    state: Literal["applied", "waiting", "expired"]
+    applied_height: int | None
+    """The block from which it counts; None unless it applies."""
+
+    @property
+    def days(self) -> Days:
+        """The days in UTC on which its calls were recorded to begin."""
+        return self.shift.from_ms // DAY_MS, (self.shift.until_ms - 1) // DAY_MS
+
+
 class CorrectionHistory:
     """The corrections of one account."""
 
-    def __init__(self, own: str, partner: str, corrections: Iterable[MadeCorrection]) -> None:
-        """corrections: the earliest first."""
-        self._own, self._partner = own, partner
+    def __init__(
+        self, own: str, partner: str, corrections: Iterable[MadeCorrection], shifts: Iterable[MadeShift]
+    ) -> None:
+        """Both are given with the earliest first."""
+        self._own, self._partner, self._shifts = own, partner, list(shifts)
         # The limit keeps a partner from making us read all calls again.
         self._valid = [made for made in corrections if 0 < len(made.days) <= CORRECTION_DAYS_MAX]
 
     @property
     def margin_days(self) -> int:
-        """By how many days a call may be from its record."""
-        return 0
+        """By how many days a shift may have moved a call from its record."""
+        return SHIFT_DAYS if any(made.state == "applied" for made in self._shifts) else 0
 
     def amendments(self) -> dict[tuple[bool, str], Amendment]:
         """Return the last correction of each record, by whether the record is ours, and its place."""
@@ -96,16 +116,18 @@ class CorrectionHistory:
                 reassigned.setdefault(record.tx_id.hex(), {}).setdefault(record.index, []).append(assignment)
 
     def changes(self) -> list[TermsChange]:
-        """Return the days whose calls each correction changes."""
-        return [self._change(made.id, (made.days[0], made.days[-1]), made.height) for made in self._valid]
+        """Return the days whose calls each correction and each applied shift changes."""
+        changes = [self._change(made.id, (made.days[0], made.days[-1]), made.height) for made in self._valid]
+        applied = ((made, made.applied_height) for made in self._shifts)
+        return changes + [self._change(made.id, made.days, height) for made, height in applied if height is not None]
 
     def _change(self, correction_id: bytes, days: Days, height: int) -> TermsChange:
         first_day, last_day = max(days[0] - self.margin_days, 0), days[1] + self.margin_days
         return TermsChange(correction_id.hex(), first_day, last_day, height, is_rate=False)
 
     def describe(self) -> list[CorrectionView]:
-        """Return the corrections as users see them, the earliest first."""
-        return [
+        """Return the corrections and shifts as users see them, the earliest first."""
+        views = [
             CorrectionView(
                 id=made.id.hex(),
                 partner=self._partner,
@@ -121,3 +143,25 @@ class CorrectionHistory:
             )
             for made in self._valid
         ]
+        views += (_describe_shift(self._partner, made) for made in self._shifts)
+        return sorted(views, key=lambda view: view.height)
+
+
+def _describe_shift(partner: str, made: MadeShift) -> CorrectionView:
+    shift, (first_day, last_day) = made.shift, map(format_day, made.days)
+    size = format_time_offset(abs(shift.minutes) * MINUTE_MS)
+    text = f"Times moved {size} {'earlier' if shift.minutes < 0 else 'later'}" if shift.minutes else "Times restored"
+    return CorrectionView(
+        id=made.id.hex(),
+        partner=partner,
+        made_by=made.member,
+        kind="shift",
+        first_day=first_day,
+        last_day=last_day,
+        reason=comment_text(shift.reason),
+        actor=shift.actor,
+        height=made.height,
+        records=[],
+        time_ms=made.time_ms,
+        shift=ShiftView(shift.from_ms, shift.until_ms, shift.minutes, made.state, text),
+    )

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ledger.partner_references import ReferenceSecret
-from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.billing.journal.own_accounts import OwnAccount, OwnAccounts
 from ledgerd.billing.journal.own_steps import TermsVersion, in_name_order
 from ledgerd.billing.terms.agreed_terms import AgreedTerms
-from ledgerd.billing.terms.correction_history import CorrectionHistory, MadeCorrection
-from ledgerd.billing.terms.partner_terms import Assignment, PartnerTerms, TermsChange, start_of_agreement
+from ledgerd.billing.terms.correction_history import CorrectionHistory, MadeCorrection, MadeShift
+from ledgerd.billing.terms.partner_terms import AppliedShift, Assignment, PartnerTerms, TermsChange, start_of_agreement
 from ledgerd.rating.schedule.store import Schedule
 
 
@@ -57,7 +57,9 @@ def read_account_terms(account: OwnAccount, keys: Sequence[ReferenceSecret]) -> 
     if terms:
         corrections = read_own_corrections(account)
         changes = [*terms[-1].changes, *corrections.changes(), *_schedule_changes(account, schedule)]
-        terms[-1] = replace(terms[-1], changes=changes, amendments=corrections.amendments())
+        terms[-1] = replace(
+            terms[-1], changes=changes, amendments=corrections.amendments(), shifts=_read_shifts(account)
+        )
     return terms, problems
 
 
@@ -68,7 +70,35 @@ def read_own_corrections(account: OwnAccount) -> CorrectionHistory:
         for entry in account.journal.entries()
         for recorded in entry.corrections
     )
-    return CorrectionHistory(account.own, account.partner, made)
+    shifts = (
+        MadeShift(
+            id=entry.shift.id,
+            member=account.own,
+            height=entry.height,
+            time_ms=entry.time_ms,
+            shift=entry.shift.shift,
+            state="applied",
+            applied_height=entry.height,
+        )
+        for entry in account.journal.entries()
+        if entry.shift is not None
+    )
+    return CorrectionHistory(account.own, account.partner, made, shifts)
+
+
+def _read_shifts(account: OwnAccount) -> list[AppliedShift]:
+    return [
+        AppliedShift(
+            is_ours=True,
+            from_ms=recorded.shift.from_ms,
+            until_ms=recorded.shift.until_ms,
+            shift_ms=recorded.shift.minutes * MINUTE_MS,
+            height=recorded.last_height,
+            confirmed_height=entry.height,
+        )
+        for entry in account.journal.entries()
+        if (recorded := entry.shift) is not None
+    ]
 
 
 def _make_partner_terms(account: OwnAccount, version: TermsVersion, height: int, schedule: Schedule) -> PartnerTerms:

@@ -66,6 +66,7 @@ class AppliedShift(NamedTuple):
     height: int
     """The last block whose records it corrects."""
     confirmed_height: int
+    """The block from which it counts."""
 
 
 class ReportedPrice(NamedTuple):

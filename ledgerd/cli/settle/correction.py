@@ -81,7 +81,7 @@ def shift(
 
     Example: ledger-settle correction shift beta 2027-01 --by -1h --reason "Wrong time zone"
     """
-    from ledgerd.settlement.disputes.time_shifts import ShiftRequest, send_shift
+    from ledgerd.billing.corrections.time_shifts import ShiftRequest, send_shift
 
     days, request, settlement = (
         parse_period_days(period),

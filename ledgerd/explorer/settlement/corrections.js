@@ -31,7 +31,7 @@ export const showCorrections = settlementPage("Corrections", async (page, { quer
   const notes = accounts.flatMap((account) => account.notes);
   const corrections = accounts.flatMap((account) => account.corrections).toSorted((a, b) => b.height - a.height);
   const title = allows("propose") ? "Corrections and notes" : "Corrections";
-  const forms = [correctionsForm, ...(allows("propose") ? [noteForm, shiftForm] : []), rerouteForm];
+  const forms = [correctionsForm, ...(allows("propose") ? [noteForm] : []), shiftForm, rerouteForm];
   setContent(page, pageHeading(title), problemBanners(problems),
     section("Corrections", null, listing("Corrections", [["Change"], ["Partner"], ["Made by"], ["Call dates"], ["Records", "n"], ["Reason", "long"]],
       corrections.map((row) => [[link(`settlement/correction/${row.id}`, row.shift?.text ?? KINDS[row.kind]), shiftTag(row)],

@@ -31,6 +31,7 @@ from ledgerd.billing.legs.left_out import count_left_out, left_out_of
 from ledgerd.billing.legs.partner_records import ChainEvent, RecordToMatch
 from ledgerd.billing.legs.pricing import digits_to_keep, name_destination
 from ledgerd.billing.legs.rereading import find_known_numbers, reread_height, select_for_rereading
+from ledgerd.billing.legs.shifted_times import ShiftedTimes
 from ledgerd.billing.terms.call_prices import CallPricer
 from ledgerd.billing.terms.partner_terms import Amendment, PartnerTerms, ReportedPrice
 from ledgerd.rating.schedule.met_conditions import PriceError
@@ -40,7 +41,6 @@ from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.calls.leftover_pairs import pair_across_agreements, pair_repeats
 from ledgerd.settlement.calls.pairing import LegPair, Pairing, PartnerClock
-from ledgerd.settlement.calls.shifted_times import ShiftedTimes
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults, store_reported_prices
 from ledgerd.settlement.calls.waiting_records import PAIRED, REPEAT, CallLeg, find_by_call, find_by_number
 

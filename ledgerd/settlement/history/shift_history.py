@@ -12,10 +12,11 @@ from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.billing.formats.account_parts import TimeShift
 from ledgerd.billing.terms.partner_terms import AppliedShift
-from ledgerd.rating.periods import DAYS_MAX, Days
+from ledgerd.rating.periods import DAYS_MAX
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedMessage
-from ledgerd.settlement.messages.partner_messages import ShiftConfirmation, TimeShift
+from ledgerd.settlement.messages.partner_messages import ShiftConfirmation
 
 CONFIRMATION_DAYS: Final = 7
 """A shift expires after this long, so that it does not apply after the difference was settled in another way."""
@@ -29,11 +30,6 @@ class SentShift(NamedTuple):
     message: ReceivedMessage
     shift: TimeShift
     confirmed_height: int | None
-
-    @property
-    def days(self) -> Days:
-        """Return the days in UTC on which its calls were recorded to begin."""
-        return self.shift.from_ms // DAY_MS, (self.shift.until_ms - 1) // DAY_MS
 
     def state_at(self, time_ms: int) -> Literal["applied", "waiting", "expired"]:
         """Return whether it applies, or can still be confirmed."""

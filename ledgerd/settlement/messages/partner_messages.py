@@ -18,12 +18,12 @@ from ledgerd.billing.accounts.entries import Currency, Side
 from ledgerd.billing.formats.account_parts import (
     LOCAL_START,
     OVERRIDES_MAX,
-    SHIFT_MINUTES_MAX,
     Actor,
     BillingTerms,
     Correction,
     IsoStatementDetails,
     StatementDetails,
+    TimeShift,
 )
 from ledgerd.billing.formats.comments import Comment
 from ledgerd.billing.formats.price_lists import PriceListDigest, Product
@@ -88,18 +88,6 @@ class CarryOver(Wire, frozen=True, tag=8):
     """First day, last day and digest of each statement that was agreed there, sorted."""
     first_day: Day
     """The calls of earlier days are not carried over either."""
-
-
-class TimeShift(Wire, frozen=True, tag=9):
-    """Corrects the times of the sender's records up to the block of this message. Release 1.1.0 ignores it."""
-
-    from_ms: TimeMs
-    """With ``until_ms``, which is excluded, the times at which the calls were recorded to begin."""
-    until_ms: TimeMs
-    minutes: Annotated[int, Meta(ge=-SHIFT_MINUTES_MAX, le=SHIFT_MINUTES_MAX)]
-    """Added to the recorded times. It replaces earlier shifts of the same records."""
-    reason: Comment
-    actor: Actor
 
 
 class ShiftConfirmation(Wire, frozen=True, tag=10):

@@ -20,7 +20,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.agreements.iso_rounding import announce_iso
 from ledgerd.settlement.agreements.offers import offer_state
 from ledgerd.settlement.calls.live_matching import LiveMatcher
-from ledgerd.settlement.disputes.time_shifts import confirm_shifts
+from ledgerd.settlement.disputes.shift_confirmations import confirm_shifts
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 HEALTH_BYTES: Final = 1_000

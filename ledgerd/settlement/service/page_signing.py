@@ -21,6 +21,7 @@ from ledger.errors import LedgerError
 from ledgerd.billing.accounts.views import CorrectionView, NoteView, ReroutingView
 from ledgerd.billing.corrections.corrections import RecordChange, read_changes, send_corrections
 from ledgerd.billing.corrections.rerouting import find_rerouting, preview_rerouting, send_rerouting
+from ledgerd.billing.corrections.time_shifts import ShiftRequest, send_shift
 from ledgerd.billing.legs.agent_queries import AgentQueries
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.rating.periods import parse_period_days
@@ -29,7 +30,6 @@ from ledgerd.settlement.agreements.rates import NoticeDetails, describe_notice, 
 from ledgerd.settlement.calls.disputed_calls import CallFilter
 from ledgerd.settlement.disputes.disputes import Dispute, answer_dispute, open_dispute
 from ledgerd.settlement.disputes.notes import answer_note, propose_note
-from ledgerd.settlement.disputes.time_shifts import ShiftRequest, send_shift
 from ledgerd.settlement.service.page_errors import NoSuchObject
 from ledgerd.settlement.service.page_requests import Upload, WebPageRequest
 from ledgerd.settlement.service.stated_balances import StatedBalance, send_or_agree_to_statement

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import pair_of
-from ledgerd.billing.formats.account_parts import Correction, CorrectionKind
+from ledgerd.billing.formats.account_parts import Correction, CorrectionKind, TimeShift
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.legs.partner_records import ChainEvent
@@ -53,6 +53,11 @@ class SharedAccounts(SettlementClient, AccountLog):
     def add_corrections(self, partner: str, corrections: Sequence[Correction]) -> list[bytes]:
         """Send corrections to a partner, and return their IDs once they are final."""
         return self.send_messages(partner, [MessageContents(account=_as_sent(each)) for each in corrections])
+
+    def add_shift(self, partner: str, shift: TimeShift) -> bytes:
+        """Send a shift to a partner, and return its ID once it is final. It applies when the partner confirms it."""
+        (tx_id,) = self.send_messages(partner, [MessageContents(account=shift)])
+        return tx_id
 
     def open_state(self, tables: DatabaseReader, partner: str, final_height: int) -> AccountState:
         """Return an account with its final messages, and the calls of a snapshot."""

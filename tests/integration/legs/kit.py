@@ -65,7 +65,11 @@ def amounts_of(calls, rates=CENTS_A_MINUTE):
 
 def deck(cents):
     rows = "".join(f"{prefix},{rate / 100},60/60\n" for prefix, rate in cents.items())
-    return {"name": "deck.csv", "data": base64.b64encode(f"Prefix,Rate (EUR),Increment\n{rows}".encode()).decode()}
+    return upload(f"Prefix,Rate (EUR),Increment\n{rows}")
+
+
+def upload(text):
+    return {"name": "file.csv", "data": base64.b64encode(text.encode()).decode()}
 
 
 class Carrier(VirtualCarrier):
@@ -112,9 +116,14 @@ class Carrier(VirtualCarrier):
         self.restart()
         self.wait_until_idle()
 
-    def close_day(self):
+    def correct(self, partner, kind, **more):
+        body = {"partner": partner, "period": str(DAY), "reason": "A mistake"} | more
+        path, body = ("corrections/reroute", body) if kind == "reroute" else ("corrections", body | {"kind": kind})
+        return self.request("POST", f"/chains/{partner}-own/v1/settlement/{path}", body)
+
+    def close_day(self, *partners):
         amounts = {}
-        for partner in ADDRESSES:
+        for partner in partners or ADDRESSES:
             account = f"/chains/{partner}-own/v1/settlement"
             self.request("POST", f"{account}/balances", {"partner": partner, "period": str(DAY), "step": "send"})
             (payment,) = self.request("GET", f"{account}/statements/{partner}/{DAY}")["payments"]

@@ -13,6 +13,7 @@ from ledgerd.billing.accounts.lines import describe_payments
 from ledgerd.billing.accounts.tolerated import Tolerated
 from ledgerd.billing.accounts.views import StatementReview
 from ledgerd.billing.corrections.corrections import RecordChange
+from ledgerd.billing.corrections.time_shifts import ShiftRequest, send_shift
 from ledgerd.billing.formats.price_lists import PriceRow
 from ledgerd.billing.statements.account_views import review_statement
 from ledgerd.billing.statements.own_calls import OwnCallCounter
@@ -22,7 +23,6 @@ from ledgerd.carrier.reconciliation import Size
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.settlement.agreements.terms_reader import read_agreed_terms
 from ledgerd.settlement.disputes.disputes import open_dispute
-from ledgerd.settlement.disputes.time_shifts import ShiftRequest, send_shift
 from tests.ledgerd.billing.accounts.kit import start_with
 from tests.ledgerd.billing.accounts.steps import account, agree, answer, claim, correct, review, send, settle, sync
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, Cdr, at, deck

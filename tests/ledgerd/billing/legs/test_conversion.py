@@ -21,6 +21,8 @@ CALLS = """
         1000 * n AS start_ms, start_ms + 7 AS answer_ms, 60000 AS talk_ms, false AS is_duplicate
     FROM range(3) numbers(n)"""
 
+VIEWS_WITHOUT_SHIFTS = leg_table.VIEWS.replace("leg.shift_ms", "NULL::BIGINT AS shift_ms")
+
 
 def contents(tables):
     return [tables.fetch_rows(f"FROM book.{view} ORDER BY ALL") for view in ("call_row", "seen")]
@@ -51,8 +53,8 @@ def test_legs_that_have_their_place_in_one_column_are_read_as_they_are_and_then_
         tables.use_legs()
         before = contents(tables)
         tables.db.execute(f"""USE book;
-            CREATE OR REPLACE TABLE leg AS SELECT * EXCLUDE (tx, index), {leg_table.PLACE} AS place FROM leg;
-            {leg_table.VIEWS.replace(leg_table.PLACE, "place")} {VIEWS}""")
+            CREATE OR REPLACE TABLE leg AS SELECT * EXCLUDE (tx, index, shift_ms), {leg_table.PLACE} AS place FROM leg;
+            {VIEWS_WITHOUT_SHIFTS.replace(leg_table.PLACE, "place")} {VIEWS}""")
     with monkeypatch.context() as patch, pytest.raises(StoreError):
         patch.setattr(leg_table, "VIEWS", "SELECT error('the disk is full');")
         CallDatabase(path, b"1", "alpha", 0)
@@ -62,3 +64,15 @@ def test_legs_that_have_their_place_in_one_column_are_read_as_they_are_and_then_
     with closing(CallDatabase(path, b"1", "alpha", 0)) as tables, open_read_only(tmp_path / "copy.duckdb") as copy:
         assert contents(tables) == contents(copy) == before
         assert tables.fetch_rows(f"SELECT place, tx, index, talk_ms, price FROM {leg_table.LEGS} ORDER BY ALL") == legs
+
+
+def test_legs_from_before_time_shifts_get_their_column(tmp_path):
+    with closing(CallDatabase(tmp_path / "calls.duckdb", b"1", "alpha", 0)) as tables:
+        tables.db.execute(CALLS)
+        tables.use_legs()
+        before = contents(tables)
+        tables.db.execute(f"USE book; ALTER TABLE leg DROP COLUMN shift_ms; {VIEWS_WITHOUT_SHIFTS} {VIEWS}")
+    with closing(CallDatabase(tmp_path / "calls.duckdb", b"1", "alpha", 0)) as tables:
+        assert contents(tables) == before
+        tables.db.execute("UPDATE book.leg SET shift_ms = 5")
+        assert tables.fetch_rows("SELECT DISTINCT shift_ms FROM book.seen") == [(5,)]

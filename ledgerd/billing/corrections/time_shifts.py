@@ -1,4 +1,4 @@
-"""Shifts the times of our records after a wrong clock or time zone, and confirms the partner's shifts.
+"""Shifts the times of our records after a wrong clock or time zone.
 
 Source: docs/settle/balances.md, "Shift your times".
 """
@@ -14,16 +14,12 @@ from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.accounts.views import CorrectionView
 from ledgerd.billing.corrections.corrections import normalize_reason
-from ledgerd.billing.formats.account_parts import SHIFT_DAYS, SHIFT_MINUTES_MAX, clean_actor
+from ledgerd.billing.formats.account_parts import SHIFT_DAYS, SHIFT_MINUTES_MAX, TimeShift, clean_actor
 from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.statements.account_log import AccountLog, open_account
+from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.refusals import raise_first
 from ledgerd.rating.periods import Days, format_period
-from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.history.shift_history import find_shifts
-from ledgerd.settlement.messages.encrypted_messages import MessageContents
-from ledgerd.settlement.messages.partner_messages import ShiftConfirmation, TimeShift
-from ledgerd.settlement.statements.shared_accounts import SharedAccounts, open_shared_account
-from ledgerd.settlement.statements.shared_state import SharedAccountState
 
 _SHIFT: Final = re.compile(r"([+-])(?=[0-9])(?:([0-9]{1,2})h)?(?:([0-9]{1,4})m(?:in)?)?")
 _BY: Final = Setting("shift", option="--by")
@@ -40,7 +36,7 @@ class ShiftRequest(NamedTuple):
 
 
 def send_shift(
-    settlement: SharedAccounts,
+    log: AccountLog,
     tables: DatabaseReader,
     partner: str,
     days: Days,
@@ -51,26 +47,16 @@ def send_shift(
 ) -> list[CorrectionView]:
     """Shift the times of the records that we have made for a period so far. Raises LedgerError."""
     minutes, words = _parse_shift(request.shift), normalize_reason(reason)
-    with open_shared_account(settlement, tables, partner) as account:
+    with open_account(log, tables, partner) as account:
         raise_first(each for each in account.find_timing_obstacles(days) if each.code == "unread")
         period = account.calendar.start_ms(days[0]), account.calendar.start_ms(days[1] + 1)
         from_ms = _parse_time(request.since, Setting("since"), *period) if request.since else period[0]
         until_ms = _parse_time(request.until, Setting("until"), from_ms + 1, period[1]) if request.until else period[1]
         shift = TimeShift(from_ms, until_ms, minutes, words, clean_actor(actor))
-        _check_calls(account, shift, format_period(days))
-    (tx_id,) = settlement.send_messages(partner, [MessageContents(account=shift)])
-    return [each for each in settlement.read_corrections(partner).describe() if each.id == tx_id.hex()]
-
-
-def confirm_shifts(settlement: SharedAccounts, partner: str) -> None:
-    """Tell a partner that this release applies its new shifts. Raises LedgerError."""
-    confirmations = [
-        MessageContents(account=ShiftConfirmation(sent.id))
-        for sent in find_shifts(settlement.correspondence(partner))
-        if sent.message.sender == partner and sent.state_at(now_ms()) == "waiting"
-    ]
-    if confirmations:
-        settlement.send_messages(partner, confirmations)
+        has_shifts = any(each.shift and each.made_by != partner for each in log.read_corrections(partner).describe())
+        _check_calls(account, shift, format_period(days), has_shifts=has_shifts)
+    shift_id = log.add_shift(partner, shift)
+    return [each for each in log.read_corrections(partner).describe() if each.id == shift_id.hex()]
 
 
 def _parse_shift(text: str) -> int:
@@ -96,9 +82,8 @@ def _parse_time(text: str, where: Setting, first_ms: int, last_ms: int) -> int:
     return time_ms
 
 
-def _check_calls(account: SharedAccountState, shift: TimeShift, period: str) -> None:
+def _check_calls(account: AccountState, shift: TimeShift, period: str, *, has_shifts: bool) -> None:
     """Raise ConfigError if a shift would change nothing, or change calls that cannot be read again."""
-    has_shifts = any(sent.message.sender != account.partner for sent in find_shifts(account.mail))
     if not shift.minutes and not has_shifts:
         raise ConfigError("there is no earlier shift to undo", where=_BY)
     # The database has the corrected times of calls that were shifted before.
@@ -108,4 +93,4 @@ def _check_calls(account: SharedAccountState, shift: TimeShift, period: str) -> 
         raise ConfigError(f"you have no calls with {account.partner} in this period", where=period)
     if account.final_before_day and shift.from_ms // DAY_MS - SHIFT_DAYS < account.final_before_day:
         text = "these calls can no longer be shifted because the link keys for these or adjacent days were deleted"
-        raise ConfigError(text, where=period, hint="Select a later period, or propose a credit or debit note")
+        raise ConfigError(text, where=period, hint="Select a later period, or use a credit or debit note")
