@@ -18,17 +18,23 @@ REMEDY: Final = (
     "No period can be closed until you have resent the CDRs of this interval, repeated its changes, and confirmed "
     "the books"
 )
+TRUNKS_REMEDY: Final = (
+    "No period can be closed until you have repeated the lost changes of trunks, applied the trunks to earlier calls, "
+    "and confirmed the books"
+)
 JOURNAL_ADVICE: Final = (
     "Remove the journal entries that were made in this interval from your accounting system: periods and payments "
     "get new IDs when you repeat them"
 )
 
 
-class BooksGap(msgspec.Struct, frozen=True):
+class BooksGap(msgspec.Struct, frozen=True, omit_defaults=True):
     """The interval between a copy of the books and its restore. A time is 0 if it is unknown."""
 
     from_ms: int
     until_ms: int
+    is_of_trunks: bool = False
+    """Only the trunks were put back."""
 
     @property
     def interval(self) -> str:
@@ -38,7 +44,14 @@ class BooksGap(msgspec.Struct, frozen=True):
     @property
     def text(self) -> str:
         """What may be missing, as a sentence without a full stop."""
+        if self.is_of_trunks:
+            return f"The trunks lack changes that were made {self.interval}, so calls may have the wrong partner"
         return f"The books may lack the calls, rates, closings and payments entered {self.interval}"
+
+    @property
+    def remedy(self) -> str:
+        """What to do, as a sentence without a full stop."""
+        return TRUNKS_REMEDY if self.is_of_trunks else REMEDY
 
 
 def _format(time_ms: int) -> str:
@@ -61,8 +74,10 @@ def gap_of_settlement(folder: Path) -> BooksGap | None:
     return read_books_gap(chains.parent) if chains.name == "chains" else None
 
 
-def open_books_gap(home: Path, from_ms: int, until_ms: int) -> None:
+def open_books_gap(home: Path, from_ms: int, until_ms: int, *, is_of_trunks: bool = False) -> None:
     """Record a gap, or extend the present one. Raises OSError."""
     earlier = read_books_gap(home)
-    gap = BooksGap(from_ms if earlier is None else min(from_ms, earlier.from_ms), until_ms)
+    if earlier is not None:
+        from_ms, is_of_trunks = min(from_ms, earlier.from_ms), is_of_trunks and earlier.is_of_trunks
+    gap = BooksGap(from_ms, until_ms, is_of_trunks)
     replace_file(home / BOOKS_GAP_FILE, msgspec.json.encode(gap))

@@ -20,7 +20,7 @@ def confirm_books(carrier: Carrier) -> BooksGap | None:
     record_activity(carrier, "books", f"Confirmed that the books are complete {gap.interval}")
     try:
         # CDRs that were lost with a damaged file are of another interval.
-        if (cdrs := read_gap(carrier.spool)) is not None and not cdrs.lost_file:
+        if (cdrs := read_gap(carrier.spool)) is not None and not (cdrs.lost_file or gap.is_of_trunks):
             (carrier.spool / GAP_FILE).unlink(missing_ok=True)
         (carrier.path / BOOKS_GAP_FILE).unlink(missing_ok=True)
         sync_directory(carrier.path)

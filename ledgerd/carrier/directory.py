@@ -10,7 +10,9 @@
     admin.token           token with every role, for commands on this machine
     platform.token        token with the role cdr, for the telephone platform
     agent.toml, agent/    how the platform is connected; the agent's spool
+    agent-copies/         the router's open tasks and decisions, in case its vault is lost
     trunks.toml           how each partner's calls are recognised
+    trunks.history        keyed hashes of its present and earlier contents
     profiles/NAME.toml    how each partner's rate decks, invoices and call files are read
     books.log             the steps of all accounts, changes of trunks, agreed periods, entries and payments
     books.head            the hash of its last line

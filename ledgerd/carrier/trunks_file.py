@@ -19,6 +19,7 @@ from ledger.texts import Command, Setting, Text
 from ledgerd.agent.routing.trunks import Direction, Trunk, direction_of, table_of, trunks_in
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.directory import Carrier, locked
+from ledgerd.carrier.trunk_history import note_trunks
 from ledgerd.carrier.trunk_views import OneSidedPolicy
 from ledgerd.cdr.partner_references import Partner, parse_partners
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
@@ -87,13 +88,21 @@ def _read_document(carrier: Carrier) -> dict[str, Any]:
     return document
 
 
+def check_for_older_trunks(carrier: Carrier) -> None:
+    """Stop closings if the file was replaced with an older copy. Raises ConfigError, StoreError."""
+    with locked(carrier.path):
+        note_trunks(carrier, _read_document(carrier), is_command=False)
+
+
 def _write_changes(carrier: Carrier, before: dict[str, Any], changes: dict[str, Any]) -> None:
     document = {name: content for name, content in (before | changes).items() if content}
+    note_trunks(carrier, before, is_command=False)
     try:
         text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
         replace_file(carrier.trunks, update_toml(text, document).encode())
     except OSError as error:
         raise store_error_of(error, carrier.trunks) from None
+    note_trunks(carrier, document, is_command=True)
     for section in (PARTNERS, TRUNKS):
         _record_changes(carrier, section, before.get(section, {}), document.get(section, {}))
 

@@ -19,7 +19,7 @@ from ledgerd.agent.http_api import Metrics as AgentMetrics
 from ledgerd.agent.routing.held_calls import AMBIGUOUS
 from ledgerd.agent.routing.table import HISTORY_MS, HOLD_MS
 from ledgerd.api.context import CONTEXT
-from ledgerd.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.backup.books_gap import read_books_gap
 from ledgerd.billing.journal.own_journal import Listing
 from ledgerd.bookkeeping.reminders import token_reminders
 from ledgerd.carrier.reconciliation import Reconciliation, Size
@@ -136,7 +136,7 @@ def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
         )
         tasks.append(ServiceTask("mail", f"E-mail could not be sent: {failure}", remedy))
     if (gap := read_books_gap(service.carrier.path)) is not None:
-        tasks.append(ServiceTask("restore", gap.text, f"{REMEDY}."))
+        tasks.append(ServiceTask("restore", gap.text, f"{gap.remedy}."))
     for chain, reason in sorted(service.former.failures.items()):
         text = f"The account on {chain} could not be moved to the carrier's chain: {reason}"
         tasks.append(ServiceTask("upgrade", text, "Its calls are still billed. The move is retried every ten minutes."))

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledgerd.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.backup.books_gap import read_books_gap
 from ledgerd.billing.journal.logged_steps import check_no_account_is_lost
 from ledgerd.billing.journal.own_accounts import OwnAccounts
 from ledgerd.bookkeeping.books_file import BooksFile
@@ -60,7 +60,8 @@ def examine_files(carrier: Carrier) -> Iterator[Finding]:
     yield from _check_link_keys(carrier.own_chain)
     yield from _check_watches(carrier)
     if (gap := read_books_gap(carrier.path)) is not None:
-        yield warn("files", "books", f"may be incomplete {gap.interval}", f"{REMEDY} with ledgerctl books confirm")
+        about, what = ("trunks.toml", "lacks the changes") if gap.is_of_trunks else ("books", "may be incomplete")
+        yield warn("files", about, f"{what} {gap.interval}", f"{gap.remedy} with ledgerctl books confirm")
 
 
 def damaged_file(file: Path, error: LedgerError) -> Finding:

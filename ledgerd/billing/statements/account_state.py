@@ -15,7 +15,7 @@ from typing import Final, Self
 from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import pair_of
 from ledger.util.time_units import DAY_MS
-from ledgerd.backup.books_gap import REMEDY, gap_of_settlement
+from ledgerd.backup.books_gap import gap_of_settlement
 from ledgerd.billing.accounts.books import Basis, Books, RateChange
 from ledgerd.billing.accounts.entries import SIDES, Cause, Entry, make_entry, member_index
 from ledgerd.billing.accounts.obstacles import (
@@ -197,7 +197,8 @@ class AccountState(ABC):
             return timing
         obstacles = []
         if (gap := gap_of_settlement(self._client.folder)) is not None:
-            obstacles.append(Obstacle("restored", f"the books may be incomplete {gap.interval}", REMEDY))
+            what = "the trunks lack changes that were made" if gap.is_of_trunks else "the books may be incomplete"
+            obstacles.append(Obstacle("restored", f"{what} {gap.interval}", gap.remedy))
         obstacles += self._find_uncertain_amounts(days, draft)
         obstacles += find_missing_calls(
             self.open_items[days] if days in self.open_items else self.read_open_items(days)

@@ -396,6 +396,12 @@ def confirm(
         print_line("The books need no confirmation.")
         return
     print_line(f"{gap.text}.")
+    if gap.is_of_trunks:
+        if not yes:
+            typer.confirm("Have you repeated these changes, and applied the trunks to earlier calls?", abort=True)
+        confirm_books(carrier)
+        print_line("The books are confirmed.")
+        return
     print_line(f"{JOURNAL_ADVICE}.")
     if not yes:
         typer.confirm("Have you resent the CDRs of this interval, and repeated its changes and erasures?", abort=True)

@@ -62,7 +62,7 @@ export function mountClosing(page, { own, partners, mayEdit, gap }, signal) {
 const confirmationForm = (gap, confirm) => signingForm("Confirm the restored books", confirm,
   h("p", { class: "banner warn" }, `${gap}.`),
   h("ol", null,
-    h("li", null, "Repeat this interval's changes to partners, trunks, rates and access."),
+    h("li", null, "Repeat this interval's changes to partners, trunks, rates and access. Then apply the trunks to any calls that have arrived meanwhile."),
     h("li", null, "Have its CDRs resent, and then repeat its corrections and erasures."),
     h("li", null, "Remove the journal entries that were made in it from your accounting system: periods and payments get new IDs when you repeat them.")),
   note("After you confirm, close the missing periods again, and then record their payments."),
