@@ -19,7 +19,7 @@ from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUIL
 from ledgerd.backup.backup_file import Root
 from ledgerd.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
 from ledgerd.runtime.control_socket import SOCKET_NAME
-from ledgerd.runtime.spool_files import FORMAT_LINE
+from ledgerd.runtime.spool_files import FORMAT_LINE, ROUTER_COPIES
 
 PACKAGE_DIRECTORIES: Final = tuple(
     map(
@@ -87,7 +87,7 @@ class Installation:
                 "this directory is reachable through more than one path", where=str(directory), actual=real, hint=hint
             )
         self._names[real] = name
-        kind, skipped = kind_of(directory), ["lost+found", TRAFFIC_FILES]
+        kind, skipped = kind_of(directory), ["lost+found", TRAFFIC_FILES, ROUTER_COPIES]
         if kind == "agent":
             self.agents.append(directory)
             return

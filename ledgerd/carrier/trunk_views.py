@@ -70,13 +70,14 @@ class FormatQuestion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OneSidedCalls(msgspec.Struct, frozen=True, kw_only=True):
-    """Held calls with a partner whose CDRs name no trunk at the other side."""
+    """Calls with a partner whose CDRs name no trunk at the other side."""
 
     partner: str
+    """Several, joined by "or", if it is unknown whose single legs lack their other side."""
     direction: str
     """Of the partner's side."""
     calls: int
-    """In the sample."""
+    """Of held calls, only those in the sample."""
 
 
 class TrunkProposals(msgspec.Struct, frozen=True, kw_only=True):

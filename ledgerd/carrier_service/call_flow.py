@@ -18,6 +18,7 @@ from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount
 from ledgerd.agent.routing.held_calls import HeldGroup
+from ledgerd.agent.routing.missing_sides.single_legs import LoneLegs
 from ledgerd.agent.routing.open_moves import MoveGroup
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSideGroup
 from ledgerd.agent.routing.quotes import Quote
@@ -30,6 +31,7 @@ from ledgerd.rating.periods import Days, format_day
 
 PASSING_MS: Final = RECENT_MS
 """Calls that have been on their way for less than this are taken to have just ended."""
+NAMED_PARTNERS_MAX: Final = 3
 _ROUTER_OUTCOMES: Final[dict[str, Outcome]] = {
     call_counts.OWN: "own_customers",
     call_counts.DUPLICATE: "duplicates",
@@ -161,6 +163,22 @@ def find_moving(groups: Sequence[MoveGroup], missing: Sequence[Missing], now_ms:
             kind: ItemKind = "waiting" if now_ms - group.began_ms < PASSING_MS else "moving"
             span = group.slot_ms, group.slot_ms + QUARTER_HOUR_MS
             yield Missing(kind, group.partner, *span, Size(group.calls, group.seconds))
+
+
+def find_missing_sides(unheld: Sequence[OpenSideGroup], lone: Sequence[LoneLegs]) -> Iterator[Missing]:
+    """Yield the missing sides of calls that are not held. They have no part in the balance of received calls."""
+    yield from map(_missing_side, unheld)
+    for legs in lone:
+        # Any of several partners may be at the missing side of another's call.
+        others = " or ".join(legs.partners) if len(legs.partners) <= NAMED_PARTNERS_MAX else "several partners"
+        yield Missing(
+            kind=legs.problem,
+            partner="",
+            from_ms=legs.from_ms,
+            until_ms=legs.until_ms,
+            size=Size(legs.calls, legs.seconds),
+            other_partner=others,
+        )
 
 
 def _size_of(count: CallCount) -> Size:

@@ -14,12 +14,14 @@ from typing import Final
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.reconciliation import ItemKind, OpenItem, Size, Worth
-from ledgerd.carrier_service.call_flow import Missing
+from ledgerd.carrier_service.call_flow import NAMED_PARTNERS_MAX, Missing
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import DAYS_MAX, Calendar, Days, format_day, format_period, runs_of
 
-NAMED_PARTNERS_MAX: Final = 3
-_IF_UNNAMED: Final = "If their CDRs name none, resend them with it, or confirm that such calls are your subscribers'"
+_IF_UNNAMED: Final = (
+    "If their CDRs name none or arrived over 35 days ago, also send CDRs with that side, or confirm that such calls "
+    "are your subscribers'"
+)
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
         "{size} on unassigned trunks",

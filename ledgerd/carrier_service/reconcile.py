@@ -23,7 +23,15 @@ from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.agent.routing.unjoined_calls import earliest_ms
 from ledgerd.carrier.reconciliation import ItemKind, Reconciliation, Size, UnmatchedTrunk
 from ledgerd.carrier.trunks_file import format_trunk
-from ledgerd.carrier_service.call_flow import PASSING_MS, CallFlow, ChainCalls, Missing, balance_calls, find_moving
+from ledgerd.carrier_service.call_flow import (
+    PASSING_MS,
+    CallFlow,
+    ChainCalls,
+    Missing,
+    balance_calls,
+    find_missing_sides,
+    find_moving,
+)
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.intake.chain_counts import SYNC_WAIT_S, count_chain
@@ -86,6 +94,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
         missing = [calls._replace(is_passing=False) for calls in missing]
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
     doubts = [*find_moving(moves, missing, time_ms), *unjoined, *await service.read_router(_find_recorded_copies)]
+    doubts += await service.read_router(partial(_find_missing_sides, from_ms, until_ms))
     if is_period:
         # Only for a period of an account: on the start page, a day that really had no calls would stay a task.
         settled_days = {calls.day for chain in chains for calls in chain.settled}
@@ -152,6 +161,12 @@ def _find_recorded_copies(router: Router) -> list[Missing]:
         Missing("recorded_twice", copy.partner, copy.setup_ms, copy.setup_ms + 1, Size(1, copy.seconds))
         for copy in delivered.copies.read()
     ]
+
+
+def _find_missing_sides(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
+    """Return the calls that may lack a side, although they are not held. Blocks."""
+    table = router.table
+    return list(find_missing_sides(router.unheld_sides.read(table, from_ms, until_ms), router.single_legs.read(table)))
 
 
 def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]:

@@ -15,6 +15,10 @@ from ledger.storage import data_directory
 from ledger.storage.durable_files import replace_file, sync_directory
 
 ID_BYTES: Final = 16
+COPIES_SUFFIX: Final = "-copies"
+"""Of the directory beside a router's spool that has copies of some of its tables."""
+ROUTER_COPIES: Final = f"agent{COPIES_SUFFIX}"
+"""Its name in a carrier's directory."""
 FORMAT_LINE: Final = "ledger-agent spool 1\n"
 RESTORING: Final = ".restoring"
 """Name of a file that marks an incomplete restore in a spool directory."""

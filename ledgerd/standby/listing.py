@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.backup.installation import SETTLEMENT_DATABASE, STANDBY_LINK_FILE, TRAFFIC_FILES
+from ledgerd.runtime.spool_files import ROUTER_COPIES
 
 
 def compile_patterns(*patterns: str) -> re.Pattern[str]:
@@ -28,6 +29,7 @@ _NOT_COPIED: Final = compile_patterns(
     *(f"*/{SETTLEMENT_DATABASE}.{suffix}*" for suffix in ("index", "spill", "erasing", "new", "damaged")),
     "*/copy-*.duckdb*",
     TRAFFIC_FILES,
+    ROUTER_COPIES,
 )
 _SERVICE_FOLDER: Final = re.compile(r"agent/|chains/[^/]+/(agent|data)/")
 

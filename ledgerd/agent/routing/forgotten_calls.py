@@ -1,8 +1,8 @@
 """Remembers calls again after the router's vault was lost, replaced with an older copy, or restored.
 
 The chains' vaults still have the CDR and the route of every record, so the fingerprints are computed from these, the
-newest first. Of a record whose CDR was erased, only the times are remembered. Until a chain has been read, the calls
-that it may have are held.
+newest first. A record whose CDR was erased has the fingerprint that the erasure set aside, or else only its times.
+Until a chain has been read, the calls that it may have are held.
 
 Source: docs/operate/troubleshooting.md, "A file is damaged".
 """
@@ -10,6 +10,7 @@ Source: docs/operate/troubleshooting.md, "A file is damaged".
 from __future__ import annotations
 
 import sqlite3
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from typing import Final, NamedTuple
@@ -27,13 +28,14 @@ from ledgerd.agent.routing.chain_vaults import ChainVaults, open_vault
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.fingerprints import make_fingerprints
+from ledgerd.agent.routing.missing_sides.unheld_sides import RecoveredSide, UnheldSides
 from ledgerd.agent.routing.overlaps.erased_sides import ErasedSide
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
+from ledgerd.agent.routing.recovery.erased_cdrs import ErasedCdrs, find_by_times
 from ledgerd.agent.routing.sightings import Sighting, name_of
 from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.cdr.call_routes import CallRoute, decode_routes, talk_seconds
-from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.runtime.logs import get_log
@@ -83,8 +85,11 @@ def mark_forgotten(db: sqlite3.Connection, chains: Iterable[str], now_ms: int) -
 class ForgottenCalls:
     """Reads the chains that ``mark_forgotten`` has named. Methods block, and raise StoreError."""
 
-    def __init__(self, own: Vault, vaults: ChainVaults, delivered: DeliveredCalls, recovery: CdrRecovery) -> None:
+    def __init__(
+        self, own: Vault, vaults: ChainVaults, delivered: DeliveredCalls, recovery: CdrRecovery, erased: ErasedCdrs
+    ) -> None:
         self._own, self._vaults, self._delivered, self._recovery = own, vaults, delivered, recovery
+        self._erased_cdrs = erased
         self._notice_restore()
         with own.transaction() as db:
             db.execute(_SCHEMA)
@@ -143,17 +148,19 @@ class ForgottenCalls:
             return False
         records = vault.records_before(progress.next, STEP_RECORDS)
         sides, erased_records = self._read_sides(vault, records)
-        sightings, counts = self._find_forgotten(chain, sides, table, now_ms)
+        sightings, recovered, counts = self._find_forgotten(chain, sides, table, now_ms)
         erased = list(_read_erased_sides(chain, erased_records, self._vaults.by_chain[chain].read_transaction))
         newly_erased = self._select_forgotten(erased)
         self._count_erased(newly_erased, counts)
+        set_aside = self._erased_cdrs.find(erased)
         is_all_known = bool(sides or erased) and not (sightings or newly_erased)
         has_reached_known = is_all_known and records[0].number <= progress.newest
         is_finished = has_reached_known or not records
 
         def save(db: sqlite3.Connection) -> None:
-            self._delivered.save(db, sightings, ())
-            self._vaults.erased.save(db, erased)
+            self._delivered.save(db, sightings + [cdr for side in newly_erased for cdr in set_aside.get(side, ())], ())
+            self._vaults.erased.save(db, [side for side in erased if side not in set_aside])
+            UnheldSides.recover(db, recovered)
             counts.save(db, now_ms)
             if not records:
                 db.execute("INSERT OR IGNORE INTO routing VALUES (?, 1)", (_READ_IN_FULL + chain,))
@@ -178,8 +185,8 @@ class ForgottenCalls:
 
     def _find_forgotten(
         self, chain: str, sides: Sequence[_Side], table: RoutingTable, now_ms: int
-    ) -> tuple[list[Sighting], CountChanges]:
-        """Return the sides that the router does not remember, and what they add to its counts."""
+    ) -> tuple[list[Sighting], list[RecoveredSide], CountChanges]:
+        """Return the sides that the router does not remember, the answered ones again, and what they add to counts."""
         trunks = [trunks_of_call(side.call) for side in sides]
         cdrs = make_fingerprints(self._delivered.keys, [side.call for side in sides], trunks)
         known = self._delivered.find({cdr.key for cdr in cdrs}, {})
@@ -188,6 +195,9 @@ class ForgottenCalls:
         ends, forgotten, counts = CallEnds(table, self._delivered.keys.cdrs), list[Sighting](), CountChanges()
         # ``ends`` recognises these by their identity, so they must outlive it.
         reads, deliveries = list[ReadCall](), list[Delivery]()
+        recovered, by_key = list[RecoveredSide](), defaultdict[int, set[tuple[str, int]]](set)
+        for each in known.values():
+            by_key[each.cdr.key].update((name, each.cdr.content) for name in _partners(each))
         for (call, stored), own_trunks, cdr in zip(sides, trunks, cdrs, strict=True):
             sighting = known.setdefault(name_of(cdr), Sighting(cdr))
             direction = ends.direction_of(stored, call)
@@ -205,15 +215,23 @@ class ForgottenCalls:
             passage = ends.passage_of(deliveries[-1], reads[-1])
             sighting.passages.append(passage)
             forgotten.append(Sighting(cdr, [passage]))
-        return forgotten, counts
+            others = {content for name, content in by_key[cdr.key] if name != stored.partner}
+            by_key[cdr.key].add((stored.partner, cdr.content))
+            if talk_seconds(call):
+                side = RecoveredSide(
+                    setup_ms=call.setup_ms,
+                    seconds=talk_seconds(call),
+                    partner=stored.partner,
+                    route=reads[-1].route,
+                    has_other_record=bool(others),
+                    is_other_cdr=bool(others - {cdr.content}),
+                )
+                recovered.append(side)
+        return forgotten, recovered, counts
 
     def _select_forgotten(self, sides: Sequence[ErasedSide]) -> list[ErasedSide]:
         """Return the erased sides of which the router has neither the fingerprint nor the times."""
-        if not sides:
-            return []
-        slots, talks_ms = {side.setup_ms >> NUMBER_SLOT_BITS for side in sides}, str([side.talk_ms for side in sides])
-        keys = self._delivered.keys_in_slots(slots, "talk_ms IN (SELECT value FROM json_each(?))", [talks_ms])
-        sightings = self._delivered.find(keys, {}).values()
+        sightings = find_by_times(self._delivered, {(side.setup_ms, side.talk_ms) for side in sides})
         known = {(each.cdr.setup_ms, each.cdr.talk_ms, name) for each in sightings for name in _partners(each)}
         return [
             side

@@ -11,12 +11,15 @@ from typing import Final, Literal, NamedTuple
 
 from ledger.util.time_units import QUARTER_HOUR_MS
 from ledgerd.agent.routing.quotes import Quote
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 Problem = Literal["no_customer", "no_supplier", "number_format"]
 NUMBER_FORMAT: Final = "number_format"
+PROBLEM_AT: Final[dict[str, Problem]] = {INCOMING: "no_customer", OUTGOING: "no_supplier"}
+"""By the side at which a call has nobody."""
 
-SCHEMA: Final = (
-    """CREATE TABLE open_side (
+_SCHEMA: Final = (
+    """CREATE TABLE IF NOT EXISTS open_side (
         call INTEGER NOT NULL,          -- its number in held_call
         setup_ms INTEGER NOT NULL,
         seconds INTEGER NOT NULL,
@@ -26,8 +29,14 @@ SCHEMA: Final = (
         currency TEXT NOT NULL,
         PRIMARY KEY (call, problem, partner)
     ) WITHOUT ROWID""",
-    """CREATE TRIGGER held_call_deleted AFTER DELETE ON held_call
+    """CREATE TRIGGER IF NOT EXISTS held_call_deleted AFTER DELETE ON held_call
         BEGIN DELETE FROM open_side WHERE call = old.number; END""",
+    """CREATE TABLE IF NOT EXISTS unheld_side (
+        setup_ms INTEGER, seconds INTEGER, partner TEXT,
+        call INTEGER,                   -- the number that it had in held_call; 0 if that was lost
+        problem TEXT, units INTEGER, currency TEXT, is_one_sided INTEGER,
+        PRIMARY KEY (setup_ms, seconds, partner, call)
+    ) WITHOUT ROWID""",
 )
 
 
@@ -39,6 +48,8 @@ class OpenSide(NamedTuple):
     """The one whose number is in doubt; otherwise the one at the call's known side."""
     price: Quote | None = None
     """With that partner; of a number in doubt, under its dearest reading."""
+    is_one_sided: bool = False
+    """As in ``Route``."""
 
 
 class OpenSideGroup(NamedTuple):
@@ -54,13 +65,36 @@ class OpenSideGroup(NamedTuple):
     units: int
 
 
+def create_side_tables(db: sqlite3.Connection) -> None:
+    """Create or upgrade the tables, in the open transaction of ``db``."""
+    for statement in _SCHEMA:
+        db.execute(statement)
+    if db.execute("SELECT 1 FROM pragma_table_info('open_side') WHERE name = 'is_one_sided'").fetchone() is None:
+        db.execute("ALTER TABLE open_side ADD COLUMN is_one_sided INTEGER NOT NULL DEFAULT 0")
+        # Examining the held calls again fills in this column.
+        db.execute("DELETE FROM routing WHERE name = 'assignments'")
+
+
 def save_open_sides(
     db: sqlite3.Connection, call: int, sides: Sequence[OpenSide], *, setup_ms: int, seconds: int
 ) -> None:
     """Replace the open sides of a held call, in the open transaction of ``db``."""
     db.execute("DELETE FROM open_side WHERE call = ?", (call,))
-    rows = [(call, setup_ms, seconds, side.problem, side.partner, *(side.price or Quote(0, ""))[:2]) for side in sides]
-    db.executemany("INSERT OR IGNORE INTO open_side VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
+    rows = [
+        (call, setup_ms, seconds, side.problem, side.partner, *(side.price or Quote(0, ""))[:2], side.is_one_sided)
+        for side in sides
+    ]
+    db.executemany("INSERT OR IGNORE INTO open_side VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+
+
+def keep_open_sides(db: sqlite3.Connection, call: int) -> None:
+    """Keep the unknown side of a held call that is about to expire, in the open transaction of ``db``."""
+    db.execute(
+        """INSERT OR IGNORE INTO unheld_side
+        SELECT setup_ms, seconds, partner, call, problem, units, currency, is_one_sided
+        FROM open_side WHERE call = ? AND problem != ?""",
+        (call, NUMBER_FORMAT),
+    )
 
 
 def has_unknown_side(db: sqlite3.Connection, call: int) -> bool:

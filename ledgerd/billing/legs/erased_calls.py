@@ -68,6 +68,18 @@ def keep_numbers(
             account.journal.write_file(FILE_PREFIX + secrets.token_hex(8), msgspec.msgpack.encode(kept))
 
 
+def read_recorded_times(tables: DatabaseReader, places: Collection[str]) -> set[tuple[int, int]]:
+    """Return the setup time and duration of the answered ones of some records, as on the chain. Raises StoreError."""
+    import duckdb
+
+    query = """SELECT start_ms - coalesce(shift_ms, 0), talk_ms FROM book.seen
+        WHERE talk_ms > 0 AND place IN (SELECT unnest(string_split(?, ' ')))"""
+    try:
+        return {(setup_ms, talk_ms) for setup_ms, talk_ms in tables.fetch_rows(query, [" ".join(places)])}
+    except duckdb.Error as error:
+        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
+
+
 def read_kept_numbers(journal: OwnJournal | None) -> dict[str, KeptNumber]:
     """Return what all erasures have kept in an account, by record. The calls in a damaged file stay without a price."""
     kept: dict[str, KeptNumber] = {}

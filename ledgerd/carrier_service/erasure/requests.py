@@ -132,7 +132,7 @@ async def post_erasure(request: web.Request) -> ErasureProgress:
     service, erasures = request.app[SERVICE], request.app[_ERASURES]
     bearer, _ = (service.tokens.require(request, role) for role in ROLES)
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
-    keep = partial(keep_prices, service.carrier, service.chains.get(service.carrier.own_chain.name))
+    keep = partial(keep_prices, service.carrier, service)
     try:
         asked = msgspec.json.decode(body, type=ErasureRequest)
         erasure = await asyncio.to_thread(CarrierErasure.begin, service.carrier, service.platform, asked, keep)

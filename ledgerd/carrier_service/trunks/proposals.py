@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledgerd.agent.routing.open_sides import PROBLEM_AT
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
@@ -58,13 +59,18 @@ def propose_trunks(router: Router, describer: CallDescriber) -> TrunkProposals:
         proposals=[each for source, own in busiest for each in _propose(source, own, numbers.region, describer)],
         questions=list(questions.values()),
         ties=sorted(map(sorted, {frozenset([trunk.rule.name, *trunk.rivals]) for trunk in tied})),
-        one_sided=_count_one_sided(table, calls),
+        one_sided=_count_one_sided(router, calls),
     )
 
 
-def _count_one_sided(table: RoutingTable, calls: Sequence[TriedCall]) -> list[OneSidedCalls]:
+def _count_one_sided(router: Router, calls: Sequence[TriedCall]) -> list[OneSidedCalls]:
+    table = router.table
     routes = (table.route_new(each.call, trunks_of_call(each.call), each.matched, now_ms()) for each in calls)
     counts = Counter((route.routes[0].partner, route.directions[0]) for route in routes if route.is_one_sided)
+    unheld = router.unheld_sides.count_one_sided() if table.holds_one_sided else []
+    lone = [(" or ".join(legs.partners), legs.problem, legs.calls) for legs in router.single_legs.read(table)]
+    for partner, problem, total in (*unheld, *lone):
+        counts[partner, INCOMING if problem == PROBLEM_AT[OUTGOING] else OUTGOING] += total
     return [OneSidedCalls(partner=name, direction=side, calls=total) for (name, side), total in counts.most_common()]
 
 

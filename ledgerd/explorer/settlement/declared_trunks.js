@@ -65,7 +65,7 @@ export function declaredTrunks({ owners, own, mayEdit, readDeclared, readPolicy,
     if (readPolicy() === "own") return h("p", { class: "note" }, "Calls with only one side count as your own subscribers' calls. ", action("Ask again", "about calls with only one side", () => decide("ask")));
     const rows = groups.map(({ partner, direction, calls }) => [`${direction === "incoming" ? "From" : "To"} ${partner}`, direction === "incoming" ? "supplier" : "customer", f.count(calls)]);
     return rows.length ? section("Calls with only one side", action("Confirm as own subscribers' calls", "for all partners", confirm),
-      h("p", null, "Their CDRs name no trunk at the other side. If they are transit calls, send the CDRs again with both trunks, or declare a trunk by its tech prefix or a CDR field."),
+      h("p", null, "Their CDRs name no trunk at the other side. If they are transit calls, send the CDRs of their other side, or declare a trunk by its tech prefix or a CDR field."),
       listing("Held calls with only one side", [["Calls"], ["Missing side"], ["Sampled calls", "n"]], rows, "")) : null;
   }
 

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
 from tests.integration.legs.kit import DAY
-from tests.integration.legs.repair_kit import EVE, OAK_ADDRESS, OWN, prepare_operator
+from tests.integration.legs.repair_kit import CALLS, EVE, OAK_ADDRESS, OAK_CALL, OWN, prepare_operator
 from tests.integration.service.whole_way_kit import RefusedError, until
 
 BETA = f"{OWN}/settlement/accounts/beta"
@@ -75,6 +75,9 @@ def test_calls_on_a_trunk_that_the_backup_lacks_stop_the_closing(alpha):
     alpha.copy_from_backup("trunks.toml")
     alpha.restart()
     alpha.fill_gap()
+    with pytest.raises(RefusedError, match="the trunks lack changes"):
+        alpha.close(DAY, "beta")
+    alpha.command("books", "confirm", "--yes")
     with pytest.raises(RefusedError, match="no known customer"):
         alpha.close(DAY, "beta")
     alpha.command("trunks", "assign", "oak", OAK_ADDRESS)
@@ -145,17 +148,31 @@ def test_the_advice_for_a_damaged_store_of_the_carriers_chain_needs_no_peers(alp
     assert "peers" not in advice
 
 
-@pytest.mark.parametrize("part", ["agent/vault", "agent"])
-def test_the_copy_of_a_call_that_was_erased_after_the_backup_stops_the_closing(alpha, part):
-    alpha.copy_from_backup(part)
+@pytest.mark.parametrize(
+    ("parts", "change"),
+    [
+        pytest.param(["agent"], lambda call: call, marks=wider, id="same"),
+        pytest.param(["agent/vault"], lambda call: call._replace(setup_s=call.setup_s + 7_200), id="another clock"),
+        pytest.param(
+            ["agent"], lambda call: call._replace(talk_s=call.talk_s + -call.talk_s % 60), marks=wider, id="minutes"
+        ),
+        pytest.param(["agent/vault", "agent-copies"], lambda call: call, id="only its times are known"),
+    ],
+)
+def test_the_copy_of_a_call_that_was_erased_after_the_backup_is_not_billed(alpha, parts, change):
+    alpha.copy_from_backup(parts[0])
+    for part in parts[1:]:
+        shutil.rmtree(alpha.carrier.path / part)
     alpha.restart()
-    alpha.fill_gap()
-    with pytest.raises(RefusedError, match="1 call"):
-        alpha.close(DAY, "beta")
-    (group,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
-    assert group["may_be_duplicates"]
-    decision = {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
-    alpha.request("POST", "/v1/rejected-calls", decision)
+    alpha.post_cdrs([*(call.cdr() for call in CALLS[20:]), OAK_CALL.cdr() | {"src_ip": OAK_ADDRESS}])
+    alpha.deliver(map(change, CALLS), "export")
+    alpha.command("resent")
+    for group in alpha.request("GET", "/v1/rejected-calls")["groups"]:
+        assert group["may_be_duplicates"]
+        with pytest.raises(RefusedError, match="could not be recorded"):
+            alpha.close(DAY, "beta")
+        decision = {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
+        alpha.request("POST", "/v1/rejected-calls", decision)
     alpha.check_amounts()
 
 

@@ -1,12 +1,13 @@
 """Each repair that the manual advises for one store ends at the right amounts."""
 
 import shutil
+from decimal import Decimal
 
 import pytest
 
-from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
+from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls, upload
 from tests.integration.service.virtual_kit import virtual_carrier
-from tests.integration.service.whole_way_kit import until
+from tests.integration.service.whole_way_kit import RefusedError, until
 
 
 @pytest.fixture
@@ -33,15 +34,82 @@ def test_calls_that_are_resent_after_a_vault_was_put_back_are_billed_once(alpha,
     assert "remainder" not in alpha.outcomes()
 
 
-def test_calls_are_recognised_after_the_routers_vault_was_deleted(alpha):
-    calls = make_calls(20)
-    alpha.deliver(calls[:15], "live")
+def decide(alpha, action, group):
+    body = {"action": action, "cause": group["cause"], "last_ms": group["last_ms"]}
+    return alpha.request("POST", "/v1/rejected-calls", body)["groups"]
+
+
+def test_calls_and_tasks_outlast_the_routers_vault(alpha):
+    *calls, one_sided = make_calls(20)
+    twins, calls = calls[:4], calls[4:]
+    for own in (twins[:2], twins[2:]):
+        alpha.post_cdrs(call.cdr() | {"call_id": f"{server}-{call.serial}@a"} for call in own for server in "ab")
+        alpha.wait_until_idle()
+    held, recorded = alpha.request("GET", "/v1/rejected-calls")["groups"]
+    decide(alpha, "discard", held)
+    alpha.post_cdrs([{name: value for name, value in one_sided.cdr().items() if name != "src_ip"}])
+    alpha.deliver(calls[:10], "live")
     alpha.stop()
     shutil.rmtree(alpha.carrier.path / "agent/vault")
     alpha.restart()
+
     alpha.deliver(calls, "export")
     alpha.command("resent")
+    assert alpha.request("GET", "/v1/rejected-calls")["groups"] == [recorded]
+    with pytest.raises(RefusedError, match="may have been recorded twice"):
+        alpha.close_day()
+    for partner in ADDRESSES:
+        rows = "".join(f"b-{call.serial}@a\n" for call in twins[:2])
+        alpha.correct(partner, "withdraw", file=upload(f"call_id\n{rows}"))
+    decide(alpha, "dismiss", recorded)
+    alpha.wait_until_idle()
+    with pytest.raises(RefusedError, match="no known customer"):
+        alpha.close_day()
+    alpha.deliver([one_sided], "live")
+    assert alpha.close_day() == amounts_of([*twins, *calls, one_sided])
+
+
+def test_calls_are_billed_once_after_the_agent_was_put_back_from_a_disk_snapshot(alpha, tmp_path):
+    calls, agent = make_calls(20), alpha.carrier.spool
+    alpha.deliver(calls[:5], "live")
+    alpha.stop()
+    shutil.copytree(agent, tmp_path / "snapshot")
+    alpha.restart()
+    alpha.deliver(calls[5:15], "live")
+    alpha.stop()
+    shutil.rmtree(agent)
+    shutil.copytree(tmp_path / "snapshot", agent)
+    alpha.restart()
+    alpha.deliver(calls, "export")
     assert alpha.close_day() == amounts_of(calls)
+    assert "replaced with an older copy" in " ".join(alpha.run("doctor").split())
+    assert "remainder" not in alpha.outcomes()
+
+
+def test_an_older_trunks_file_stops_the_closing_until_its_calls_are_corrected(alpha):
+    calls, terms = make_calls(8), {"first_day": str(DAY), "cycle": "day"}
+    alpha.request("POST", "/v1/partners", {"partner": "oak", "prices": deck({"44": 5, "447": 9}), "terms": terms})
+    older = alpha.carrier.trunks.read_text()
+    transfer = "trunks", "transfer", "oak", "beta", "--since", f"{DAY}T01:00"
+    alpha.command(*transfer)
+    alpha.wait_until_idle()
+    alpha.deliver(calls[:6], "live")
+    alpha.stop()
+    alpha.carrier.trunks.write_text(older)
+    alpha.restart()
+    alpha.deliver(calls[6:], "live")
+    with pytest.raises(RefusedError, match="the trunks lack changes"):
+        alpha.close_day()
+    assert "repeated the lost changes of trunks" in " ".join(alpha.run("doctor").split())
+
+    alpha.command(*transfer)
+    alpha.wait_until_idle()
+    alpha.correct("beta", "reroute")
+    alpha.command("books", "confirm", "--yes")
+    alpha.wait_until_idle()
+    of_oak = amounts_of(calls[4:], {"oak": {"44": 5, "447": 9}})
+    assert alpha.close_day("oak") == of_oak != {"oak": Decimal(0)}
+    assert alpha.close_day() == amounts_of(calls) | {"beta": amounts_of(calls[:4])["beta"]}
 
 
 @pytest.mark.parametrize("is_running", [True, False])

@@ -1,5 +1,7 @@
 """Remembers the recorded sides whose CDRs are gone, so that their fingerprints cannot be computed again.
 
+This is for those that ``ErasedCdrs`` lacks: on a private chain, or erased by retention or an earlier release.
+
 Only the partner and the times of such a side are known, and these are public in its record. That does not prove that a
 CDR describes it, so a person decides.
 

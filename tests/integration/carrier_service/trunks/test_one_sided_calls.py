@@ -1,8 +1,10 @@
 """A call whose CDR lacks a side is a task, and stops the accounts that it may belong to, until someone decides."""
 
+from datetime import timedelta
+
 import pytest
 
-from tests.integration.carrier_service.trunks.transit_kit import OWN, Transit, cdr, model, transit_carrier
+from tests.integration.carrier_service.trunks.transit_kit import NOON, OWN, Transit, cdr, model, transit_carrier
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError
 
 ADDRESSES = {"beta": "192.0.2.1", "gamma": "192.0.2.2", "delta": "192.0.2.3", "omega": "192.0.2.4"}
@@ -62,3 +64,75 @@ def test_a_retail_carrier_is_asked_once(alpha):
     alpha.post_cdrs([cdr(3, 800, dst_ip=GAMMA)])
     alpha.wait_until_idle()
     assert alpha.tasks() == {"no_customer": (1, "24.00")}
+
+
+def test_the_task_outlasts_the_held_calls(alpha, monkeypatch):
+    monkeypatch.setattr("ledgerd.agent.routing.router.HOLD_MS", 1)
+    monkeypatch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 20)
+    unknown = [cdr(2, 400, src_ip="192.0.2.77", dst_ip=GAMMA), cdr(3, 800, src_ip="10.1.1.1", dst_ip=GAMMA)]
+    alpha.post_cdrs([cdr(0, 100, dst_ip=GAMMA), cdr(1, 200, dst_ip=GAMMA), *unknown])
+    alpha.restart()
+    alpha.advance(40)
+    assert alpha.outcomes()["expired"] == (4, 1_500)
+    assert (alpha.tasks(), alpha.stopped()) == ({"no_customer": (4, "45.00")}, {"beta", "delta"})
+
+    alpha.command("trunks", "assign", "delta", "192.0.2.77")
+    alpha.command("trunks", "assign", OWN, "10.1.1.1")
+    alpha.advance(2)
+    alpha.post_cdrs([cdr(0, 100, src_ip=BETA, dst_ip=GAMMA), cdr(1, 200, dst_ip=GAMMA), *unknown])
+    calls = [Transit("beta", "gamma", 100), Transit("delta", "gamma", 400), Transit(OWN, "gamma", 200 + 800)]
+    assert (alpha.cents(), alpha.tasks()) == (model(calls), {"no_customer": (1, "6.00")})
+    assert "name no customer for 1 call to gamma" in alpha.command("trunks", "propose")
+    alpha.request("PUT", "/v1/one-sided-calls", {"one_sided_calls": "own"})
+    assert (alpha.tasks(), alpha.stopped()) == ({}, set())
+
+
+def leg(number, seconds, direction, address, *, is_bridged=True):
+    """Return a CDR of FreeSWITCH."""
+    start_us = int(NOON.timestamp() + 60 * number + (direction == "outbound")) * 10**6
+    answer_us = int(NOON.timestamp() + 60 * number + 5) * 10**6
+    times = {"start_uepoch": start_us, "answer_uepoch": answer_us, "end_uepoch": answer_us + seconds * 10**6}
+    name = f"{direction}-{number}"
+    variables = {"uuid": name, "sip_call_id": name, "direction": direction, "sip_network_ip": address}
+    variables |= {"hangup_cause": "NORMAL_CLEARING"} | {key: str(value) for key, value in times.items()}
+    profile = {"caller_id_number": "+33199001234", "destination_number": f"+442079460{number:03}"}
+    return {
+        "variables": variables | ({"bridge_uuid": "other"} if is_bridged else {}),
+        "callflow": [{"caller_profile": profile | {"network_addr": address}}],
+    }
+
+
+def test_cdrs_of_one_side_stop_the_closing_until_the_other_sides_arrive(alpha):
+    def import_for(partner, direction):
+        rows = (f"{NOON + timedelta(hours=hour):%F %T},+33199001234,+442079460900,{hour}0\n" for hour in (1, 2))
+        text = f"Start Time,Calling Number,Called Number,Billsec\n{''.join(rows)}"
+        alpha.import_file(text, partner=partner, direction=direction, choices={"timezone": "UTC"})
+
+    def lacking():
+        alpha.wait_until_idle()
+        return {kind: calls for kind, (calls, _) in alpha.tasks().items()}, alpha.stopped()
+
+    def post(*legs):
+        for document in legs:
+            assert alpha.post_to_agent("freeswitch", document)[0] in {200, 202}
+
+    post(leg(0, 100, "inbound", BETA), leg(0, 100, "outbound", GAMMA), leg(1, 50, "inbound", BETA, is_bridged=False))
+    post(leg(2, 200, "inbound", BETA))
+    import_for("delta", "incoming")
+    assert lacking() == ({"no_supplier": 3}, {"gamma", "omega"})
+    post(leg(2, 200, "outbound", GAMMA), leg(3, 400, "inbound", OWN_ADDRESS), leg(3, 400, "outbound", GAMMA))
+    import_for("omega", "outgoing")
+    assert lacking() == ({}, set())
+    calls = [Transit("beta", "gamma", 300), Transit("beta", OWN, 50), Transit(OWN, "gamma", 400)]
+    assert alpha.cents() == model([*calls, Transit("delta", "omega", 30)])
+
+
+def test_a_sensitive_call_lacks_a_side_if_the_carrier_has_no_subscribers(alpha):
+    alpha.request("PUT", f"/v1/trunks/{OWN}", {"trunks": []})
+    whole = cdr(0, 100, src_ip=BETA, dst_ip=GAMMA, sensitive="1")
+    alpha.post_cdrs([whole, cdr(1, 200, src_ip=BETA, sensitive="1")])
+    alpha.wait_until_idle()
+    assert (list(alpha.tasks()), alpha.stopped()) == (["no_supplier"], {"gamma", "omega"})
+    alpha.post_cdrs([whole, cdr(1, 200, src_ip=BETA, dst_ip=GAMMA, sensitive="1")])
+    alpha.wait_until_idle()
+    assert (alpha.tasks(), alpha.stopped(), alpha.outcomes()["unpriced"]) == ({}, set(), (4, 600))

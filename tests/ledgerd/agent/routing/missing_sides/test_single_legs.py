@@ -1,0 +1,65 @@
+"""Complete traffic in single legs asks nothing, even around midnight, and each lost leg is counted."""
+
+import json
+from contextlib import closing
+
+import msgspec
+import pytest
+
+from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.agent.routing.held_calls import RoutedCall
+from ledgerd.agent.routing.missing_sides.single_legs import SingleLegs
+from ledgerd.agent.routing.table import ALWAYS, Destination, RoutingTable
+from ledgerd.agent.routing.trunks import trunks_of_call
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.vault.vault import Vault
+
+ADDRESSES = {"beta": "192.0.2.1", "gamma": "192.0.2.2", "alpha": "10.0.0.1"}
+TRUNKS = {name: {"partner": name, "address": [address]} for name, address in ADDRESSES.items()}
+TABLE = RoutingTable(
+    "alpha",
+    {},
+    destinations=dict.fromkeys(["beta", "gamma"], Destination("own", ALWAYS)),
+    declared=msgspec.convert(TRUNKS, dict[str, TrunkDeclaration]),
+    holds_one_sided=True,
+)
+NOON_MS = DAY_MS + 12 * HOUR_MS
+
+
+def leg(origin, owner, end_ms=NOON_MS):
+    call = SourceCall(
+        call_id=origin,
+        platform="radius",
+        raw=json.dumps({"h323-call-origin": origin}),
+        source_address=ADDRESSES[owner],
+        setup_ms=end_ms - 65_000,
+        answer_ms=end_ms - 60_000,
+        end_ms=end_ms,
+    )
+    route, routed = TABLE.route(call, trunks_of_call(call), end_ms, (), ()), RoutedCall([], end_ms, end_ms)
+    routed.describe(call, {})
+    routed.routes = route.routes
+    for delivery in route.deliveries:
+        routed.mark_sent(delivery)
+    return routed
+
+
+@pytest.mark.parametrize(
+    ("legs", "expected"),
+    [
+        ([("answer", "beta"), ("originate", "gamma")], []),
+        ([("answer", "beta", 2 * DAY_MS - 1), ("originate", "gamma", 2 * DAY_MS)], []),
+        ([("answer", "alpha"), ("answer", "alpha"), ("originate", "gamma")], []),
+        ([("answer", "beta"), ("answer", "beta"), ("originate", "gamma")], [("no_supplier", ["beta"], 1, 60)]),
+        ([("originate", "gamma"), ("originate", "beta")], [("no_customer", ["beta", "gamma"], 2, 120)]),
+    ],
+    ids=["transit", "midnight", "an own leg is sent again", "one lost leg", "no incoming legs"],
+)
+def test_a_day_lacks_the_legs_that_its_partners_calls_need(tmp_path, legs, expected):
+    with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        counts = SingleLegs(vault)
+        for each in legs:
+            with vault.transaction() as db:
+                counts.save(db, [leg(*each)], TABLE)
+        assert [lone[:4] for lone in counts.read(TABLE)] == expected
