@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from ledger.errors import LedgerError
-from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSide
+from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, PROBLEM_AT, OpenSide
 from ledgerd.agent.routing.quotes import PriceCalls, Quote, QuotedCall, without_rates
 from ledgerd.agent.routing.table import Route, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
@@ -159,8 +159,6 @@ def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: Routin
             destination = table.destinations.get(route.partner)
             if destination is None or not destination.is_overdue(read.call.setup_ms, read.call.end_ms, now_ms):
                 verdict.open_sides.append(OpenSide(NUMBER_FORMAT, route.partner, dearest))
-        if read.route.unknown_side == INCOMING:
-            verdict.open_sides.append(OpenSide("no_customer", route.partner, dearest))
-        elif read.route.unknown_side == OUTGOING:
-            verdict.open_sides.append(OpenSide("no_supplier", route.partner, dearest))
+        if problem := PROBLEM_AT.get(read.route.unknown_side):
+            verdict.open_sides.append(OpenSide(problem, route.partner, dearest, read.route.is_one_sided))
     return verdict

@@ -21,13 +21,14 @@ from ledgerd.agent import call_counts
 from ledgerd.agent.building.build_results import PreparedRecord
 from ledgerd.agent.building.routed_sides import RoutedSide, SideFate
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
-from ledgerd.agent.routing import open_sides
 from ledgerd.agent.routing.manifests import RowFate
 from ledgerd.agent.routing.open_sides import (
     NUMBER_FORMAT,
     OpenSide,
     OpenSideGroup,
+    create_side_tables,
     has_unknown_side,
+    keep_open_sides,
     save_open_sides,
     select_open_sides,
 )
@@ -262,9 +263,7 @@ class HeldCalls:
             if db.execute("SELECT 1 FROM pragma_table_info('held_call') WHERE name = 'routes'").fetchone() is None:
                 for statement in _SINCE_1_1:
                     db.execute(statement)
-            if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'open_side'").fetchone() is None:
-                for statement in open_sides.SCHEMA:
-                    db.execute(statement)
+            create_side_tables(db)
             db.execute("INSERT OR IGNORE INTO routing VALUES ('counted since', ?)", (now_ms(),))
             query = "SELECT value FROM routing WHERE name = 'counted since'"
             self.counted_since_ms: int = db.execute(query).fetchone()[0]
@@ -468,6 +467,8 @@ class HeldCalls:
                     # Only the known side was counted, and the other must not vanish from the reconciliation.
                     by_day.add(call_counts.TRANSIT, call.setup_ms, call.seconds)
                     by_day.add(outcome, call.setup_ms, call.seconds)
+                    if outcome == call_counts.EXPIRED:
+                        keep_open_sides(db, call.number)
             db.executemany("DELETE FROM held_call WHERE number = ?", [(call.number,) for call in calls])
             db.executemany(_COUNT, list(changes.items()))
             by_day.save(db, now_ms())

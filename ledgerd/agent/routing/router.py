@@ -31,11 +31,15 @@ from ledgerd.agent.routing.held_calls import HeldCalls, RoutedCall
 from ledgerd.agent.routing.interrupted_steps import InterruptedSteps
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS, LocalWorkers
 from ledgerd.agent.routing.manifests import Manifest, ManifestLog
+from ledgerd.agent.routing.missing_sides.single_legs import SingleLegs
+from ledgerd.agent.routing.missing_sides.unheld_sides import UnheldSides
 from ledgerd.agent.routing.open_moves import OpenMoves
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
 from ledgerd.agent.routing.quotes import PriceCalls, without_rates
 from ledgerd.agent.routing.recent_deliveries import RecentDeliveries
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
+from ledgerd.agent.routing.recovery.erased_cdrs import ErasedCdrs
+from ledgerd.agent.routing.recovery.table_copies import TableCopies
 from ledgerd.agent.routing.repeats import EarlierCalls, RepeatFinder
 from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
 from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
@@ -53,7 +57,8 @@ from ledgerd.cdr.trunks.call_numbers import NumberReader
 from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.commit_pace import CommitPace
-from ledgerd.runtime.spool_files import SpoolPosition
+from ledgerd.runtime.spool_files import COPIES_SUFFIX, SpoolPosition
+from ledgerd.runtime.spool_gap import read_gap
 
 T = TypeVar("T")
 
@@ -98,6 +103,8 @@ class Router(SpoolService):
         held: the calls that are held, and the counts of all.
         earlier: the calls that were passed on.
         moves: the calls that are between two accounts.
+        single_legs: with ``unheld_sides``, the calls that are not held, and may lack a side.
+        copies: keeps open tasks and decisions outside the vault too.
         manifests: what became of the rows of each batch.
         unjoined: the calls that wait for further documents.
         recent: the calls that may still be on their way to an account.
@@ -148,7 +155,17 @@ class Router(SpoolService):
         )
         recovery = CdrRecovery(settings.adapters, self.sorter)
         delivered = DeliveredCalls(self.vault)
-        self._forgotten = ForgottenCalls(self.vault, vaults, delivered, recovery)
+        self.moves, self.manifests = OpenMoves(self.vault), ManifestLog(self.vault)
+        self.single_legs, self.unheld_sides = SingleLegs(self.vault), UnheldSides(self.vault)
+        self.erased_cdrs = ErasedCdrs(self.vault, delivered)
+        self.copies = TableCopies(self.vault, self.directory.with_name(self.directory.name + COPIES_SUFFIX))
+        if self.copies.is_vault_older():
+            if read_gap(self.directory) is None:
+                self._report_lost_vault()
+            with self.vault.transaction() as db:
+                self._note_gap(db)
+        self._forgotten = ForgottenCalls(self.vault, vaults, delivered, recovery, self.erased_cdrs)
+        self._hindsight = Hindsight(self.vault, delivered)
         self.earlier = EarlierCalls(
             delivered=delivered,
             interrupted=InterruptedSteps(self.vault),
@@ -156,8 +173,6 @@ class Router(SpoolService):
             recover=recovery.recover,
             read_in_full=self._forgotten.read_in_full,
         )
-        self._hindsight = Hindsight(self.vault, delivered)
-        self.moves, self.manifests = OpenMoves(self.vault), ManifestLog(self.vault)
         self.unjoined, self.recent = UnjoinedCalls(self._waiting, self.sorter), RecentDeliveries()
         self.numbers = NumberReader(settings.sensitive.region, self.held.read_evidence())
         self.plans = WorkPlans(
@@ -209,6 +224,8 @@ class Router(SpoolService):
 
     async def _finish_work(self) -> None:
         await self._in_thread(self._workers.stop)
+        with contextlib.suppress(StoreError):
+            await self._in_thread(self.copies.save)
 
     @property
     def is_saturated(self) -> bool:
@@ -402,6 +419,8 @@ class Router(SpoolService):
             nonlocal change
             self.held.save(db, result.calls, result.now_ms, result.ambiguous)
             result.repeats.save(db)
+            self.single_legs.save(db, result.calls, result.table)
+            self.unheld_sides.resolve(db, result.calls, result.table, result.now_ms)
             if has_read or result.receipt is not None:
                 manifest = Manifest(self._position.sequence, end.sequence, result.count_rows(), chain_part)
                 self.manifests.save(db, manifest, result.now_ms)
@@ -435,6 +454,8 @@ class Router(SpoolService):
         self._position, self._examine_after, self._oldest_ms = end, examined, None
         if has_read:
             self._spool.advance(end)
+        self.copies.note_manifest()
+        self.copies.save()
 
     async def _run_upkeep(self) -> None:
         while True:
@@ -457,6 +478,10 @@ class Router(SpoolService):
         await self._in_thread(partial(self._seen.prune, time_ms - HOLD_MS))
         for remembered in (self.earlier.delivered, self.earlier.interrupted, self.moves, self.manifests):
             await self._in_thread(partial(remembered.prune, time_ms))
+        await self._in_thread(partial(self.erased_cdrs.prune, time_ms))
+        for sides in (self.single_legs, self.unheld_sides):
+            await self._in_thread(partial(sides.prune, self.table, time_ms))
+        await self._in_thread(self.copies.save)
         reader = DocumentParser(self.adapters.by_kind, self._settings.sensitive.region)
         if count := await asyncio.to_thread(erase_expired_letters, self.directory, reader, self.vault.erasure, time_ms):
             self._log.info("retention: dead letters deleted", count=count)

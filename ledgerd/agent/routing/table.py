@@ -344,7 +344,7 @@ class RoutingTable:
         unknown = unassigned - {"", *directions} if len(decided) == len(routes) == 1 else ()
         lacking = ""
         if not unknown and len(decided) == len(routes) == 1 and self._may_lack_side(call, matched):
-            lacking = self._side_for_others(routes[0].partner, directions[0])
+            lacking = self.side_for_others(routes[0].partner, directions[0])
         return Route(
             deliveries=tuple(deliveries),
             routes=routes,
@@ -361,9 +361,10 @@ class RoutingTable:
         if len(matched.trunks) != 1 or not self.holds_one_sided or call.is_sensitive or not talk_seconds(call):
             return False
         # The other side of a single leg, or of a file that was imported for one partner, has a CDR of its own.
+        # ``SingleLegs`` counts those, and sensitive calls.
         return not (matched.trunks[0].rule.name.startswith(f"{IMPORTED}_") or leg_direction(parse_cdr(call.raw)))
 
-    def _side_for_others(self, partner: str, direction: str) -> str:
+    def side_for_others(self, partner: str, direction: str) -> str:
         """Return the side opposite a partner's, if any other partner may be there; else empty."""
         side = OUTGOING if direction == INCOMING else INCOMING
         others = {rule.partner for rule in self.references.matcher.rules if rule.direction in {"", side}}
