@@ -48,6 +48,7 @@ from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES
 from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
 from ledgerd.carrier_service.moves.release import release_calls
+from ledgerd.carrier_service.moves.waiting_readers import wait_for_moving_calls
 from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
 from ledgerd.carrier_service.partner_routes import PARTNER_ROUTES, post_handover
 from ledgerd.carrier_service.partner_settings import PARTNER_SETTINGS_ROUTES
@@ -83,6 +84,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     sign_in = SignIn(service)
     app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), sign_in.middleware])
     app.middlewares.append(wait_for_moving_account)
+    app.middlewares.append(wait_for_moving_calls)
     app[SERVICE], app[BODY_MEMORY], app[SIGN_IN] = service, BodyMemory(), sign_in
     app[LOCAL_API] = service.local_api
     add_erasure_requests(app)

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from aiohttp import web
 
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, StoreError
 from ledger.genesis import chain_id_of
 from ledgerd.agent.building.record_builder import BuilderCopy
 from ledgerd.agent.routing.router import Router
@@ -25,9 +25,11 @@ from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.mail_outbox import MailOutbox
 from ledgerd.carrier.mail_server import read_mail_server
+from ledgerd.carrier.move_gate import MoveGate
 from ledgerd.carrier.own_chains import (
     OWN_SUFFIX,
 )
+from ledgerd.carrier.trunks_file import check_for_older_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.chain_settings import read_platform, read_routing
 from ledgerd.carrier_service.closing_notice import announce_closing
@@ -105,6 +107,7 @@ class CarrierService:
         self.traffic = TrafficService(self)
         self.handover_lock = asyncio.Lock()
         self.moves_lock, self.moves_due = asyncio.Lock(), asyncio.Event()
+        self.move_gate = MoveGate()
         self.moves_checked = asyncio.Event()
         """Set at the end of the next round of completing moves, which ``moves_due`` starts early."""
         self._log = get_log("service")
@@ -171,6 +174,7 @@ class CarrierService:
             and not Chain(self.carrier, self.carrier.name).path.exists()
         ):
             found_own_chain(self.carrier, self.carrier.name, ChainKeys.generate())
+        await self._check_trunks()
         await self._open_intake(self.platform)
         if self._mail_server is not None:
             self.outbox = MailOutbox(self.carrier.outbox, self._mail_server)
@@ -219,6 +223,11 @@ class CarrierService:
             self.trunks = trunks
             self.update_routes()
 
+    async def _check_trunks(self) -> None:
+        # On a full disk, the next change or start checks them again.
+        with contextlib.suppress(StoreError):
+            await asyncio.to_thread(check_for_older_trunks, self.carrier)
+
     def _read_files(self) -> dict[Path, bytes]:
         carrier = self.carrier
         return {file: _contents_of(file) for file in (carrier.tokens, carrier.agent_config, carrier.trunks)}
@@ -231,6 +240,7 @@ class CarrierService:
                 if file == self.carrier.tokens:
                     self.reload_tokens()
                 elif file == self.carrier.trunks:
+                    await self._check_trunks()
                     self.reload_trunks()
                 else:
                     await self._reload_platform()

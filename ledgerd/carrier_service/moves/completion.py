@@ -1,6 +1,7 @@
 """Completes open moves: once the new account has a call's record, it gives that record the corrected duration.
 
-Every step can be repeated, so a move continues after a crash. Until it is complete, it stops both signatures.
+Every step can be repeated, so a move continues after a crash. Until it is complete, it stops both signatures. If
+its command was interrupted, a call that has reached its new account is withdrawn here from its former own account.
 
 Source: docs/settle/balances.md, "Correct your trunks".
 """
@@ -21,18 +22,23 @@ from ledger.errors import LedgerError
 from ledgerd.agent.routing.delivered_calls import WithdrawnSide
 from ledgerd.agent.routing.open_moves import MoveKey, OpenMove
 from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.billing.formats.account_parts import CorrectionKind
+from ledgerd.billing.legs.rereading import find_unapplied
 from ledgerd.billing.service.former_vaults import vaults_of
 from ledgerd.billing.terms.correction_history import DIRECTIONS
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.account_sides import AccountSide, AccountSides, read_call_id
 from ledgerd.carrier_service.service import CarrierService
+from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.vault.vault import Vault
 
 PAUSE_MIN_S: Final = 0.2
 PAUSE_MAX_S: Final = 60.0
 """The pause between two rounds doubles up to this, because a new partner may have no rates for weeks."""
+ABANDONED_MS: Final = 15_000
+"""How long a command gets to withdraw the calls that it has passed on. If both do so, the result is the same."""
 
 
 @asynccontextmanager
@@ -48,15 +54,24 @@ async def completing_moves(service: CarrierService) -> AsyncIterator[None]:
 
 
 async def _keep_completing(service: CarrierService) -> None:
-    pause_s = 0.0
+    pause_s, started_ms, has_moved = 0.0, now_ms(), False
     while True:
         checked, service.moves_checked = service.moves_checked, asyncio.Event()
-        pause_s = PAUSE_MIN_S if service.moves_due.is_set() else min(2 * pause_s + PAUSE_MIN_S, PAUSE_MAX_S)
+        is_urgent = service.moves_due.is_set() or not service.move_gate.is_open
+        pause_s = PAUSE_MIN_S if is_urgent else min(2 * pause_s + PAUSE_MIN_S, PAUSE_MAX_S)
         service.moves_due.clear()
+        closings, is_under_way, has_progressed = service.move_gate.closings, True, False
         try:
-            await _complete_all(service)
+            rounds = await _complete_all(service, max(started_ms, now_ms() - ABANDONED_MS))
+            has_progressed = any(each.finished or each.changed for each in rounds)
+            has_moved = not service.move_gate.is_open and (has_moved or bool(rounds))
+            is_under_way = any(each.is_under_way for each in rounds) or (
+                has_moved and await asyncio.to_thread(_has_unapplied_steps, service)
+            )
         except LedgerError as error:
             get_log("service").warning("moving calls failed", error=error.sentence())
+        if closings == service.move_gate.closings:
+            service.move_gate.note_round(is_under_way=is_under_way, has_progressed=has_progressed)
         checked.set()
         await asyncio.sleep(PAUSE_MIN_S)
         with suppress(TimeoutError):
@@ -64,37 +79,77 @@ async def _keep_completing(service: CarrierService) -> None:
                 await service.moves_due.wait()
 
 
-async def _complete_all(service: CarrierService) -> None:
+def _has_unapplied_steps(service: CarrierService) -> bool:
+    """Return whether the legs of own accounts lack a correction that their journals have. Blocks."""
+    import duckdb
+
+    runner = service.chains.get(service.carrier.own_chain.name)
+    if runner is None or (follower := runner.settlement.follower) is None:
+        return runner is not None
+    try:
+        return bool(find_unapplied(follower.tables, follower.settlement.list_terms()))
+    except duckdb.Error:
+        # The chain reports its own failure.
+        return False
+
+
+async def _complete_all(service: CarrierService, abandoned_ms: int) -> list[_Progress]:
+    """Take a step of each move. abandoned_ms: the commands that began moves before this have ended."""
+
     def read(after: MoveKey, router: Router) -> list[OpenMove]:
         return router.moves.read_watched(after)
 
-    last = 0, b""
+    last, rounds = (0, b""), list[_Progress]()
     while True:
         async with service.moves_lock:
             if not (moves := await service.read_router(partial(read, last))):
-                return
-            progress = await asyncio.to_thread(_advance, dict(service.chains), moves)
+                return rounds
+            progress = _Progress(service.router.table, abandoned_ms)
+            await asyncio.to_thread(_advance, dict(service.chains), moves, progress)
             await service.read_router(progress.save)
         last = moves[-1].key
+        rounds.append(progress)
 
 
 @dataclass
 class _Progress:
     """What one round has found."""
 
+    table: RoutingTable
+    abandoned_ms: int
     changed: list[OpenMove] = field(default_factory=list)
     finished: list[MoveKey] = field(default_factory=list)
     arrived: list[WithdrawnSide] = field(default_factory=list)
+    withdrawn: list[WithdrawnSide] = field(default_factory=list)
+    is_under_way: bool = False
 
     def save(self, router: Router) -> None:
+        if self.withdrawn:
+            router.earlier.delivered.withdraw(self.withdrawn)
         if self.arrived:
             router.earlier.delivered.restore(self.arrived)
         if self.changed or self.finished:
             router.moves.save(self.changed, self.finished)
+            router.copies.save()
+
+    def is_imminent(self, move: OpenMove) -> bool:
+        """Return whether a move from an own account will change an account without a person's doing."""
+        if move.chain != self.table.own_chain:
+            return False
+        if move.leaves is not None:
+            # Otherwise, the trunks have yet to be applied to the partner at the call's other side.
+            return move.partner in {move.leaves[1], move.new_partner}
+        destination = self.table.destinations.get(move.new_partner)
+        return bool(move.new_partner) and (destination is None or destination.covers(move.call.setup_ms))
+
+    def is_abandoned(self, move: OpenMove) -> bool:
+        """Return whether a move has yet to withdraw a call from an own account, although its command has ended."""
+        is_withdrawal = move.call.standing == "leaves" and move.leaves == (move.chain, move.partner, move.call.place)
+        return is_withdrawal and move.chain == self.table.own_chain and move.began_ms < self.abandoned_ms
 
 
-def _advance(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove]) -> _Progress:
-    sides, progress = AccountSides(runners, {move.call.setup_ms for move in moves}), _Progress()
+def _advance(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove], progress: _Progress) -> None:
+    sides = AccountSides(runners, {move.call.setup_ms for move in moves})
     groups = defaultdict[tuple[str, ...], list[OpenMove]](list)
     for move in moves:
         groups[move.chain, move.partner, move.new_partner, move.reason, move.actor].append(move)
@@ -106,18 +161,24 @@ def _advance(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove]) -> _
             _advance_alike(runner, sides, alike, progress)
         except LedgerError as error:
             get_log("service").warning("moving calls failed", partner=partner, error=error.sentence())
-    return progress
+    finished = set(progress.finished)
+    progress.is_under_way = any(progress.is_imminent(move) for move in moves if move.key not in finished)
 
 
 def _advance_alike(
     runner: ChainRunner | None, sides: AccountSides, moves: Sequence[OpenMove], progress: _Progress
 ) -> None:
     """Take the next step of the moves between two partners. runner: None if their chain is closed."""
-    first, durations_ms, directions = moves[0], list[tuple[AccountSide, int]](), list[tuple[AccountSide, int]]()
+    first = moves[0]
+    durations_ms, directions, withdrawals = (list[tuple[AccountSide, int]]() for _ in range(3))
     with _open_vaults(runner, first.partner) as vaults:
         for move in moves:
             has_left = _has_left(sides, move)
             target = _find_target(sides, move, read_call_id(vaults, move.call.record_key))
+            if not has_left and progress.is_abandoned(move) and (target is not None or not move.new_partner):
+                former = (side for side in sides.with_times_of(move.call) if side.record == move.leaves)
+                withdrawals += [(side, move.billed_ms) for side in former]
+                progress.withdrawn.append(WithdrawnSide.of(move.call, move.partner))
             if target is not None and _needs_duration(move, sides.corrected_ms(target)):
                 durations_ms.append((target, move.billed_ms))
                 if not target.may_go(move.new_direction):
@@ -127,6 +188,7 @@ def _advance_alike(
                 progress.arrived.append(WithdrawnSide.of(move.call, target.partner))
             elif move.leaves and has_left:
                 progress.changed.append(replace(move, leaves=None))
+    sides.correct(CorrectionKind.WITHDRAW, withdrawals, reason=first.reason, actor=first.actor)
     # First, so that a restored record never counts at the side from which it was withdrawn.
     sides.correct(CorrectionKind.REDIRECT, directions, reason=first.reason, actor=first.actor)
     sides.correct(CorrectionKind.CORRECT, durations_ms, reason=first.reason, actor=first.actor)

@@ -69,6 +69,10 @@ class NewPartners:
         """The calls to hold again."""
         return list(self._recovered.values())
 
+    def is_held(self, call: WithdrawnCall) -> bool:
+        """Return whether the router may still have a call."""
+        return bool(self._held_by_setup[call.setup_ms])
+
     def _vault_of(self, call: WithdrawnCall) -> Vault:
         return next((vault for vault in self.vaults[1:] if vault.private_view(call.record_key)), self.vaults[0])
 

@@ -179,10 +179,14 @@ class MovePlan:
         return self._open_move(move, Passage("restored", move.partner))
 
     def _pass_on_again(self, move: OpenMove, known: _KnownCall) -> Fate:
-        """Pass on a side that no account has, if its trunk has a new partner."""
+        """Pass on a side that no account has, if its trunk has a new partner or the call was lost on its way."""
         if (earlier := self._open.get(move.key)) is None or self._holders(move, known):
             return "unchanged"
-        if self._finder.pass_on(move.call, known.records, is_preview=True).partner == earlier.new_partner:
+        partner = self._finder.pass_on(move.call, known.records, is_preview=True).partner
+        has_arrived = self._finder.is_held(move.call) or any(side.partner == partner for side in known.records)
+        # A held call is lost with the router's vault.
+        is_lost = bool(partner) and self._sides.is_complete and not has_arrived
+        if partner == earlier.new_partner and not is_lost:
             return "unchanged"
         if not self._sides.is_complete:
             return "untraced"

@@ -50,7 +50,9 @@ async def release_calls(service: CarrierService, runner: ChainRunner, agent: Age
                 plan = await asyncio.to_thread(MovePlan, finder, sides)
             if release.is_preview:
                 return plan.fates
-            # First, so that a crash at any later point stops the signatures until the command is repeated.
+            if plan.moves and runner.chain.is_carriers_own:
+                service.move_gate.close()
+            # First, so that a crash at any later point stops the signatures until the move is complete.
             await asyncio.to_thread(router.moves.save, plan.moves, plan.cancelled)
             await asyncio.to_thread(router.earlier.delivered.withdraw, plan.withdrawn)
             # At once: while a call counts as withdrawn from all its partners, its CDR would go to a further one.

@@ -1,6 +1,7 @@
 """Each side of a call is billed once, with its corrected duration, or its period cannot be closed."""
 
 import base64
+import shutil
 import threading
 from functools import partial
 from unittest.mock import AsyncMock, Mock
@@ -135,25 +136,57 @@ def test_old_calls_move_before_the_agent_has_the_new_trunks(alpha, monkeypatch):
     expect(alpha, gamma=100)
 
 
-def test_an_interrupted_move_stops_both_closings_until_it_is_repeated(alpha, monkeypatch):
+def test_no_route_shows_or_signs_a_move_that_is_half_done(alpha, monkeypatch):
     def interrupt(*_):
         raise LedgerError("interrupted")
 
-    monkeypatch.setattr("ledgerd.carrier_service.call_flow.PASSING_MS", 0)
+    def read_accounts():
+        accounts = alpha.request("GET", "/chains/alpha-own/v1/settlement/accounts")["accounts"]
+        return {
+            each["partner"]: pay["amount"] for each in accounts for one in each["periods"] for pay in one["payments"]
+        }
+
     alpha.send([cdr(alpha, "one", 100)])
-    expect(alpha, beta=100)
+    correct(alpha, "beta", "one", 30)
+    expect(alpha, beta=30)
     give_trunk(alpha, "gamma")
     with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.carrier_service.moves.completion.ABANDONED_MS", 3_600_000)
         patch.setattr("ledgerd.billing.corrections.rerouting.send_changed_records", interrupt)
         with pytest.raises(RefusedError, match="interrupted"):
             apply_trunks(alpha, "beta")
-    expect(alpha, beta=100, gamma=100)
-    for partner in ("beta", "gamma"):
-        with pytest.raises(RefusedError, match=f"move to or from {partner} is incomplete"):
-            post(alpha, partner, "balances", step="send")
+        with pytest.raises(RefusedError, match="calls are being moved"):
+            read_accounts()
+        for partner in ("beta", "gamma"):
+            with pytest.raises(RefusedError, match="not yet in the account"):
+                post(alpha, partner, "balances", step="send", missing=1)
+        alpha.stop()
+        alpha.start()
+        # The first response after the start has the complete move.
+        assert until(read_accounts) == {"beta": "0.00", "gamma": "0.30"}
+    post(alpha, "gamma", "balances", step="send")
+
+    give_trunk(alpha, "delta")
+    apply_trunks(alpha, "gamma")
+    accounts = read_accounts()
+    assert (accounts["beta"], accounts["delta"]) == ("0.00", "0.30")
+
+
+def test_a_call_that_was_lost_between_two_accounts_is_passed_on_again(alpha):
+    alpha.send([cdr(alpha, "one", 100)])
+    correct(alpha, "beta", "one", 30)
+    add_customer(alpha, "omega", terms={"first_day": str(day(1))})
+    give_trunk(alpha, "omega")
     apply_trunks(alpha, "beta")
-    expect(alpha, gamma=100)
-    until(lambda: post(alpha, "gamma", "balances", step="send"))
+    expect(alpha)
+    alpha.stop()
+    shutil.rmtree(alpha.carrier.spool / "vault")
+    alpha.start()
+    rates = {"their_prices": upload(DECK), "first_day": str(day(AGE)), "answers": {"rate_unit": "minute"}}
+    until(partial(alpha.request, "POST", "/v1/partners/omega/rates", rates))
+    until(lambda: "moving" in [obstacle["kind"] for obstacle in obstacles(alpha, "omega")])
+    apply_trunks(alpha, "beta")
+    expect(alpha, omega=30)
 
 
 def test_a_week_that_was_never_imported_needs_a_confirmation(alpha):
@@ -236,12 +269,13 @@ def test_a_call_on_its_way_to_another_account_is_not_restored(alpha, monkeypatch
     expect(alpha, beta=30)
 
 
-def test_a_side_whose_trunk_is_never_assigned_is_shown_as_expired(alpha, monkeypatch):
+def test_a_side_whose_trunk_is_never_assigned_is_shown_as_expired_and_stays_a_task(alpha, monkeypatch):
     alpha.send([cdr(alpha, "one", 100, age=3, source=CUSTOMER)])
     until_equal(alpha.open_calls, {"no_customer": 1})
     alpha.stop()
     monkeypatch.setattr("ledgerd.agent.routing.router.HOLD_MS", 0)
     monkeypatch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 0.5)
     alpha.start()
-    until_equal(alpha.open_calls, {})
+    until(lambda: "expired" in alpha.outcomes())
+    assert alpha.open_calls() == {"no_customer": 1}
     assert alpha.outcomes() == {"in_account": (1, 100), "expired": (1, 100)}
