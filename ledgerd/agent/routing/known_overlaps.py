@@ -103,7 +103,7 @@ class KnownOverlaps:
     """The overlaps in the router's vault. Methods block, and raise StoreError.
 
     Attributes:
-        may_have_look_backs: False only if ``look_backs`` would return none.
+        may_have_look_backs: whether any are left, once ``Hindsight`` has checked. Beginning one sets it.
     """
 
     def __init__(self, vault: Vault) -> None:
@@ -112,7 +112,7 @@ class KnownOverlaps:
             db.execute(_SCHEMA)
             db.execute(_TWINS_SCHEMA)
             db.execute(_LOOK_BACK_SCHEMA)
-        self.may_have_look_backs = bool(self.look_backs())
+        self.may_have_look_backs = False
 
     def read(self, writer: int) -> dict[Alignment, set[int]]:
         """Return the likenesses with which a source is known to repeat others."""

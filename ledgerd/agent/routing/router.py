@@ -330,8 +330,10 @@ class Router(SpoolService):
         if is_busy:
             await asyncio.gather(*(self._deliver(name, chains[name], result) for name in result.deliveries))
             await self._in_thread(partial(self._commit, result, end, examined))
-        if is_looking_back := self.earlier.delivered.overlaps.may_have_look_backs:
+        # A look-back reads the remembered calls, so it waits for those that were forgotten.
+        if is_looking_back := self.earlier.delivered.overlaps.may_have_look_backs and not self.earlier.vaults.unread:
             await self._in_thread(partial(self._hindsight.take_step, self.table.leg))
+            await self._in_thread(self.copies.save)
             self._is_behind = True
         return is_busy or is_remembering or is_looking_back
 

@@ -40,6 +40,7 @@ class Hindsight:
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls) -> None:
         self._vault, self._delivered, self._overlaps = vault, delivered, delivered.overlaps
+        self._overlaps.may_have_look_backs = bool(self._overlaps.look_backs())
 
     def take_step(self, leg: Leg) -> None:
         """Compare the next piece of each look-back. leg: that of the calls whose sides release 1.3 did not store."""

@@ -22,7 +22,7 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.vault.vault import Vault
 
 COPIED_TABLES: Final = (
-    *("recorded_copy", "source_overlap", "twin_slot", "separate_call"),
+    *("recorded_copy", "source_overlap", "twin_slot", "look_back", "separate_call"),
     *("open_move", "withdrawn_side", "unheld_side", "single_leg", "erased_cdr"),
 )
 ROWS_MAX: Final = 1_000_000
