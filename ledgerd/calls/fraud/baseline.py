@@ -29,8 +29,11 @@ class DecayingSum(msgspec.Struct, gc=False):
 
     def add(self, amount: float, now_ms: int, time_ms: int) -> float:
         """Add an amount and return the sum; ``time_ms``: time constant, after which 1/e of an amount is left."""
-        self.value, self.at_ms = self.value_at(now_ms, time_ms) + amount, now_ms
-        return self.value
+        # This runs ten times for each call, so it does not call ``value_at``.
+        value = self.value * math.exp((self.at_ms - now_ms) / time_ms) if now_ms > self.at_ms else self.value
+        self.value = value = value + amount
+        self.at_ms = now_ms
+        return value
 
     def value_at(self, now_ms: int, time_ms: int) -> float:
         """Return the sum at ``now_ms``, decayed with the time constant ``time_ms``."""

@@ -34,6 +34,11 @@ def country_code_of(digits: str) -> str:
 
     If the country code is unknown, returns the first three digits.
     """
+    return _code_of(digits[:4])
+
+
+@lru_cache(maxsize=10_000)
+def _code_of(digits: str) -> str:
     codes = _country_codes()
     for length in (4, 1) if digits.startswith(AMERICA) else (1, 2, 3):
         if digits[:length] in codes:

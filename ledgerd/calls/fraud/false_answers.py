@@ -31,9 +31,9 @@ class Share(msgspec.Struct, gc=False):
         The result is that of ``surprise_of_share``. hit: whether the call has the property. known, count: the number of
         all calls in the baseline, and today.
         """
-        usual = (self.usual.value_at(now_ms, BASELINE_MS) + 1) / (known + 2)
-        self.usual.add(hit, now_ms, BASELINE_MS)
-        return surprise_of_share(self.today.add(hit, now_ms, DAY_MS), count, usual)
+        usual = (self.usual.add(hit, now_ms, BASELINE_MS) - hit + 1) / (known + 2)
+        hits = self.today.add(hit, now_ms, DAY_MS)
+        return surprise_of_share(hits, count, usual) if hits > usual * count else 0.0
 
 
 class CountryCallStatistics(msgspec.Struct, gc=False):
@@ -61,8 +61,7 @@ class FalseAnswerDetector:
         if not call.is_abroad:
             return ()
         now_ms, country = call.ended_ms, self.countries[call.country]
-        count, known = country.today.add(1, now_ms, DAY_MS), country.known.value_at(now_ms, BASELINE_MS)
-        country.known.add(1, now_ms, BASELINE_MS)
+        count, known = country.today.add(1, now_ms, DAY_MS), country.known.add(1, now_ms, BASELINE_MS) - 1
         country.latest = add_example(country.latest, call.call_id)
         is_quick = 0 < call.answered_ms < call.begun_ms + QUICK_ANSWER_MS
         shares = (

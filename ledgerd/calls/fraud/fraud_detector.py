@@ -150,10 +150,10 @@ class FraudDetector:
             answered_ms=answered_ms,
             ended_ms=ended_ms,
         )
-        findings = list(self._irsf.on_call_recorded(call))
-        for detector in (self._wangiri, self._robocalls, self._false_answers):
-            findings += detector.on_call_ended(call)
-        return findings if self._week.is_learned(ended_ms) else []
+        findings = [*self._irsf.on_call_recorded(call), *self._wangiri.on_call_ended(call)] if answered_ms else []
+        findings += self._robocalls.on_call_ended(call)
+        findings += self._false_answers.on_call_ended(call)
+        return findings if findings and self._week.is_learned(ended_ms) else []
 
     def _unreported(self, findings: Sequence[Finding], now_ms: int) -> list[Finding]:
         """Return the findings that are new: the same fraud was not found in the 24 hours before.

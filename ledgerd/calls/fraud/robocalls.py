@@ -50,21 +50,19 @@ class RobocallDetector:
             return ()
         now_ms, line = call.ended_ms, self.lines[call.line]
         count = line.over.add(1, now_ms, WINDOW_MS)
-        # To compute what is expected takes time.
-        expected = (
-            self._week.expected_sum(line.usual, now_ms, WINDOW_MS) + CALLS_EXPECTED if count >= CALLS_MIN else count
-        )
-        line.usual.add(1, now_ms, BASELINE_MS)
         if call.answered_ms:
             line.answered.add(1, now_ms, WINDOW_MS)
             line.talk.add(call.talk_ms, now_ms, WINDOW_MS)
-        if count < CALLS_MIN:
-            return ()
-        line.latest = add_example(line.latest, call.call_id)
-        answered, talk_ms = line.answered.value_at(now_ms, WINDOW_MS), line.talk.value_at(now_ms, WINDOW_MS)
-        are_short = talk_ms <= TALK_MS_MAX * max(answered, ANSWERED_SHARE_MIN * count)
-        are_robocalls = answered <= ANSWERED_SHARE_MAX * count and are_short
-        if not are_robocalls or surprise(count, expected) < SURPRISE_MIN:
+        expected = count
+        if count >= CALLS_MIN:
+            line.latest = add_example(line.latest, call.call_id)
+            answered, talk_ms = line.answered.value_at(now_ms, WINDOW_MS), line.talk.value_at(now_ms, WINDOW_MS)
+            are_short = talk_ms <= TALK_MS_MAX * max(answered, ANSWERED_SHARE_MIN * count)
+            # To compute what is expected takes time.
+            if are_short and answered <= ANSWERED_SHARE_MAX * count:
+                expected = self._week.expected_sum(line.usual, now_ms, WINDOW_MS) + CALLS_EXPECTED
+        line.usual.add(1, now_ms, BASELINE_MS)
+        if count <= expected or surprise(count, expected) < SURPRISE_MIN:
             return ()
         what = "calls in half an hour, most of them unanswered or very short"
         return (Finding(COLD_CALLS, call.caller, "", round(count), expected, what, line.latest),)
