@@ -12,17 +12,17 @@ from threading import Lock
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from ledger.errors import LedgerError, StoreError
-from ledgerd.billing.legs.call_database import FILE_NAME, open_read_only
+from ledgerd.billing.legs.call_database import FILE_NAME, FOREVER_MS, open_read_only
 from ledgerd.billing.legs.rereading import reread_height
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.ticks import until_tick_s
-from ledgerd.traffic.alarms.recent_calls import LegCalls
+from ledgerd.traffic.alarm_source import LegCalls
 from ledgerd.traffic.exchange_rates import ExchangeRates
-from ledgerd.traffic.leg_reader import Source, Sources, current_sources, read_until_ms
-from ledgerd.traffic.summing import QUIET_S, Summer
+from ledgerd.traffic.leg_reader import Source, Sources, Span, current_sources, read_until_ms
+from ledgerd.traffic.summing import QUIET_S, UNSUMMED_MAX, Summer
 from ledgerd.traffic.table import (
     TrafficDatabase,
     TrafficTable,
@@ -32,6 +32,9 @@ from ledgerd.traffic.table import (
 )
 
 UPDATE_INTERVAL_S: Final = 15.0
+BUSY_LEGS: Final = 2_000
+BUSY_INTERVAL_FACTOR: Final = 5 / 3
+"""After an update with so many new legs, the next is later. A call still reaches the alarms within 30 seconds."""
 WAIT_S: Final = 3.0
 """How long a request waits for the sums of the newest calls."""
 T = TypeVar("T")
@@ -67,7 +70,7 @@ class TrafficService:
         self.problem = ""
         self._opened: _Opened | None = None
         # A thread that needs several of these locks takes them in this order.
-        self._writing, self._checking, self._reading = Lock(), Lock(), Lock()
+        self._writing, self._learning, self._checking, self._reading = Lock(), Lock(), Lock(), Lock()
         self._comparing, self._opening = Lock(), Lock()
         self._closed_sources: dict[Path, Source | None] = {}
         self._seen: Hashable = None
@@ -75,6 +78,8 @@ class TrafficService:
         """The state of the chains when ``updated`` was last set."""
         self._compared: object = None
         """The state of the chains and the exchange rates when they were last compared with the sums."""
+        self._legs = 0
+        """Their number at that comparison."""
         self._used_s: float | None = None
         """When the database was last used; None once it has released its memory."""
         self._wanted, self._waiting = asyncio.Event(), list[asyncio.Event]()
@@ -138,11 +143,45 @@ class TrafficService:
                 database, summer = self._open()
                 sources = self._compare(summer)
                 summer.sum_hours(sources, self._check_paused)
-                hours_from_ms, self._used_s = summer.hours_from_ms, self._used_s or time.monotonic()
+                self._used_s = self._used_s or time.monotonic()
                 with database.transaction(sources, self._check_paused) as table:
-                    return check(LegCalls(table, hours_from_ms), len(current_sources(sources)) == len(sources))
+                    return check(LegCalls(table, summer), len(current_sources(sources)) == len(sources))
 
         return await self._in_thread(run)
+
+    async def learn(self, span: Span, learn: Callable[[LegCalls], None]) -> None:
+        """Sum the outdated days of a span, and call ``learn`` in a thread. Checks do not wait. Raises StoreError."""
+
+        def find_days() -> tuple[Summer, set[Span]]:
+            with self._writing:
+                _, summer = self._open()
+                self._compare(summer)
+                return summer, summer.find_outdated_days(span)
+
+        def sum_step(days: set[Span]) -> set[Span]:
+            with self._writing:
+                _, summer = self._open()
+                sources = self._compare(summer)
+                days = days & summer.find_outdated_days(span)
+                return days and days - summer.sum_latest(sources, days, self._check_paused)
+
+        def run(summed_by: Summer) -> bool:
+            with self._learning:
+                database, summer = self._open()
+                # Otherwise the sums may have been deleted meanwhile.
+                if summer is summed_by:
+                    self._used_s = time.monotonic()
+                    with database.transaction(self._list_sources(), self._check_paused) as table:
+                        learn(LegCalls(table, summer))
+                return summer is summed_by
+
+        is_learned = False
+        while not is_learned:
+            # Each day is summed once, because an import could keep changing it.
+            summer, days = await self._in_thread(find_days)
+            while days:
+                days = await self._in_thread(partial(sum_step, days))
+            is_learned = await self._in_thread(partial(run, summer))
 
     def read_rates(self) -> ExchangeRates:
         """Return the exchange rates; none if they are damaged, because fraud must still be found."""
@@ -159,9 +198,12 @@ class TrafficService:
 
     async def _run(self) -> None:
         has_work, waiting = False, list[asyncio.Event]()
+        counted_legs = 0
         while True:
+            is_busy, counted_legs = self._legs - counted_legs >= BUSY_LEGS, self._legs
+            delay_s = BUSY_INTERVAL_FACTOR * UPDATE_INTERVAL_S if is_busy else until_tick_s(UPDATE_INTERVAL_S)
             with suppress(TimeoutError):
-                async with asyncio.timeout(0 if has_work else until_tick_s(UPDATE_INTERVAL_S)):
+                async with asyncio.timeout(0 if has_work else delay_s):
                     await self._wanted.wait()
             self._wanted.clear()
             # Otherwise a burst would keep outdating the sums, long after the request that wanted them.
@@ -184,7 +226,7 @@ class TrafficService:
                 waiting.pop().set()
 
     def _update(self, *, is_wanted: bool, is_finishing: bool) -> bool:
-        """Sum some outdated periods, or release unused memory; return whether more is left to do.
+        """Sum some outdated periods, compact the sums or release memory; return whether more is left to do.
 
         Args:
             is_wanted: a view needs all periods, even those that are still changing.
@@ -200,9 +242,13 @@ class TrafficService:
                 self._used_s = time.monotonic()
                 summer.sum_latest(sources, quiet, self._check_paused)
                 return not summer.is_current
+            if is_wanted:
+                return False
             is_idle = self._used_s is not None and time.monotonic() - self._used_s > 2 * QUIET_S
-            if is_idle and not self._checking.locked():
-                with self._checking, self._reading:
+            if summer.compact(0 if is_idle else UNSUMMED_MAX):
+                return True
+            if is_idle and not self._checking.locked() and not self._learning.locked():
+                with self._learning, self._checking, self._reading:
                     database.release_memory()
                     self._used_s = None
             return False
@@ -215,7 +261,7 @@ class TrafficService:
             if (state := (self._seen, rates.rates)) != self._compared:
                 self._used_s = time.monotonic()
                 summer.find_outdated(sources, rates, now_ms())
-                self._compared = state
+                self._compared, self._legs = state, summer.stamp_of(Span(0, FOREVER_MS)).legs
             return sources
 
     def _list_sources(self) -> Sources:
@@ -245,7 +291,7 @@ class TrafficService:
             return self._opened
 
     def _close(self, *, is_deleted: bool) -> None:
-        with self._writing, self._checking, self._reading, self._opening:
+        with self._writing, self._learning, self._checking, self._reading, self._opening:
             if self._opened is not None:
                 self._opened.database.close()
             self._opened = self._compared = None

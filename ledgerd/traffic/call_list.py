@@ -65,7 +65,9 @@ def list_calls(table: TrafficTable, selection: Selection, *, offset: int, is_ans
         return []
     seed, condition = selection.seed(table), selection.condition + (" AND seconds > 0" if is_answered else "")
     wanted, days_until_ms = offset + PAGE_CALLS + 1, table.read_days_until_ms()
-    recent = _read_recent(table, condition, selection.values, wanted) if extent.span.until_ms > days_until_ms else []
+    recent = []
+    if extent.span.until_ms > days_until_ms:
+        recent = _read_recent(table, f"start_ms >= {days_until_ms} AND {condition}", selection.values, wanted)
     spans = _widening(extent._replace(span=extent.span.within(Span(0, days_until_ms))), wanted)
     parts = chain(recent, (part for span in spans for part in table.legs.latest_first(span, seed)))
     return _read_page(table, parts, condition, selection.values, offset)

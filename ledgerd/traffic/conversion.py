@@ -10,6 +10,7 @@ from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days
 from ledgerd.traffic.exchange_rates import ExchangeRates
+from ledgerd.traffic.sums import current_sql
 from ledgerd.traffic.table import TrafficTable
 
 DEFAULT_CURRENCY: Final = "EUR"
@@ -28,9 +29,8 @@ def prepare_factors(table: TrafficTable, days: Days, rates: ExchangeRates, curre
 
     currency: empty for the one in which most calls are sold. All days count, so that it does not vary with the view.
     """
-    query = (
-        "SELECT day, revenue_currency, cost_currency, sum(attempts) FROM sums WHERE day BETWEEN ? AND ? GROUP BY ALL"
-    )
+    query = f"""SELECT day, revenue_currency, cost_currency, sum(attempts) FROM {table.sums_sql("sums")}
+        WHERE day BETWEEN ? AND ? GROUP BY ALL"""
     sold, bought, needed = Counter[str](), Counter[str](), set[tuple[int, str]]()
     for day, sold_in, bought_in, attempts in table.fetch_rows(query, days if currency else _ALL_DAYS):
         sold[sold_in] += attempts
@@ -49,7 +49,7 @@ def prepare_cost_factors(table: TrafficTable, condition: str, rates: ExchangeRat
 
     condition: selects the rows of ``sums`` whose days and currencies it has.
     """
-    pairs = table.fetch_dicts(f"""SELECT DISTINCT day, revenue_currency, cost_currency FROM sums
+    pairs = table.fetch_dicts(f"""SELECT DISTINCT day, revenue_currency, cost_currency FROM {current_sql("sums")}
         WHERE {condition} AND revenue_currency <> '' AND cost_currency <> ''""")
     for pair in pairs:
         pair["factor"] = rates.factor(pair["cost_currency"], pair["revenue_currency"], pair["day"])

@@ -21,23 +21,25 @@ from ledgerd.billing.legs.bulk_insert import create_table
 from ledgerd.billing.legs.call_database import FOREVER_MS, DatabaseReader
 from ledgerd.billing.sums.account_calls import text_sql
 from ledgerd.rating.periods import Days
+from ledgerd.traffic.instances import Workspace, first_line
 from ledgerd.traffic.legs import ATTEMPTS, LEG_COLUMNS, NO_CALLS
 from ledgerd.traffic.spellings import Spellings
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-MEMORY_MIB: Final = 384
-THREADS: Final = 2
 STEP_LEGS: Final = 200_000
 """About so many legs are paired at once."""
 SLOT_MS: Final = 10 * MINUTE_MS
 """An attempt depends only on the legs that began in its own slot of time, or in an adjacent one."""
 _NO_SEEDS: Final = "(SELECT NULL::BIGINT AS start_ms, NULL::BIGINT AS block LIMIT 0)"
 _LEGS_PER_SEED: Final = 2
+_OPTIMISED_LEGS_MIN: Final = 20_000
+"""For fewer legs, optimising the query takes longer than it saves."""
 _RANGES_MAX: Final = 24
 _GAP_SLOTS_MIN: Final = 36
 """Skipping a shorter time saves less than it costs to begin another range."""
+_FILE_OPTIONS: Final = "FORMAT parquet, COMPRESSION uncompressed, WRITE_BLOOM_FILTER false"
 _PAIRING: Final = Lock()
 """Steps take turns, which limits their memory."""
 T = TypeVar("T")
@@ -67,6 +69,10 @@ class Span(NamedTuple):
     def contains(self, other: Span) -> bool:
         """Return whether all of another span is in this one."""
         return self.from_ms <= other.from_ms and other.until_ms <= self.until_ms
+
+    def overlaps(self, other: Span) -> bool:
+        """Return whether some of another span is in this one."""
+        return self.from_ms < other.until_ms and other.from_ms < self.until_ms
 
     def within(self, other: Span) -> Span:
         """Return the part that is also in another span."""
@@ -129,25 +135,26 @@ class LegReader:
     """
 
     def __init__(
-        self, sources: Sources, spellings: Spellings, folder: Callable[[], Path], before_step: Callable[[], None]
+        self,
+        sources: Sources,
+        spellings: Spellings,
+        *,
+        workspace: Workspace,
+        folder: Callable[[], Path],
+        before_step: Callable[[], None],
     ) -> None:
         """Prepare to read.
 
         Args:
             sources: the chains.
             spellings: is given any new names of destinations.
+            workspace: where the legs are paired.
             folder: returns the directory for temporary files, which the caller deletes after the request.
             before_step: may raise an error to end a long request.
         """
         self._sources = {chain: source for chain, source in sources.items() if source is not None}
         self.spellings, self._folder, self.before_step = spellings, folder, before_step
-        self._numbers = count()
-        self._db: DuckDBPyConnection | None = None
-
-    def close(self) -> None:
-        """Release the memory."""
-        if self._db is not None:
-            self._db.close()
+        self._numbers, self._working = count(), workspace.cursor
 
     def _read_chains(self, span: Span, read: Callable[[str, DatabaseReader], T]) -> dict[str, T]:
         """Return ``read(chain, tables)`` for each chain that may have legs in a span."""
@@ -159,8 +166,9 @@ class LegReader:
         return results
 
     def count_legs(self, span: Span) -> tuple[int, int]:
-        """Return the number of legs, and of those that have a price."""
-        rows = list(self._query([span], lambda _, legs: f"SELECT count(*), count(price) FROM {legs}").values())
+        """Return the number of legs, and of those that have a price, on the chains that have all their legs."""
+        by_chain = self._query([span], lambda _, legs: f"SELECT count(*), count(price) FROM {legs}")
+        rows = [by_chain[chain] for chain in by_chain.keys() & current_sources(self._sources).keys()]
         return sum(own[0][0] for own in rows), sum(own[0][1] for own in rows)
 
     def find(self, span: Span, condition_of: Callable[[str], str]) -> str:
@@ -229,7 +237,10 @@ class LegReader:
                 if files:
                     legs = files_sql(files)
                     db.execute(f"CREATE TEMP TABLE leg AS SELECT row_number() OVER () AS number, * FROM {legs}")
+                    is_small = db.fetchall()[0][0] < _OPTIMISED_LEGS_MIN
                     self._respell(db)
+                    if is_small:
+                        db.execute("PRAGMA disable_optimizer")
                 db.execute(copy_sql(f"FROM ({ATTEMPTS if files else NO_CALLS}) WHERE {step.calls.condition}", result))
         for file in files:
             file.unlink()
@@ -275,19 +286,6 @@ class LegReader:
 
         return self._read_chains(min(spans), fetch)
 
-    @contextmanager
-    def _working(self) -> Iterator[DuckDBPyConnection]:
-        """Yield a new connection to the reader's own instance of DuckDB, which is in memory."""
-        import duckdb
-
-        limits = {"threads": str(THREADS), "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": str(self._new_path())}
-        try:
-            self._db = self._db or duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
-            with self._db.cursor() as db:
-                yield db
-        except duckdb.Error as error:
-            raise StoreError(f"cannot read the calls: {first_line(error)}") from None
-
     def _new_path(self) -> Path:
         return self._folder() / str(next(self._numbers))
 
@@ -317,14 +315,9 @@ def _ranges_of(slots: Sequence[int]) -> list[Span]:
 
 def copy_sql(query: str, file: Path) -> str:
     """Return the statement that writes the result of a query to a temporary file."""
-    return f"COPY ({query}) TO {text_sql(str(file))} (FORMAT parquet, WRITE_BLOOM_FILTER false)"
+    return f"COPY ({query}) TO {text_sql(str(file))} ({_FILE_OPTIONS})"
 
 
 def files_sql(files: Sequence[Path]) -> str:
     """Return the SQL for the rows of such files."""
     return f"read_parquet([{', '.join(text_sql(str(file)) for file in files)}], hive_partitioning = false)"
-
-
-def first_line(error: Exception) -> str:
-    """Return an error of DuckDB without the query that it quotes."""
-    return str(error).partition("\n")[0]

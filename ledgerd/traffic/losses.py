@@ -24,7 +24,7 @@ from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.leg_reader import Span
 from ledgerd.traffic.report import Omission
 from ledgerd.traffic.selection import Selection
-from ledgerd.traffic.sums import losses_sql
+from ledgerd.traffic.sums import UNSUMMED, losses_sql
 from ledgerd.traffic.table import TrafficTable
 
 DESTINATIONS_MAX: Final = 25
@@ -91,12 +91,13 @@ def read_losses(
     """Return the destinations at a loss: first those that lost money as a whole, then by their losing calls."""
     selection = selection.as_spelt_in(table)
     currency, _ = prepare_factors(table, selection.days, rates, currency)
+    prepare_cost_factors(table, Span.of_days(selection.days).condition, rates)
     if selection.has_long_prefix:
         calls = f"(FROM {selection.read_calls(table)} WHERE {selection.condition})"
-        prepare_cost_factors(table, Span.of_days(selection.days).condition, rates)
         sums, losses = selection.sums_of_calls_sql(calls), f"({losses_sql(calls, 0)})"
     else:
-        sums, losses = selection.stored_sums_sql(["destination"]), f"(FROM loss_sums WHERE {selection.condition})"
+        sums = selection.stored_sums_sql(table, ["destination"])
+        losses = f"(FROM (FROM loss_sums UNION ALL ({losses_sql(UNSUMMED, 0)})) WHERE {selection.condition})"
     query = f"""WITH losing AS (
             SELECT destination, sum(lost) AS loss, sum(calls) AS calls, min(day) AS first_day,
                 arg_max(struct_pack(

@@ -17,7 +17,7 @@ from ledgerd.traffic.conversion import WITH_FACTORS, format_sum, prepare_factors
 from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.figures import MJ_PER_WH, UG_PER_G, TrafficFigures, figures_of, figures_sql
 from ledgerd.traffic.selection import Selection
-from ledgerd.traffic.sums import ADDED, DIMENSIONS, KEPT_APART, SIDES, table_for
+from ledgerd.traffic.sums import ADDED, DIMENSIONS, KEPT_APART, SIDES, UNSUMMED, moves_sql, table_for
 from ledgerd.traffic.table import TrafficTable
 
 Interval = Literal["hour", "day", "month"]
@@ -148,10 +148,10 @@ def _prepare_sums(
     if not selection.is_summed(table, dimensions if "hour" in by else (), is_hourly=is_hourly):
         grouped = selection.sums_of_calls_sql(selection.read_calls(table))
     elif table_for(selection.filters) == table_for({*dimensions, *selection.filters}):
-        grouped = selection.stored_sums_sql(dimensions)
+        grouped = selection.stored_sums_sql(table, dimensions)
     else:
-        create("whole", (), selection.stored_sums_sql(()), selection.values)
-        return f"(FROM {selection.stored_sums_sql(dimensions)} WHERE {counted})", selection.values
+        create("whole", (), selection.stored_sums_sql(table, ()), selection.values)
+        return f"(FROM {selection.stored_sums_sql(table, dimensions)} WHERE {counted})", selection.values
     # The groups and the course over time have the same source, which is read only once.
     create("grouped", dimensions, grouped, selection.values)
     create("whole", (), "grouped", {})
@@ -198,8 +198,9 @@ def _find_moved(table: TrafficTable, selection: Selection, by: Sequence[str]) ->
     is_moved = " OR ".join(f"is_{side}_moved" for side in ("customer", "supplier") if shown & {*SIDES[side]})
     if not is_moved:
         return []
+    moved = f"(FROM moved_sums UNION ALL {moves_sql(UNSUMMED)})"
     ((calls,),) = table.fetch_rows(
-        f"SELECT sum(calls) FROM moved_sums WHERE day BETWEEN ? AND ? AND ({is_moved})", selection.days
+        f"SELECT sum(calls) FROM {moved} WHERE day BETWEEN ? AND ? AND ({is_moved})", selection.days
     )
     if not calls:
         return []
@@ -229,7 +230,7 @@ def read_names(table: TrafficTable, selection: Selection, limit: int) -> dict[st
     """Return for each filter its most frequent values on the selected days."""
     names = {}
     for name in DIMENSIONS:
-        query = f"""SELECT {name} FROM {table_for([name])} WHERE day BETWEEN ? AND ? AND {name} <> ''
+        query = f"""SELECT {name} FROM {table.sums_sql(table_for([name]))} WHERE day BETWEEN ? AND ? AND {name} <> ''
             GROUP BY 1 ORDER BY sum(attempts) DESC LIMIT {limit:d}"""
         names[name] = sorted(value for (value,) in table.fetch_rows(query, selection.days))
     return names

@@ -68,9 +68,9 @@ class Selection(NamedTuple):
         needs_hours = is_hourly and bool(columns or self.filters)
         return not (self.has_long_prefix or (needs_hours and self.days[0] * DAY_MS < table.read_days_until_ms()))
 
-    def stored_sums_sql(self, columns: Collection[str]) -> str:
+    def stored_sums_sql(self, table: TrafficTable, columns: Collection[str]) -> str:
         """Return a subquery with some columns, ``start_ms``, ``KEPT_APART`` and ``MEASURES``, yet to be added up."""
-        return f"(FROM {table_for({*columns, *self.filters})} WHERE {self.condition})"
+        return f"(FROM {table.sums_sql(table_for({*columns, *self.filters}))} WHERE {self.condition})"
 
     def sums_of_calls_sql(self, calls: str) -> str:
         """Return the same from a subquery of attempts, with all columns."""
@@ -83,9 +83,8 @@ class Selection(NamedTuple):
         wider = self
         if self.has_long_prefix:
             wider = self._replace(filters={**self.filters, "prefix": self.filters["prefix"][:PREFIX_DIGITS]})
-        query = (
-            f"SELECT min(start_ms), max(start_ms), sum({measure}) FROM {wider.stored_sums_sql(())} WHERE {measure} > 0"
-        )
+        sums = wider.stored_sums_sql(table, ())
+        query = f"SELECT min(start_ms), max(start_ms), sum({measure}) FROM {sums} WHERE {measure} > 0"
         ((first_ms, last_ms, calls),) = table.fetch_rows(query, wider.values)
         if not calls:
             return None

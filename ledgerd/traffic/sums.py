@@ -56,6 +56,8 @@ rather than the rule, because zeros take no space."""
 OF_A_CALL: Final = ", ".join(f"({value})::BIGINT AS {name}" for name, value in MEASURES.items())
 ADDED: Final = ", ".join(f"sum({name})::BIGINT AS {name}" for name in MEASURES)
 _SHORT_PREFIX: Final = f"left(prefix, {PREFIX_DIGITS})"
+UNSUMMED: Final = "(FROM recent_call WHERE is_summed = false)"
+"""The attempts that the tables of sums lack. Adding a few would cost more than reading them for each view."""
 
 
 def table_for(columns: Collection[str]) -> str:
@@ -72,6 +74,18 @@ def _period_sql(hours_from_ms: int) -> str:
     return f"start_ms - start_ms % if(start_ms < {hours_from_ms:d}, {DAY_MS}, {HOUR_MS})"
 
 
+def _rows_sql(table: str, calls: str, hours_from_ms: int) -> str:
+    """Return the query that gives each attempt a row of its own in a table of sums."""
+    period = _period_sql(hours_from_ms if SUM_TABLES[table] else 0)
+    shortened = f"SELECT * REPLACE ({period} AS start_ms, {_SHORT_PREFIX} AS prefix) FROM {calls}"
+    return f"SELECT {keys_of(table)}, {OF_A_CALL} FROM ({shortened})"
+
+
+def current_sql(table: str) -> str:
+    """Return a subquery with the rows of a table of sums, and with the attempts that it lacks."""
+    return f"(FROM {table} UNION ALL {_rows_sql(table, UNSUMMED, 0)})"
+
+
 def summing_sql(table: str, calls: str, condition: str, hours_from_ms: int) -> str:
     """Return the query for the rows of a table of sums. Any wider table must already have its rows.
 
@@ -83,10 +97,7 @@ def summing_sql(table: str, calls: str, condition: str, hours_from_ms: int) -> s
     """
     columns, keys = SUM_TABLES[table], keys_of(table)
     source = next((name for name, own in SUM_TABLES.items() if columns and {*columns} < {*own}), None)
-    if source is None:
-        period = _period_sql(hours_from_ms if columns else 0)
-        shortened = f"SELECT * REPLACE ({period} AS start_ms, {_SHORT_PREFIX} AS prefix) FROM {calls}"
-        source = f"(SELECT {keys}, {OF_A_CALL} FROM ({shortened}))"
+    source = source or f"({_rows_sql(table, calls, hours_from_ms)})"
     return f"SELECT {keys}, {ADDED} FROM {source} WHERE {condition} GROUP BY ALL ORDER BY {keys}"
 
 

@@ -1,7 +1,8 @@
 """The database of sums. It is derived from the legs, and is replaced if it cannot be read.
 
 ..._sums     see ``sums``
-recent_call  the attempts of the periods that are hours, for the alarms and for ``additions``
+past_...     see ``alarms.history_sums``; a day is either here or in ``recent_call``
+recent_call  the attempts of the periods that are hours, and whether the sums have them; see ``additions``
 stamp        for each chain and period, the legs that were summed; see ``stamps``
 used_factor  the exchange rates by which the calls in ``loss_sums`` were chosen
 spelling     the names of destinations; see ``spellings``
@@ -11,8 +12,8 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
-from functools import cache
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cache, cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final
@@ -24,22 +25,26 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.billing.legs.call_database import BLOCK_BYTES
 from ledgerd.billing.legs.damaged_database import is_damage
 from ledgerd.billing.sums.account_calls import text_sql
-from ledgerd.traffic.leg_reader import MEMORY_MIB, THREADS, LegReader, Sources, first_line
+from ledgerd.traffic.alarms.history_sums import HISTORY_SUMS, history_sql
+from ledgerd.traffic.instances import MEMORY_MIB, Workspace, connect, first_line
+from ledgerd.traffic.leg_reader import LegReader, Sources
 from ledgerd.traffic.legs import ATTEMPTS, NO_CALLS
 from ledgerd.traffic.spellings import Spellings
-from ledgerd.traffic.sums import SUM_TABLES, losses_sql, moves_sql, summing_sql
+from ledgerd.traffic.sums import SUM_TABLES, UNSUMMED, current_sql, losses_sql, moves_sql, summing_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 IDLE_MEMORY_MIB: Final = 8
+THREADS: Final = 2
 _FACTORS: Final = "day INTEGER, revenue_currency VARCHAR, cost_currency VARCHAR, factor DOUBLE"
 _SCHEMA: Final = f"""
 CREATE TABLE stamp (start_ms BIGINT, until_ms BIGINT, chain VARCHAR, legs BIGINT, checksum BIGINT);
 CREATE TABLE used_factor (start_ms BIGINT, {_FACTORS});
 CREATE TABLE spelling (position BIGINT, name VARCHAR);
 CREATE TEMP TABLE cost_factor ({_FACTORS});
-CREATE TABLE recent_call AS FROM {NO_CALLS};
+CREATE TABLE recent_call AS SELECT *, false AS is_summed FROM {NO_CALLS};
+{"".join(f"CREATE TABLE {name} AS {history_sql(name, NO_CALLS)};" for name in HISTORY_SUMS)}
 CREATE TABLE loss_sums AS {losses_sql(NO_CALLS, 0)};
 CREATE TABLE moved_sums AS {moves_sql(NO_CALLS)};
 {"".join(f"CREATE TABLE {name} AS {summing_sql(name, NO_CALLS, 'false', 0)};" for name in reversed(SUM_TABLES))}
@@ -68,6 +73,14 @@ class TrafficTable:
         names = [column[0] for column in self.cursor.description]
         return [dict(zip(names, row, strict=True)) for row in rows]
 
+    def sums_sql(self, name: str) -> str:
+        """Return the source of a view's rows from one of ``SUM_TABLES``. The transaction must change no attempts."""
+        return current_sql(name) if self._has_unsummed else name
+
+    @cached_property
+    def _has_unsummed(self) -> bool:
+        return bool(self.fetch_rows(f"SELECT 1 FROM {UNSUMMED} LIMIT 1"))
+
     def read_days_until_ms(self) -> int:
         """Return the end of the last day that is summed as a whole. Later sums are by hour."""
         query = f"SELECT coalesce(max(until_ms), 0) FROM stamp WHERE until_ms - start_ms = {DAY_MS}"
@@ -86,8 +99,7 @@ class TrafficDatabase:
         import duckdb
 
         self.path, self.is_damaged = path, False
-        limits = {"threads": str(THREADS), "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": f"{path}.spill"}
-        self._db = duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
+        self._db, self._workspace = connect(f"{path}.spill", threads=THREADS), Workspace(Path(f"{path}.tmp-"))
         attach = f"ATTACH {text_sql(str(path))} AS traffic (BLOCK_SIZE {BLOCK_BYTES})"
         with suppress(duckdb.Error):
             if self._db.execute(f"{attach}; FROM traffic.about").fetchall() == [(_FORMAT,)]:
@@ -95,7 +107,7 @@ class TrafficDatabase:
                 self.spellings = Spellings(name for (name,) in names)
                 return
         self._db.close()
-        self._db, self.spellings = duckdb.connect(config={**limits, "autoinstall_known_extensions": False}), Spellings()
+        self._db, self.spellings = connect(f"{path}.spill", threads=THREADS), Spellings()
         try:
             delete_database(path)
             self._db.execute(attach)
@@ -116,8 +128,9 @@ class TrafficDatabase:
                 def folder() -> Path:
                     return Path(stack.enter_context(TemporaryDirectory(prefix=f"{path.name}.tmp-", dir=path.parent)))
 
-                with closing(LegReader(sources, self.spellings, folder, before_step)) as legs:
-                    yield legs
+                yield LegReader(
+                    sources, self.spellings, workspace=self._workspace, folder=folder, before_step=before_step
+                )
         except OSError as error:
             raise store_error_of(error, path.parent) from None
 
@@ -138,6 +151,7 @@ class TrafficDatabase:
         """Give back the cache. No query may be running."""
         import duckdb
 
+        self._workspace.close()
         limits = (f"SET memory_limit = '{size}MiB'" for size in (IDLE_MEMORY_MIB, MEMORY_MIB))
         for statement in ("CHECKPOINT traffic", *limits):
             with suppress(duckdb.Error):
@@ -145,6 +159,7 @@ class TrafficDatabase:
 
     def close(self) -> None:
         """Close the file."""
+        self._workspace.close()
         self._db.close()
 
 

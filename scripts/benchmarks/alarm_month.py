@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import csv
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from pathlib import Path
 from random import Random
 from typing import Any, Final, NamedTuple
@@ -16,6 +16,8 @@ from typing import Any, Final, NamedTuple
 import duckdb
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.traffic.alarms.history import Period
+from ledgerd.traffic.alarms.history_sums import history_sql
 from ledgerd.traffic.legs import NO_CALLS
 
 START_MS: Final = 20_820 * DAY_MS
@@ -169,7 +171,7 @@ class StoredCalls:
     """A ``CallSource`` for the table ``attempt``. The detectors see only the part that they have loaded."""
 
     def __init__(self) -> None:
-        self._db = duckdb.connect(config={"threads": "2"})
+        self._db = duckdb.connect(config={"threads": "1"})
         self._db.execute(f"CREATE TABLE attempt AS FROM {NO_CALLS}")
 
     def add(self, rows: list[Row], directory: Path) -> None:
@@ -183,11 +185,19 @@ class StoredCalls:
             [file.name],
         )
 
-    def count_legs(self, from_ms: int, until_ms: int) -> tuple[int, int]:
+    def count_legs(self, period: Period) -> tuple[int, int]:
         """Return the number of legs that began in a period, and of those with a price."""
         query = "SELECT 2 * count(*), count(revenue) + count(cost) FROM attempt WHERE start_ms >= ? AND start_ms < ?"
-        ((legs, priced),) = self.fetch_rows(query, [from_ms, until_ms])
+        ((legs, priced),) = self.fetch_rows(query, period)
         return legs, priced
+
+    def read_version(self, period: Period) -> Hashable:
+        """Return a value that changes with the attempts of a period."""
+        return self.count_legs(period)
+
+    def history_sql(self, table: str, period: Period, condition: str = "true") -> str:
+        """Return a subquery with the sums of a period."""
+        return f"({history_sql(table, f'(FROM attempt WHERE {period.condition} AND {condition})')})"
 
     def load(self, from_ms: int, now_ms: int) -> None:
         """Show the attempts of a period as ``call``."""

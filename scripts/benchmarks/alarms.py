@@ -14,11 +14,24 @@ from benchmarks.scale import scaled
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.traffic.alarms.alarm_log import Alarm, update_alarms
 from ledgerd.traffic.alarms.detectors import Detectors
-from ledgerd.traffic.alarms.findings import Calls
+from ledgerd.traffic.alarms.findings import Calls, Finding
 
 SEED: Final = 101
 MONTH_STEP_MS: Final = scaled(20 * MINUTE_MS, 12 * HOUR_MS)
 INCIDENT_STEP_MS: Final = scaled(2 * MINUTE_MS, 24 * HOUR_MS)
+
+
+class WaitingDetectors(Detectors):
+    """Learns before a check. A service learns beside it and then checks again, which takes no simulated time."""
+
+    def check(self, calls: Calls, *, is_complete: bool = True) -> tuple[list[Finding], frozenset[str]]:
+        """Return the findings and the kinds that were checked."""
+        self.review(calls)
+        if (lesson := self.lesson) is not None:
+            self.learn_baselines(calls, lesson)
+            if lesson.has_patterns:
+                self.learn_patterns(calls, lesson)
+        return super().check(calls, is_complete=is_complete)
 
 
 def run() -> list[Figure]:
@@ -50,7 +63,7 @@ def table_of(rows: list[Row]) -> Iterator[StoredCalls]:
 
 def sent_alarms(table: StoredCalls, times_ms: Iterable[int]) -> Iterator[Alarm]:
     """Check at each time, and yield the alarms that a service would send."""
-    detectors, alarms = Detectors("44"), list[Alarm]()
+    detectors, alarms = WaitingDetectors("44"), list[Alarm]()
     for now_ms in times_ms:
         alarms = update_alarms(alarms, *detectors.check(Calls(table, exchange_factor, now_ms)), now_ms)
         yield from (alarm for alarm in alarms if alarm.sent_ms == now_ms)

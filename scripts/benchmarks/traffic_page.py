@@ -120,7 +120,8 @@ def _measure_month() -> list[Figure]:
         sources = _add_calls(tables, _MONTH)
         tables.db.execute("CHECKPOINT book")
         began_s = time.process_time()
-        _sum(Summer(database), sources, (DAYS[1] + 1) * DAY_MS - 1)
+        _sum(summer := Summer(database), sources, (DAYS[1] + 1) * DAY_MS - 1)
+        _compact(summer)
         database.release_memory()
         build_s = time.process_time() - began_s
         times = {name: _measure(database, sources, view) for name, view in _views().items()}
@@ -154,6 +155,7 @@ def _measure_today() -> list[Figure]:
         tables.db.execute(_ARRIVALS)
         now_ms, summer = DAYS[1] * DAY_MS + BUSY_MS, Summer(database)
         _sum(summer, _add_calls(tables, f"FROM arrival WHERE end_ms < {now_ms}"), now_ms)
+        _compact(summer)
         tables.db.execute("CHECKPOINT book")
         cpu_s, times = 0.0, []
         for _ in range(BATCHES):
@@ -165,6 +167,9 @@ def _measure_today() -> list[Figure]:
             with database.transaction(sources) as table:
                 read_report(table, today, RATES, by=["supplier"], currency="", sort="-attempts", limit=200)
             times.append(1e3 * (time.perf_counter() - began_s))
+        began_cpu_s = time.process_time()
+        _compact(summer)
+        cpu_s += time.process_time() - began_cpu_s
     calls = CALLS_PER_S * BATCHES * BATCH_MS / 1000
     return [
         Figure("traffic_live_call_us", "CPU time for a call to keep today current", 1e6 * cpu_s / calls, "us"),
@@ -178,6 +183,11 @@ def _sum(summer: Summer, sources: Sources, now_ms: int) -> None:
     summer.find_outdated(sources, RATES, now_ms)
     while not summer.is_current:
         summer.sum_latest(sources)
+
+
+def _compact(summer: Summer) -> None:
+    while summer.compact(0):
+        pass
 
 
 def _views() -> dict[str, View]:

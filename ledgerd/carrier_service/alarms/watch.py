@@ -6,9 +6,9 @@ Source: docs/operate/alarms.md.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from typing import Final
 
 import msgspec
@@ -26,13 +26,14 @@ from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.service.alerts import AlertSender
+from ledgerd.traffic.alarm_source import LegCalls
 from ledgerd.traffic.alarms.alarm_log import Alarm, update_alarms
 from ledgerd.traffic.alarms.credit import CREDIT_KINDS, CREDIT_LOW, find_low_credit, read_allowances, sum_owed
-from ledgerd.traffic.alarms.detectors import Detectors
+from ledgerd.traffic.alarms.detectors import Detectors, Lesson
 from ledgerd.traffic.alarms.findings import Calls, Finding
 from ledgerd.traffic.alarms.fraud_patterns import TITLES, describe_pattern
-from ledgerd.traffic.alarms.recent_calls import LegCalls
 from ledgerd.traffic.exchange_rates import ExchangeRates
+from ledgerd.traffic.leg_reader import Span
 
 POLL_S: Final = 35.0
 """The interval without new calls. Silence, payments and announced calls do not change the legs."""
@@ -57,14 +58,19 @@ class AlarmWatch:
         self.alarms = self._saved = self._load()
         self.failures: dict[str, str] = {}
         self._saving, self._caught_up_ms = asyncio.Lock(), steady_ms()
-        self._rates = ExchangeRates()
+        self._rates, self._has_lesson = ExchangeRates(), asyncio.Event()
         self._changed_ms = now_ms()
         """When the calls or the exchange rates last changed."""
         self._credit_books: object = None
         """The books at the last complete check of credit; None if calls have changed since."""
 
     async def run(self, sender: AlertSender) -> None:
-        """Check until cancelled."""
+        """Check and learn until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._keep_learning())
+            await self._keep_checking(sender)
+
+    async def _keep_checking(self, sender: AlertSender) -> None:
         updated = self._service.traffic.updated
 
         async def send() -> None:
@@ -80,11 +86,35 @@ class AlarmWatch:
             for check in (self._check_calls, self._check_credit):
                 # Saving first keeps a crash from repeating an alarm. If the disk is full, it is still sent.
                 for step in (check, self._save, send):
-                    try:
-                        await step()
-                        self.failures.pop(step.__name__, None)
-                    except Exception as error:  # noqa: BLE001 - otherwise all alarms would end unnoticed
-                        self._note_failure(step.__name__, error)
+                    await self._attempt(step)
+
+    async def _keep_learning(self) -> None:
+        while True:
+            await self._has_lesson.wait()
+            await self._attempt(self._learn)
+            # An import of history would otherwise make it start again at once.
+            await asyncio.sleep(POLL_S)
+
+    async def _attempt(self, step: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await step()
+            self.failures.pop(step.__name__, None)
+        except Exception as error:  # noqa: BLE001 - otherwise all alarms would end unnoticed
+            self._note_failure(step.__name__, error)
+
+    async def _learn(self) -> None:
+        traffic, detectors = self._service.traffic, self.detectors
+        self._has_lesson.clear()
+        if (lesson := detectors.lesson) is None:
+            return
+
+        def run(learn: Callable[[Calls, Lesson], None], source: LegCalls) -> None:
+            learn(Calls(source, traffic.read_rates().factor, now_ms()), lesson)
+
+        # Spending is checked as soon as possible, because feeding the fraud detector can take a minute.
+        for learn in (detectors.learn_baselines, *([detectors.learn_patterns] if lesson.has_patterns else [])):
+            await traffic.learn(Span(*lesson.period), partial(run, learn))
+            traffic.updated.set()
 
     async def dismiss(self, alarm_id: str, actor: str) -> None:
         """Remove an alarm from the tasks, until it spreads or grows. Raises StoreError."""
@@ -113,6 +143,8 @@ class AlarmWatch:
             return findings, kinds
 
         self._update(*await traffic.check(check))
+        if self.detectors.lesson is not None:
+            self._has_lesson.set()
 
     def _new_call_alarms(self) -> Iterator[tuple[str, str, CallAlarm]]:
         """Yield the chain, the incident and the alarm for each new fraud that a node has found in announced calls."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from decimal import Decimal
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -11,13 +11,14 @@ import msgspec
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import format_total, to_call_units
+from ledgerd.traffic.alarms.history import Period
 
 CURRENT_MS: Final = 6 * HOUR_MS
 """Calls that ended earlier are history: they teach what is usual, but raise no alarm."""
 CALL_MS_MAX: Final = 12 * HOUR_MS
 """How long before a window its calls may have started. The table is ordered by start, so this bounds each scan."""
 RECENT_MS: Final = DAY_MS + CALL_MS_MAX
-"""How far back a check reads, unless it learns the history."""
+"""How far back a check reads."""
 END: Final = "(start_ms + span_ms)"
 AMOUNT: Final = "coalesce(revenue, cost, 0)"
 CURRENCY: Final = "(CASE WHEN revenue IS NOT NULL THEN revenue_currency WHEN cost IS NOT NULL THEN cost_currency END)"
@@ -69,10 +70,19 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CallSource(Protocol):
-    """Provides the table ``call``, which has the ``CALL_COLUMNS`` of attempts."""
+    """Provides the table ``call``, which has the ``CALL_COLUMNS`` of attempts, and the sums of history."""
 
-    def count_legs(self, from_ms: int, until_ms: int) -> tuple[int, int]:
+    def count_legs(self, period: Period) -> tuple[int, int]:
         """Return the number of legs that began in a period, and of those with a price."""
+
+    def read_version(self, period: Period) -> Hashable:
+        """Return a value that changes with the legs of a period. This is much faster than counting them."""
+
+    def history_sql(self, table: str, period: Period, condition: str = "true") -> str:
+        """Return a subquery with the rows of one of ``HISTORY_SUMS``, yet to be added up.
+
+        condition: may leave out attempts of the last day.
+        """
 
     def load(self, from_ms: int, now_ms: int) -> None:
         """Make the table have at least the attempts from some time until now."""

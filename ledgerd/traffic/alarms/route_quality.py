@@ -16,8 +16,9 @@ from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.billing.sums.account_calls import text_sql
 from ledgerd.calls.fraud.baseline import surprise_of_share
 from ledgerd.calls.fraud.detector_types import SURPRISE_MIN
-from ledgerd.traffic.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, Amounts, Calls, Finding, describe_window
+from ledgerd.traffic.alarms.findings import CURRENT_MS, Amounts, Calls, Finding, describe_window
 from ledgerd.traffic.alarms.history import Period
+from ledgerd.traffic.alarms.history_sums import IS_MOVED, history_sql
 
 ASR_DROP: Final = "asr-drop"
 MOS_DROP: Final = "mos-drop"
@@ -34,7 +35,6 @@ MEASURED_MIN: Final = 10
 MOS_DROP_MILLI_MIN: Final = 300
 MOS_VARIATION_MILLI: Final = 100
 STANDARD_ERRORS: Final = 4.5
-_IS_MOVED: Final = "(is_customer_moved OR is_supplier_moved)"
 
 Route = tuple[str, str | None]
 """A supplier and a destination, or None for all of them."""
@@ -64,17 +64,13 @@ class RouteQualityDetector:
     """Knows the usual ASR and MOS of each route."""
 
     def __init__(self, calls: Calls, history: Period) -> None:
-        # Only answered calls move to another partner, which would inflate its usual ASR.
-        unmoved = f"{history.condition} AND {_IS_MOVED} IS NOT TRUE"
-        ratios = calls.query(
-            f"""SELECT customer, (count_if(seconds > 0) + 10) / (count(*) + 20)
-            FROM call WHERE {unmoved} AND supplier != '' GROUP BY ALL"""
-        )
+        routes, scores = (calls.source.history_sql(table, history) for table in ("past_routes", "past_scores"))
+        ratios = calls.query(f"SELECT customer, (sum(answered) + 10) / (sum(calls) + 20) FROM {routes} GROUP BY ALL")
         self._customer_ratios: dict[str, float] = dict(ratios)
-        self._attempts = self._read_attempts(calls, unmoved)
+        self._attempts = self._read_attempts(calls, routes)
         self._scores = {
             (supplier, destination, scale): (count, mean, variance)
-            for supplier, destination, scale, count, mean, variance in _read_scores(calls, history.condition)
+            for supplier, destination, scale, count, mean, variance in _read_scores(calls, scores)
             if count >= KNOWN_CALLS_MIN
         }
         known = [route for route, usual in self._attempts.items() if usual.answered >= KNOWN_CALLS_MIN]
@@ -88,17 +84,18 @@ class RouteQualityDetector:
         findings: dict[tuple[str, Route], Finding] = {}
         # Up to the last moved call, its previous partner is left with only the failed attempts.
         ((moved_ms,),) = calls.query(
-            f"SELECT coalesce(max(start_ms), 0) FROM call WHERE {calls.ended_within(max(WINDOWS_MS))} AND {_IS_MOVED}"
+            f"SELECT coalesce(max(start_ms), 0) FROM call WHERE {calls.ended_within(max(WINDOWS_MS))} AND {IS_MOVED}"
         )
         comparable = f"start_ms > {moved_ms} AND start_ms < {calls.now_ms - SETTLING_MS}"
         comparable += f" AND destination IN ({', '.join(map(text_sql, self._destinations))})"
         for window_ms in WINDOWS_MS:
-            condition = f"{calls.ended_within(window_ms)} AND {comparable}"
-            attempts = self._read_attempts(calls, condition)
+            recent = f"(FROM call WHERE {calls.ended_within(window_ms)} AND {comparable})"
+            attempts = self._read_attempts(calls, f"({history_sql('past_routes', recent)})")
+            scores = _read_scores(calls, f"({history_sql('past_scores', recent)})")
             for route, sums in self._compare_answers(attempts).items():
                 if _has_asr_dropped(sums):
                     findings[ASR_DROP, route] = _describe(calls, route, sums, kind=ASR_DROP, window_ms=window_ms)
-            for (route, _), sums in self._compare_scores(_read_scores(calls, condition), attempts).items():
+            for (route, _), sums in self._compare_scores(scores, attempts).items():
                 if _has_mos_dropped(sums):
                     findings[MOS_DROP, route] = _describe(calls, route, sums, kind=MOS_DROP, window_ms=window_ms)
         explained = {(kind, supplier) for kind, (supplier, destination) in findings if destination is not None}
@@ -106,14 +103,15 @@ class RouteQualityDetector:
             if destination is not None or (kind, supplier) not in explained:
                 yield finding
 
-    def _read_attempts(self, calls: Calls, condition: str) -> dict[Route, _Attempts]:
+    def _read_attempts(self, calls: Calls, sums: str) -> dict[Route, _Attempts]:
         """Return the attempts by route. Those of new customers are not counted, as their usual ASR is unknown."""
         routes = defaultdict[Route, _Attempts](_Attempts)
         for supplier, destination, currency, count, weight, answered, units in calls.query(
-            f"""SELECT supplier, destination, {CURRENCY}, count(ratio), coalesce(sum(ratio), 0),
-                count(ratio) FILTER (seconds > 0), sum({AMOUNT})
-            FROM call LEFT JOIN (SELECT unnest(?::VARCHAR[]) AS customer, unnest(?::DOUBLE[]) AS ratio) USING (customer)
-            WHERE {condition} AND supplier != '' GROUP BY ALL""",
+            f"""SELECT supplier, destination, currency, sum(if(ratio IS NULL, 0, calls)),
+                coalesce(sum(ratio * calls), 0), sum(if(ratio IS NULL, 0, answered)), sum(units)
+            FROM {sums} sums
+                LEFT JOIN (SELECT unnest(?::VARCHAR[]) AS customer, unnest(?::DOUBLE[]) AS ratio) USING (customer)
+            GROUP BY ALL""",
             list(self._customer_ratios),
             list(self._customer_ratios.values()),
         ):
@@ -158,10 +156,12 @@ class RouteQualityDetector:
         return comparisons
 
 
-def _read_scores(calls: Calls, condition: str) -> Sequence[Any]:
+def _read_scores(calls: Calls, sums: str) -> Sequence[Any]:
+    """Return the number, the mean and the variance of the scores, by route and scale."""
     return calls.query(
-        f"""SELECT supplier, destination, mos_scale, count(*), avg(mos_milli), var_pop(mos_milli)
-        FROM call WHERE {condition} AND supplier != '' AND mos_milli > 0 GROUP BY ALL"""
+        f"""SELECT supplier, destination, mos_scale, sum(calls), sum(total) / sum(calls),
+            (sum(calls) * sum(squares) - sum(total) * sum(total)) / (sum(calls) * sum(calls))
+        FROM {sums} GROUP BY ALL"""
     )
 
 

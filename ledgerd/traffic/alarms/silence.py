@@ -15,11 +15,11 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.traffic.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, END, Amounts, Calls, Finding
+from ledgerd.traffic.alarms.findings import CURRENT_MS, Amounts, Calls, Finding
 from ledgerd.traffic.alarms.history import HISTORY_DAYS, Period
+from ledgerd.traffic.alarms.history_sums import SLOT_MS, sides_sql
 
 SILENT_TRUNK: Final = "silent-trunk"
-SLOT_MS: Final = 10 * MINUTE_MS
 SLOTS_PER_HOUR: Final = HOUR_MS // SLOT_MS
 SLOTS_PER_DAY: Final = DAY_MS // SLOT_MS
 SILENCE_MS_MIN: Final = 20 * MINUTE_MS
@@ -41,20 +41,6 @@ class Trunk(NamedTuple):
 
 ALL_TRUNKS: Final = Trunk("", "", "")
 _MAY_NAME_A_PERSON: Final = re.compile(r"@|\d(?:[ ()-]*\d){5}")
-_SIDES: Final = {
-    "customer": ("customer, customer_trunk", "customer != '' AND NOT is_failover"),
-    "supplier": ("supplier, supplier_trunk", "supplier != ''"),
-    "": ("'', ''", "NOT is_failover"),
-}
-
-
-def _sides_sql(condition: str) -> str:
-    return " UNION ALL ".join(
-        f"""SELECT * FROM (
-            SELECT '{side}', {names}, start_ms, {END}, {CURRENCY}, {AMOUNT} FROM call WHERE {condition} AND {has_side}
-        ) AS sides (side, partner, name, start_ms, end_ms, currency, units)"""
-        for side, (names, has_side) in _SIDES.items()
-    )
 
 
 class TrunkHistory:
@@ -65,13 +51,12 @@ class TrunkHistory:
         self._counts: dict[Trunk, array[int]] = {}
         self._began: dict[Trunk, int] = {}
         self._charges = defaultdict[Trunk, Amounts](Amounts)
-        ((first_ms,),) = calls.query(f"SELECT min(start_ms) FROM call WHERE {history.condition}")
+        ((first_ms,),) = calls.query(f"SELECT min(start_ms) FROM {calls.source.history_sql('past_trunks', history)}")
         for day in history.days(math.ceil((history.until_ms - first_ms) / DAY_MS) if first_ms else 0):
             for *names, currency, units, slots, counts in calls.query(
                 f"""SELECT side, partner, name, currency, sum(units), list(slot), list(calls) FROM (
-                    SELECT side, partner, name, currency, start_ms // {SLOT_MS} - {self._first_slot} AS slot,
-                        count(*) AS calls, sum(units) AS units
-                    FROM ({_sides_sql(day.condition)}) GROUP BY ALL
+                    SELECT *, start_ms // {SLOT_MS} - {self._first_slot} AS slot
+                    FROM {calls.source.history_sql("past_trunks", day)}
                 ) GROUP BY side, partner, name, currency
                 QUALIFY sum(sum(calls)) OVER (PARTITION BY side, partner, name) >= {MISSING_CALLS_MIN}"""
             ):
@@ -157,7 +142,7 @@ def _read_latest(calls: Calls) -> dict[Trunk, tuple[int, int]]:
         f"""SELECT side, partner, name, max(last_ms), sum(calls) FILTER (slot > last_slot - {SLOTS_PER_HOUR}) FROM (
             SELECT side, partner, name, start_ms // {SLOT_MS} AS slot, max(start_ms) AS last_ms, count(*) AS calls,
                 max(slot) OVER (PARTITION BY side, partner, name) AS last_slot
-            FROM ({_sides_sql(calls.ended_within(DAY_MS))}) GROUP BY side, partner, name, slot
+            FROM ({sides_sql(f"(FROM call WHERE {calls.ended_within(DAY_MS)})")}) GROUP BY side, partner, name, slot
         ) GROUP BY ALL"""
     )
     return {Trunk(*names): (last_ms, calls_before) for *names, last_ms, calls_before in rows}

@@ -24,6 +24,8 @@ from ledgerd.traffic.alarms.history import Period
 UNUSUAL_SPENDING: Final = "unusual-spending"
 WINDOWS_MS: Final = (HOUR_MS, CURRENT_MS, DAY_MS)
 EXCESS_EUROS: Final = 100
+RELEVANT_EUROS: Final = 40
+"""Spending less than this above the peak raises no alarm, even with a fraud pattern."""
 NEGLIGIBLE_UNITS: Final = 20_000
 """Smaller sums, which are the majority, are not read."""
 PEAK_FACTOR: Final = 3
@@ -63,25 +65,34 @@ RecentSpending = dict[int, dict[Scope, Spent]]
 
 
 def read_spending(calls: Calls) -> RecentSpending:
-    """Return the spending in each window."""
-    return {
-        window_ms: {
-            Scope(*row[:3]): Spent(*row[3:])
-            for row in calls.query(
-                f"""SELECT customer, {CURRENCY} AS currency, destination, sum({AMOUNT}) AS units, count(*), sum(seconds)
-                FROM call WHERE {calls.ended_within(window_ms)} AND {AMOUNT} > 0
-                GROUP BY customer, currency, ROLLUP (destination) HAVING units >= {NEGLIGIBLE_UNITS}"""
-            )
-        }
-        for window_ms in WINDOWS_MS
-    }
+    """Return the spending in each window, of the scopes that have spent enough in the longest to raise any alarm."""
+    tests = [f"end_ms >= {calls.now_ms - window_ms}" for window_ms in WINDOWS_MS]
+    sums = (f"[{', '.join(f'sum({name}) FILTER ({test})' for name in Spent._fields)}]" for test in tests)
+    # Calls are first grouped by the shortest window that has them, which is faster than three sums for each.
+    limits = " ".join(f"WHEN {END} >= {calls.now_ms - each} THEN {calls.now_ms - each}" for each in WINDOWS_MS)
+    rows = calls.query(
+        f"""SELECT customer, currency, destination, {", ".join(sums)} FROM (
+            SELECT customer, {CURRENCY} AS currency, destination, CASE {limits} END AS end_ms,
+                sum({AMOUNT})::BIGINT AS units, count(*) AS calls, sum(seconds)::BIGINT AS seconds
+            FROM call WHERE {calls.ended_within(max(WINDOWS_MS))} AND {AMOUNT} > 0 GROUP BY ALL
+        ) GROUP BY customer, currency, ROLLUP (destination) HAVING sum(units) >= {NEGLIGIBLE_UNITS}"""
+    )
+    recent: RecentSpending = {window_ms: {} for window_ms in WINDOWS_MS}
+    least_units = {currency: RELEVANT_EUROS * calls.euro(currency) for currency in {row[1] for row in rows}}
+    for customer, currency, destination, *windows in rows:
+        if windows[-1][0] >= least_units[currency]:
+            for spending, (units, *counts) in zip(recent.values(), windows, strict=True):
+                if (units or 0) >= NEGLIGIBLE_UNITS:
+                    spending[Scope(customer, currency, destination)] = Spent(units, *counts)
+    return recent
 
 
 class SpendingDetector:
     """Knows each customer's peaks. After a week, the highest day is disregarded: it may have been a fraud."""
 
     def __init__(self, calls: Calls, history: Period) -> None:
-        first_calls = f"SELECT customer, min(start_ms) FROM call WHERE {history.condition} AND {AMOUNT} > 0 GROUP BY 1"
+        past = calls.source.history_sql("past_spending", history)
+        first_calls = f"SELECT customer, min(start_ms + first_after_ms) FROM {past} GROUP BY 1"
         self._days: dict[str, float] = {
             name: (history.until_ms - first_ms) / DAY_MS for name, first_ms in calls.query(first_calls)
         }
@@ -90,9 +101,8 @@ class SpendingDetector:
         for day in history.days(math.ceil(max(self._days.values(), default=0))):
             for customer, currency, destination, *peaks in calls.query(
                 f"""WITH hours AS (
-                    SELECT customer, {CURRENCY} AS currency, destination, {END} // {HOUR_MS} AS hour,
-                        sum({AMOUNT})::BIGINT AS units
-                    FROM call WHERE {day.condition} AND {AMOUNT} > 0
+                    SELECT customer, currency, destination, end_hour AS hour, sum(units)::BIGINT AS units
+                    FROM {calls.source.history_sql("past_spending", day)}
                     GROUP BY customer, currency, hour, ROLLUP (destination)
                 ), quarters AS (
                     SELECT customer, currency, destination, hour // 6, max(units) AS hourly, sum(units) AS units

@@ -2,6 +2,7 @@
 
 import asyncio
 from operator import methodcaller
+from threading import Event
 from types import SimpleNamespace
 
 import duckdb
@@ -10,6 +11,7 @@ import pytest
 from ledgerd.billing.legs import database_schema as schema
 from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.carrier_service import traffic_upkeep
+from ledgerd.traffic.alarms.history import Period
 from ledgerd.traffic.leg_reader import Span
 
 
@@ -24,6 +26,23 @@ def chain_of_release_1_2(folder, direction, price):
             [folder.name, direction, price],
         )
     return SimpleNamespace(name=folder.name, settlement=folder, is_closed=True)
+
+
+async def check_while_learning(traffic):
+    has_begun, is_checked, units = Event(), Event(), []
+
+    def learn(calls):
+        has_begun.set()
+        assert is_checked.wait(60)
+        units.extend(calls.fetch_rows(f"SELECT units FROM {calls.history_sql('past_spending', Period(0, 9))}"))
+
+    learning = asyncio.create_task(traffic.learn(Span(0, 9), learn))
+    assert await asyncio.to_thread(has_begun.wait, 60)
+    await traffic.check(lambda calls, _: calls.load(0, 1_000))
+    assert await traffic.catch_up()
+    is_checked.set()
+    await learning
+    assert units == [(30_000,)]
 
 
 @pytest.mark.slow
@@ -44,11 +63,10 @@ async def test_closed_chains_are_read_and_an_unreadable_one_is_named(tmp_path, m
     async with traffic.running():
         assert not list(tmp_path.glob("traffic.duckdb*"))
         for _ in range(2):
-            assert await traffic.catch_up()
+            await check_while_learning(traffic)
             query = "SELECT customer, supplier, revenue - cost FROM transit_sums"
             rows = await traffic.read(methodcaller("fetch_rows", query))
             assert (rows, traffic.missing_chains, traffic.problem) == ([("beta", "gamma", 20_000)], ["delta"], "")
-            await traffic.check(lambda calls, _: calls.load(0, 1_000))
             async with traffic.paused():
                 waiting = asyncio.create_task(traffic.read(lambda table: table.legs.count_legs(Span(0, 9))))
                 traffic.delete()

@@ -4,6 +4,7 @@ import os
 from collections import Counter, defaultdict
 from contextlib import ExitStack, closing
 from datetime import date
+from functools import partial
 from random import Random
 from threading import Lock
 
@@ -15,14 +16,16 @@ from ledgerd.billing.legs.leg_facts import LegFacts
 from ledgerd.billing.terms.call_prices import account_rates
 from ledgerd.settlement.calls.step_results import SettledCall, StepResults
 from ledgerd.traffic import call_list, leg_reader, summing
-from ledgerd.traffic.alarms.recent_calls import LegCalls
+from ledgerd.traffic.alarm_source import LegCalls
+from ledgerd.traffic.alarms.history import Period
+from ledgerd.traffic.alarms.history_sums import HISTORY_SUMS, history_sql
 from ledgerd.traffic.exchange_rates import ExchangeRate, ExchangeRates
 from ledgerd.traffic.leg_reader import Source, Span
 from ledgerd.traffic.losses import read_losses
 from ledgerd.traffic.report import read_report
 from ledgerd.traffic.selection import Selection
 from ledgerd.traffic.summing import Summer
-from ledgerd.traffic.sums import SUM_TABLES
+from ledgerd.traffic.sums import ADDED, SUM_TABLES, current_sql, keys_of
 from ledgerd.traffic.table import TrafficDatabase
 
 NO_RATES = ExchangeRates()
@@ -96,6 +99,11 @@ def sum_all(chains, summer, *, today=2, rates=NO_RATES):
         summer.sum_latest(chains.sources())
 
 
+def compact(summer):
+    while summer.compact(0):
+        pass
+
+
 def report_of(chains, database, summer, by=("customer", "supplier"), days=(0, 9), **filters):
     sum_all(chains, summer)
     with database.transaction(chains.sources()) as table:
@@ -139,6 +147,8 @@ def test_any_history_ends_equal_to_the_legs(parts, monkeypatch, seed):
         summer.find_outdated(before, NO_RATES, draw.randrange(1 + step // 3) * DAY_MS)
         if not summer.is_current:
             summer.sum_latest(after)
+        if draw.random() < 0.4:
+            summer.compact(0)
         if step % 6 == 0:
             check(chains, report_of(chains, database, summer))
     check(chains, report_of(chains, database, summer, prefix="44201"))
@@ -166,7 +176,7 @@ def arriving_legs(draw, *, is_long):
 
 
 def contents(chains, database):
-    queries = [f"FROM {name}" for name in (*SUM_TABLES, "recent_call", "stamp")]
+    queries = [f"FROM {name}" for name in (*SUM_TABLES, *HISTORY_SUMS, "recent_call", "stamp")]
     queries += [
         "SELECT day, customer, supplier, sum(calls), sum(cost), max(worst.cost) FROM loss_sums GROUP BY ALL",
     ]
@@ -186,18 +196,44 @@ def test_adding_legs_in_any_order_equals_pairing_all_of_them_again(parts, tmp_pa
         sum_all(chains, summer, today=today)
         with database.transaction(chains.sources()) as table:
             expected = table.legs.calls_sql(Span(summer.hours_from_ms, 3 * DAY_MS))
-            assert Counter(table.fetch_rows("FROM recent_call")) == Counter(table.fetch_rows(f"FROM {expected}"))
+            recent = table.fetch_rows("SELECT * EXCLUDE (is_summed) FROM recent_call")
+            assert Counter(recent) == Counter(table.fetch_rows(f"FROM {expected}"))
+        if draw.random() < 0.5:
+            summer.compact(0)
+    with database.transaction(chains.sources()) as table:
+        as_viewed = {
+            name: Counter(table.fetch_rows(f"SELECT {keys_of(name)}, {ADDED} FROM {current_sql(name)} GROUP BY ALL"))
+            for name in SUM_TABLES
+        }
+    compact(summer)
+    stored = contents(chains, database)
+    assert as_viewed == {name: stored[f"FROM {name}"] for name in SUM_TABLES}
     monkeypatch.setattr(call_list, "PAGE_CALLS", 6)
     pages = []
     for day in (today, 4):
         summer.find_outdated(chains.sources(), NO_RATES, day * DAY_MS + 12 * HOUR_MS)
         assert summer.is_current
+        compact(summer)
         with closing(TrafficDatabase(tmp_path / f"{day}.duckdb")) as rebuilt:
-            sum_all(chains, Summer(rebuilt), today=day)
+            sum_all(chains, fresh := Summer(rebuilt), today=day)
+            compact(fresh)
             assert contents(chains, database) == contents(chains, rebuilt)
         with database.transaction(chains.sources()) as table:
             pages.append(call_list.list_calls(table, Selection((0, 9), {"supplier": "c"}), offset=2, is_answered=False))
     assert pages[0] == pages[1] != []
+
+
+@pytest.mark.slow
+def test_a_leg_that_loses_its_pair_to_a_late_leg_of_an_earlier_day_becomes_an_attempt(parts):
+    chains, database = parts
+    summer, same = Summer(database), {"block": 1, "span_ms": 20_000}
+    chains.put(7, "incoming", "a", 1, columns={"start_ms": DAY_MS + 99, "call_id": 7}, block=2)
+    chains.put(7, "outgoing", "c", 1, columns={"start_ms": DAY_MS + 99, "call_id": 7}, block=2)
+    chains.put(1, "incoming", "a", 3, columns={"start_ms": DAY_MS - 20}, **same)
+    chains.put(1, "outgoing", "b", 1, columns={"start_ms": DAY_MS + 20, "call_id": 2}, **same)
+    assert report_of(chains, database, summer, days=(1, 1)).total.attempts == 1
+    chains.put(1, "outgoing", "c", 1, columns={"start_ms": DAY_MS - 20}, **same)
+    assert report_of(chains, database, summer, days=(1, 1)).total.attempts == 2
 
 
 @pytest.mark.slow
@@ -281,8 +317,8 @@ def test_a_search_finds_the_calls_of_records_that_are_days_apart(parts):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("filters", [{}, {"prefix": "44201"}])
-def test_losses_follow_the_exchange_rates(parts, filters):
+@pytest.mark.parametrize(("filters", "today"), [({}, 2), ({}, 0), ({"prefix": "44201"}, 2)])
+def test_losses_follow_the_exchange_rates(parts, filters, today):
     chains, database = parts
     summer, losses = Summer(database), []
     for call, dollars in ((1, 12), (2, 30)):
@@ -290,11 +326,13 @@ def test_losses_follow_the_exchange_rates(parts, filters):
         chains.put(call, "outgoing", "b", dollars, columns={"currency": "USD"})
     for rate in ("", "2", "1"):
         rates = ExchangeRates([ExchangeRate(date(1970, 1, 1), "EUR", "USD", rate)])
-        sum_all(chains, summer, rates=rates)
+        sum_all(chains, summer, rates=rates, today=today)
         with database.transaction(chains.sources()) as table:
             found = read_losses(
                 table, Selection((0, 0), filters), rates, lambda tariff, _: account_rates([], tariff), currency="EUR"
             )
+        if rate:
+            compact(summer)
         losses.append([(each.loss_calls, each.loss, each.margin) for each in found.destinations])
     assert losses == [[], [(1, "5.00", "-1.00")], [(2, "22.00", "-22.00")]]
 
@@ -312,7 +350,7 @@ def test_alarms_read_the_present_legs_but_only_the_starts_of_new_ones_are_paired
         paired.clear()
         sum_all(chains, summer)
         with database.transaction(chains.sources()) as table:
-            (calls := LegCalls(table, summer.hours_from_ms)).load(from_ms, 2 * DAY_MS)
+            (calls := LegCalls(table, summer)).load(from_ms, 2 * DAY_MS)
             return calls.fetch_rows("SELECT count(*), sum(revenue - cost) // 10000 FROM call")[0], sum(paired)
 
     def put(call, start_ms):
@@ -330,6 +368,32 @@ def test_alarms_read_the_present_legs_but_only_the_starts_of_new_ones_are_paired
     chains.remove(4, "incoming", "a")
     chains.remove(4, "outgoing", "c")
     assert read() == ((1, 2), 2)
+
+
+@pytest.mark.slow
+def test_history_has_each_call_once_as_its_day_grows_old_and_is_read_without_legs(parts):
+    chains, database = parts
+    summer, period = Summer(database), Period(0, 4 * DAY_MS)
+    for call in range(0, 24, 3):
+        chains.put(call, "incoming", "ab"[call % 2], 3 + call)
+        chains.put(call, "outgoing", "c", 1)
+
+    def read(table, source_of):
+        return {name: Counter(table.fetch_rows(f"FROM {source_of(name)}")) for name in HISTORY_SUMS}
+
+    with database.transaction(chains.sources()) as table:
+        calls = table.legs.calls_sql(Span(*period))
+        expected = read(table, lambda name: f"({history_sql(name, calls)})")
+    assert sum(row[5] for row in expected["past_spending"]) == 10_000 * sum(range(3, 27, 3))
+    for step in (partial(sum_all, chains, summer), partial(sum_all, chains, summer, today=4), partial(compact, summer)):
+        step()
+        with database.transaction({}) as table:
+            assert read(table, partial(LegCalls(table, summer).history_sql, period=period)) == expected
+    chains.put(1, "incoming", "a", 1, columns={"start_ms": 40 * DAY_MS})
+    sum_all(chains, summer, today=43)
+    compact(summer)
+    with database.transaction({}) as table:
+        assert table.fetch_rows(f"SELECT DISTINCT start_ms // {DAY_MS} FROM past_trunks") == [(40,)]
 
 
 @pytest.mark.slow
