@@ -14,6 +14,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.cdr.identity.look_alikes import CALLED, CALLER, DURATION, Call, LookAlikes, Row, coincide, ring_alike
 from ledgerd.cdr.identity.same_call import NEAR_MS, START_TOLERANCE_MS, apart_ms, are_equally_long, overlap
@@ -23,6 +24,8 @@ FULL_WEIGHT: Final = 6
 """That of a witness that is very unlikely to be chance."""
 ROWS_PER_WITNESS_MAX: Final = 5
 """Keeps scheduled calls, such as the daily test calls of alarm systems, from being taken for an overlap."""
+_OTHER_DAY_MS: Final = DAY_MS - HOUR_MS - MINUTE_MS
+"""The shortest day, with a margin for the start of a job."""
 
 
 @dataclass(slots=True)
@@ -30,7 +33,7 @@ class Tally:
     """The evidence that a source repeats another with one likeness and clock offset."""
 
     likeness: int
-    is_shifted: bool
+    shift_ms: int
     rows: int = 0
     """Answered rows at times that the other source covers, other than those with several look-alikes."""
     witnesses: int = 0
@@ -58,7 +61,9 @@ class Tally:
             if (alike := calls.sole(row, self.likeness)) is None:
                 continue
             free = [call.cdr for call in alike if calls.is_free(row, call)]
-            if same := [cdr for cdr in free if coincide(row.cdr, cdr, self.likeness)]:
+            if same := [
+                cdr for cdr in free if coincide(row.cdr, cdr, self.likeness) and not self._is_scheduled(row, cdr)
+            ]:
                 self.witnesses += 1
                 # The longer duration may be rounded to a billing increment.
                 self.weights[min(row.cdr.talk_ms, same[0].talk_ms) // 1000] = self._weigh(row, same[0], calls)
@@ -67,12 +72,17 @@ class Tally:
                 self.misses += bool(free)
             self.rows += bool(free) or row.cdr.number_slot in covered
 
+    def _is_scheduled(self, row: Row, cdr: Fingerprint) -> bool:
+        """Return whether Call-IDs show that a row is the same job as a call of another day, but not that call."""
+        are_comparable = bool(cdr.call_id_form) and row.cdr.call_id_form == cdr.call_id_form
+        return abs(self.shift_ms) >= _OTHER_DAY_MS and are_comparable and row.cdr.call_id != cdr.call_id
+
     def _weigh(self, row: Row, cdr: Fingerprint, calls: LookAlikes) -> int:
         numbers = [number for number in (CALLED, CALLER) if self.likeness & number]
         if self.likeness & DURATION and any(calls.sole(row, number) for number in numbers):
             return FULL_WEIGHT
         # A shift is the best of thousands, so a few coincidences are to be expected under it.
-        weight = FULL_WEIGHT if numbers and not self.is_shifted else FULL_WEIGHT // 2
+        weight = FULL_WEIGHT if numbers and not self.shift_ms else FULL_WEIGHT // 2
         # Times without seconds coincide by chance for a quarter of the look-alikes.
         return weight // 3 if row.cdr.has_whole_minutes or cdr.has_whole_minutes else weight
 

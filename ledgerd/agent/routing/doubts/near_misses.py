@@ -71,12 +71,16 @@ def _one_to_one(misses: Sequence[NearMiss], judged: Mapping[int, Suspect], claim
     # The parts of a long call all have its Call-ID.
     chosen = [each for each in misses if each.rank == BY_CALL_ID]
     served = {(each.position, each.side[0]) for each in chosen}
-    taken = {each.side for each in chosen}.union(*(each.sides for each in judged.values() if each.rank is not None))
+    claiming = [each for each in judged.values() if each.rank is not None]
+    taken = {each.side for each in chosen}.union(*(each.sides for each in claiming))
+    # A CDR that begins with a call stays doubtful even if another resembles that call at an offset.
+    at_offset = {name for each in claiming if each.verdict is Verdict.OTHER_CLOCK for name in each.sides}
     for side in (0, 1):
         free = defaultdict[int, dict[SideName, NearMiss]](dict)
         for each in misses:
             is_wanted = each.side[0] == side and (each.position, side) not in served
-            if is_wanted and each.side not in taken and not claims.is_claimed(each.side, each.rank):
+            is_free = each.side not in taken or (each.side in at_offset and each.rank <= START_TOLERANCE_MS)
+            if is_wanted and is_free and not claims.is_claimed(each.side, each.rank):
                 free[each.position].setdefault(each.side, each)
         distances = {
             index: {name: (each.rank, *each.distance) for name, each in own.items()} for index, own in free.items()

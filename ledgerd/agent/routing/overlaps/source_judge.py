@@ -125,9 +125,13 @@ class SourceJudge:
             self._covered[UNNAMED_EXPORT] = self._own_slots
         self._weigh_matches()
         alignments = [*self._known, *(Alignment(other, 0) for other in self._covered), *suspicions.tallies]
-        for alignment in (tried := dict.fromkeys(alignments)):
+        tried, covered = dict.fromkeys(alignments), set[int]().union(*self._covered.values())
+        for alignment in (each for each in tried if not each.shift_ms):
             self._compare(alignment)
-        covered = set[int]().union(*self._covered.values())
+        # Before any offset is tried, because the second parts of many calls look like copies with one.
+        self._hold_parts(covered, suspicions.long_call_budget)
+        for alignment in (each for each in tried if each.shift_ms):
+            self._compare(alignment)
         hits = self._search.find_at_other_times(self._open_answered(), covered, suspicions.shift_budget)
         for alignment in self._proposals(hits, tried):
             self._compare(alignment)
@@ -136,7 +140,6 @@ class SourceJudge:
         # Last, because the rows that it holds would be missing from the evidence.
         for alignment, (calls, answered) in self._aligned.items():
             self._hold_strays(calls, answered, alignment)
-        self._hold_parts(covered, suspicions.long_call_budget)
         return self._doubts
 
     def save(self, db: sqlite3.Connection) -> None:
@@ -186,7 +189,7 @@ class SourceJudge:
         is_screened = len(sample) >= _TALLY_ROWS and alignment not in self._known
         for likeness in _promising(calls, sample) if is_screened else LIKENESSES:
             if likeness not in self._known.get(alignment, ()):
-                tally = own.setdefault(likeness, Tally(likeness, is_shifted=bool(alignment.shift_ms)))
+                tally = own.setdefault(likeness, Tally(likeness, shift_ms=alignment.shift_ms))
                 tally.add([row for row in self._open(sample) if row.position not in self._rows.judged], calls, covered)
                 if not (tally.shows_overlap or (likeness == EVERYTHING and self._suffices(tally, alignment))):
                     continue

@@ -310,6 +310,33 @@ async def test_the_unmarked_parts_of_a_call_that_was_recorded_whole_are_held(tmp
         assert (alpha.sides(), alpha.doubts()) == (sides_of([whole, other]), ["another duration"] * 3)
 
 
+@pytest.mark.parametrize(("timer_ms", "later_ring_ms"), [(600_000, 0), (1_800_000, 0), (1_800_000, 3_000)])
+async def test_the_later_parts_of_many_calls_do_not_free_their_first_parts(tmp_path, timer_ms, later_ring_ms):
+    """They look like copies with a constant offset. Parts that seem to ring are recognised only by that."""
+    calls, rows = [call._replace(ring_ms=3_000) for call in draw_calls(60)], []
+    calls[::5] = [call._replace(talk_ms=timer_ms + 9_000 * (1 + n)) for n, call in enumerate(calls[::5])]
+    for call in calls:
+        rows.append(call._replace(talk_ms=min(call.talk_ms, timer_ms)))
+        if call.talk_ms > timer_ms:
+            setup_ms = call.setup_ms + call.ring_ms + timer_ms - later_ring_ms
+            rows.append(call._replace(setup_ms=setup_ms, ring_ms=later_ring_ms, talk_ms=call.talk_ms - timer_ms))
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        await alpha.load(*rows, without=NO_ID)
+        await alpha.decide("discard")
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [])
+
+
+@pytest.mark.parametrize("days", [1, 7])
+async def test_scheduled_calls_with_other_call_ids_on_another_day_ask_nothing(tmp_path, days):
+    calls = draw_calls(40)
+    earlier = changed(calls, later(-days * DAY_MS), other_leg)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*earlier)
+        await alpha.load(*calls)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(earlier + calls), [])
+
+
 @pytest.mark.parametrize("is_first_live", [False, True])
 async def test_a_sensitive_call_in_two_sources_is_asked_about(tmp_path, is_first_live):
     call = CALL._replace(supplier="alpha")
