@@ -12,6 +12,7 @@
 #define TAIL_BYTES_MAX 1024 /* of 60 numbers and the names of the tables */
 #define RTP_HEADER_OCTETS 12
 #define SIP_CODES 700
+#define FALLING_LOSS_PPM_MAX 150000 /* as in ledger.models.rtpengine13_mos */
 
 /* Where the fields are in the tuple of fields: as in ledgerd.cdr.platforms.kamailio.cdr_fields. */
 enum {
@@ -47,7 +48,7 @@ typedef struct {
     Fields fields;
     PyObject *kept; /* what all the following belongs to */
     PyObject *party_of, *callee_of, *cause_of, *codecs_of, *is_emergency_call; /* functions */
-    Part by_code, order; /* who released a call that failed, by its SIP code; whose ears count first on each leg */
+    Part by_code, order; /* who released a call that failed, by its SIP code; the order of observers with equal MOS, by leg */
     int leg, has_region, has_energy; /* the leg of calls that do not tell theirs */
     Number packets_per_ms_max, packet_octets_max, octets_max, ringing_ms_max, energy_mj_max, co2_ug_max, tolerance_ms;
     Number overlong_ms, ratable_ms, sample_ms; /* ledger.rules.record_flags */
@@ -311,6 +312,12 @@ static char *write_reading(char *at, const Number *reading, Number at_ms) {
     return write_number(at, at_ms);
 }
 
+/* Return whether a mean reading sorts before another: as rank_worst_first in ledgerd.cdr.platforms.quality.side_quality. */
+static int is_worse(const Number *mean, const Number *other) {
+    int is_heavy_loss = mean[LOSS] > FALLING_LOSS_PPM_MAX;
+    return is_heavy_loss != (other[LOSS] > FALLING_LOSS_PPM_MAX) ? is_heavy_loss : mean[MOS] < other[MOS];
+}
+
 /* Write the quality, or null where nobody measured any; NULL where it is to be looked at more closely. */
 static char *write_quality(const Maker *self, char *at, Call *call) {
     Number duration_ms = call->end_ms - call->setup_ms;
@@ -321,23 +328,26 @@ static char *write_quality(const Maker *self, char *at, Call *call) {
         if (!is_heard(heard, duration_ms)) return NULL;
         if (is_whole(worst) && (!lowest || worst[MOS] < lowest[MOS])) lowest = worst;
     }
+    const Number *heard = NULL;
+    int observer = 0;
     for (int rank = 0; rank < OBSERVERS; rank++) {
-        int observer = self->order.at[OBSERVERS * (call->leg - 1) + rank];
-        const Number *heard = call->figures + observer * FIGURES;
-        if (heard[MEAN + MOS] == NONE) continue;
-        /* By which formula all of it is, the worst reading of all tells. */
-        if (!lowest || mos_milli(lowest) != lowest[MOS] || !holds(heard, observers[observer], duration_ms)) return NULL;
-        call->heard = heard;
-        const Number begin[] = {4, 1, 2, observers[observer], heard[SAMPLES]};
-        *at++ = (char)0x9e;
-        for (int i = 0; i < 5; i++) at = write_number(at, begin[i]);
-        at = write_null(write_null(at)); /* R and one-way delay */
-        for (int i = 0; i < 4; i++) at = write_number(at, 0); /* packets as a receiver counts them */
-        at = write_reading(at, heard + MEAN, 0);
-        at = write_reading(at, heard + WORST, heard[WORST_AT] < duration_ms ? heard[WORST_AT] : duration_ms);
-        return write_reading(at, heard + BEST, heard[BEST_AT] < duration_ms ? heard[BEST_AT] : duration_ms);
+        int each = self->order.at[OBSERVERS * (call->leg - 1) + rank];
+        const Number *figures = call->figures + each * FIGURES;
+        if (figures[MEAN + MOS] == NONE || (heard && !is_worse(figures + MEAN, heard + MEAN))) continue;
+        heard = figures, observer = each;
     }
-    return write_null(at);
+    if (!heard) return write_null(at);
+    /* By which formula all of it is, the worst reading of all tells. */
+    if (!lowest || mos_milli(lowest) != lowest[MOS] || !holds(heard, observers[observer], duration_ms)) return NULL;
+    call->heard = heard;
+    const Number begin[] = {4, 1, 2, observers[observer], heard[SAMPLES]};
+    *at++ = (char)0x9e;
+    for (int i = 0; i < 5; i++) at = write_number(at, begin[i]);
+    at = write_null(write_null(at)); /* R and one-way delay */
+    for (int i = 0; i < 4; i++) at = write_number(at, 0); /* packets as a receiver counts them */
+    at = write_reading(at, heard + MEAN, 0);
+    at = write_reading(at, heard + WORST, heard[WORST_AT] < duration_ms ? heard[WORST_AT] : duration_ms);
+    return write_reading(at, heard + BEST, heard[BEST_AT] < duration_ms ? heard[BEST_AT] : duration_ms);
 }
 
 /* Tell whether anything about the record may be suspicious: as ledger.rules.record_flags does at first. */

@@ -71,6 +71,12 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_failover: bool = False
     lrn_at: int | None = None
     """If the called number is ported, where the recorded CDR has its LRN; see ``ledgerd.cdr.ported_numbers``."""
+    leg: Leg | None = None
+    """The leg that the trunks at both ends show, unless the CDR names one. It is part of the record's key, so a call
+    keeps it once it has been delivered. None: the carrier's default."""
+    mos_gain_milli: int | None = None
+    """By how much the MOS x 1000 of this side exceeds the record's; None if only that of the whole call is known. It is
+    set on delivery."""
 
     @property
     def side(self) -> tuple[str, str]:
@@ -82,6 +88,12 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """The directions that the trunks may show for a carrier that is now at the partner's end of the call."""
         # A trunk that showed no direction shows none for another carrier either.
         return {self.trunk_direction} if self.trunk_direction else {self.direction(Leg.ORIGINATING), ""}
+
+    def leg_on_chain(self, *, is_own: bool) -> Leg | None:
+        """Return ``leg`` for a record. On a chain that partners read, it does not reveal the call's other end."""
+        if is_own or self.leg is None:
+            return self.leg
+        return Leg.TERMINATING if self.source == FROM_PARTNER else None
 
     def direction(self, leg: int) -> str:
         """Return INCOMING or OUTGOING for a call whose record has this leg."""
@@ -95,6 +107,7 @@ class SideOfCall(NamedTuple):
     caller: str = ""
     called: str = ""
     post_dial_ms: int | None = None
+    mos_gain_milli: int | None = None
 
 
 class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -120,6 +133,11 @@ class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Distinguishes the record from those of other calls with this Call-ID, such as the first pass of a call."""
     onward_caller: str = ""
     """The caller's number on the second route; ``caller`` is that on the first."""
+
+    @property
+    def leg(self) -> Leg | None:
+        """The leg that the trunks give the call's first record; None for the carrier's default."""
+        return self.routes[0].leg_on_chain(is_own=bool(self.account)) if self.routes else None
 
     def parties(self, route: int) -> tuple[str, str]:
         """Return the caller and the callee on one of its routes; each is empty if it is to be taken from the CDR."""
@@ -163,6 +181,17 @@ def decide_routes(
     )
 
 
+def leg_by_trunks(routes: Sequence[CallRoute], *, is_open: bool) -> Leg | None:
+    """Return the leg of a call with these partners; None if it is originating, or its trunks do not show it.
+
+    is_open: the trunk at one end of the call is unknown, so it may have a further partner.
+    """
+    sources = {route.source for route in routes}
+    if sources == {FROM_PARTNER, TO_PARTNER}:
+        return Leg.TRANSIT
+    return Leg.TERMINATING if sources == {FROM_PARTNER} and not is_open else None
+
+
 def slip_for_corrected(encoded: bytes, document: bytes, corrected: bytes) -> bytes:
     """Return the slip of a document that an operator has edited, without the numbers that were changed."""
     has_numbers = b"+" in encoded
@@ -203,9 +232,12 @@ def stored_route(route: CallRoute | None, call: SourceCall | None, private: Sequ
 
 @lru_cache(maxsize=1_024)
 def encode_routes(routes: tuple[CallRoute, ...]) -> str:
-    """Return routes as they are stored. Only that of a ported number has ``lrn_at``."""
-    rows = [astuple(route) for route in routes]
-    return msgspec.json.encode([row[:-1] if row[-1] is None else row for row in rows]).decode()
+    """Return routes as they are stored. Each ends with ``is_failover``, or with the last later field that is set."""
+    rows = [list(astuple(route)) for route in routes]
+    for row in rows:
+        while row[-1] is None:
+            row.pop()
+    return msgspec.json.encode(rows).decode()
 
 
 @lru_cache(maxsize=1_024)

@@ -25,7 +25,6 @@ from ledger.rules import levels, limits, voice_quality
 from ledger.rules.base import RuleContext, Violation
 from ledger.rules.mos_method_rules import EMODELS, NAME
 from ledgerd.cdr.estimated_quality import estimate_by_counters, estimate_quality, estimate_simplified
-from ledgerd.cdr.platforms import hep_cdrs
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.quality.implausible_figures import (
     BrokenRule,
@@ -36,6 +35,7 @@ from ledgerd.cdr.platforms.quality.implausible_figures import (
 )
 from ledgerd.cdr.platforms.quality.rtpengine_formulas import METHODS as _RTPENGINE
 from ledgerd.cdr.platforms.quality.rtpengine_formulas import is_listening_quality, likely_formulas
+from ledgerd.cdr.platforms.quality.side_quality import rank_worst_first
 from ledgerd.tables.cell_values import mask_text
 
 _NO_CARBON: Final = RuleContext(frozenset())
@@ -51,7 +51,7 @@ OBSERVER_ORDER: Final = {
     Leg.TERMINATING: (Observer.CALLEE, Observer.BOTH, Observer.CALLER, Observer.UNKNOWN),
     Leg.TRANSIT: (Observer.BOTH, Observer.CALLER, Observer.CALLEE, Observer.UNKNOWN),
 }
-"""Whose quality figures are used for a leg, best first: a carrier answers for what its own customer heard."""
+"""Whose figures a leg's record has if both directions were equally good."""
 _RANKS: Final = {leg: {observer: rank for rank, observer in enumerate(order)} for leg, order in OBSERVER_ORDER.items()}
 
 # A module constant, because looking up a member of an enum takes longer than comparing with it.
@@ -76,22 +76,35 @@ _REMOVABLE_FIGURE_RULES: Final = frozenset(
 def add_quality(record: CallRecord, call: SourceCall, warnings: list[str]) -> CallRecord:
     """Return ``record`` with the quality of ``call``; unchanged, with a warning, if the figures are contradictory.
 
-    The figures for what this carrier's own customer heard are preferred, unless some of them are missing. If their MOS
-    contradicts the other figures, the record gets no quality. The figures for the other side are not used instead,
-    because they may come from the same faulty device. Of a captured or mirrored call, the worse direction is used.
+    A call is as good as its worse direction. If the MOS of that contradicts its other figures, the record gets no
+    quality. The other direction is not used instead, because its figures may come from the same faulty device.
 
     record: complete except for quality and levels.
     """
     if not call.qualities:
         return record
+    order: Sequence[SourceQuality] = call.qualities
+    if len(order) == 1:
+        return _add_first_usable(record, order, call.qualities, warnings)
+    rank = _RANKS[record.leg]
+    order = sorted(order, key=lambda quality: (rank_worst_first(quality), rank[quality.observer]))
+    if _is_incomplete_rtpengine_quality(order[0]):
+        order.sort(key=lambda quality: (rank_worst_first(quality), _is_incomplete_rtpengine_quality(quality)))
+    rated = _add_first_usable(record, order, call.qualities, warnings)
+    if rated.quality is None or not order[0].average.mos_milli or order[-1].average.mos_milli:
+        return rated
+    # A direction whose MOS has to be calculated may be worse than the one that was reported.
+    without_mos = [quality for quality in order if not quality.average.mos_milli]
+    other = _add_first_usable(record, without_mos, call.qualities, [])
+    return other if other.quality is not None and other.quality.mean.mos_milli < rated.quality.mean.mos_milli else rated
+
+
+def _add_first_usable(
+    record: CallRecord, order: Sequence[SourceQuality], known: Sequence[SourceQuality], warnings: list[str]
+) -> CallRecord:
+    """Return ``record`` with the first of some qualities that has a MOS, or can be given one. known: all qualities."""
     reasons, without_mos = [], []
     duration_ms = record.end_ms - record.setup_ms
-    rank = _RANKS[record.leg]
-    order = sorted(call.qualities, key=lambda quality: rank[quality.observer])
-    if call.platform == hep_cdrs.NAME:
-        order = sorted(call.qualities, key=lambda quality: (not quality.average.mos_milli, quality.average.mos_milli))
-    elif _is_incomplete_rtpengine_quality(order[0]):
-        order.sort(key=_is_incomplete_rtpengine_quality)
     for given in order:
         found = given
         notes: list[str] = []
@@ -99,7 +112,7 @@ def add_quality(record: CallRecord, call: SourceCall, warnings: list[str]) -> Ca
             found = remove_implausible(given, duration_ms, notes)
             notes = [note for note in dict.fromkeys(notes) if note not in warnings]
         if found.average.mos_milli:
-            rated = _add_reported_mos(found, record, call.qualities, warnings)
+            rated = _add_reported_mos(found, record, known, warnings)
             if isinstance(rated, CallRecord):
                 warnings += notes
                 return rated

@@ -140,6 +140,7 @@ class SensitiveCallDetector:
             is_sensitive=True,
             lrn="",
             post_dial_ms=None,
+            caller_post_dial_ms=None,
             outgoing=None,
         )
 

@@ -114,6 +114,8 @@ class Call(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The Request-URI of the caller's INVITE."""
     post_dial_ms: int | None = None
     """The post-dial delay at ``destination``; None if it is unknown."""
+    progress_ms: int = 0
+    """The time of the first response other than 100 to the caller; 0 if none was seen."""
     failed_attempts: tuple[Call, ...] = ()
     """The other destinations that the carrier's servers tried for this call, each as an unanswered call."""
 

@@ -467,6 +467,7 @@ def _call_on(leg: Leg, path: list[Transaction], response: Response) -> Call:
         request_uri=last_number_uri([hop.uri for hop in path if hop.uri]),
         dialled=head.uri,
         post_dial_ms=tail.post_dial_ms,
+        progress_ms=min(filter(None, (head.progress_ms, tail.progress_ms)), default=0),
         headers=tuple(headers.items()),
         source=head.client,
         server=head.server,

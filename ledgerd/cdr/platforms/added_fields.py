@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Final
 
 POST_DIAL_FIELD: Final = "pdd_ms"
+CALLER_POST_DIAL_FIELD: Final = "caller_pdd_ms"
 _DELAY_DIGITS_MAX: Final = 7
 _LRN_FIELD: Final = re.compile(
     r"(?:sip_r?h_)?(?:x.?)?(?:(?:called|callee|dst|dest|destination|term|to).?)?"

@@ -20,6 +20,7 @@ from ledger.cdr import Observer
 from ledger.errors import FieldError
 from ledger.models.quality_rating import PPM
 from ledger.models.rounding import divide_half_up
+from ledgerd.cdr.platforms.added_fields import CALLER_POST_DIAL_FIELD
 from ledgerd.cdr.platforms.base import U32_MAX, Adapter, DocumentKind
 from ledgerd.cdr.platforms.fields import Fields, Values, check_options, parse_pairs
 from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
@@ -130,6 +131,8 @@ def _fields_of(call: Call, measured: Mapping[str, str] | None = None) -> dict[st
         "headers": "".join(f"{name}: {value}\n" for name, value in (*shown, *call.headers)),
         "uncertain": ",".join(call.doubts),
     }
+    if call.failed_attempts and call.post_dial_ms is not None:
+        values[CALLER_POST_DIAL_FIELD] = str(max(call.progress_ms - call.setup_ms, call.post_dial_ms))
     if call.answer_ms:
         offered, chosen = (audio[0].codec if audio else "" for audio in (call.caller_audio, call.callee_audio))
         values |= {"codec_a": chosen or offered, "codec_b": chosen}

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ledger.cdr import OCTETS_MAX, Observer, QualityMethod, ReleasedBy
 from ledger.errors import FieldError
-from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, parse_delay_ms, read_lrn
+from ledgerd.cdr.platforms.added_fields import CALLER_POST_DIAL_FIELD, POST_DIAL_FIELD, parse_delay_ms, read_lrn
 from ledgerd.cdr.platforms.base import COUNTER_MAX, TIME_MS_MAX, U32_MAX, Adapter, DocumentKind
 from ledgerd.cdr.platforms.fields import (
     Values,
@@ -106,6 +106,7 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
         request_uri=values.text("ruri"),
         lrn=read_lrn(values.names(), values.text),
         post_dial_ms=parse_delay_ms(values.raw_text(POST_DIAL_FIELD)),
+        caller_post_dial_ms=parse_delay_ms(values.raw_text(CALLER_POST_DIAL_FIELD)),
     )
     return as_attempt(call, position)
 

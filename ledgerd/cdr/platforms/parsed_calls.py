@@ -200,6 +200,8 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     is_repeat: bool = False
     """Another row of its export has the same Call-ID, numbers, start and trunk columns. Only an agent without a router
     acts on this, because a router also knows the trunks that were declared on other columns."""
+    caller_post_dial_ms: int | None = None
+    """The time from the caller's INVITE to that response, including failed attempts, if the CDR states it."""
 
 
 PARTIAL: Final = "\0partial"

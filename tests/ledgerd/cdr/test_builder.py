@@ -35,9 +35,8 @@ SAMPLES = [json.loads(line) for line in (FIXTURES / "kamailio-5.6.3-acc_json-cdr
 
 
 def with_quality(call: SourceCall, **changes: object) -> SourceCall:
-    """Return ``call`` with changes to what the caller heard."""
-    both, caller, callee = call.qualities
-    return replace(call, qualities=(both, replace(caller, **changes), callee))
+    """Return ``call`` with only what the caller heard, and with changes to that."""
+    return replace(call, qualities=(replace(call.qualities[1], **changes),))
 
 
 def test_recorded_call_becomes_a_record():
@@ -56,8 +55,7 @@ def test_recorded_call_becomes_a_record():
     assert (codec.name, codec.packet_us, codec.concealment) == ("PCMA", 20_000, "none")
 
 
-def test_quality_observer_follows_the_carriers_leg():
-    """The originating carrier's record has the caller's ears, the terminating one's the callee's."""
+def test_record_has_the_worse_direction_on_any_leg():
     call = recorded("answered", 1)
     caller, callee = call.qualities[1:]
     near = build_record(call, CarrierProfile(KEY), SALTS).record.quality
@@ -74,8 +72,8 @@ def test_quality_observer_follows_the_carriers_leg():
         caller.average.loss_ppm,
         caller.lowest.rtt_us,
     )
-    assert (far.observer, far.mean.mos_milli) == (Observer.CALLEE, callee.average.mos_milli)
-    assert (between.observer, between.worst, between.best) == (Observer.BOTH, None, None)
+    assert caller.average.mos_milli < callee.average.mos_milli
+    assert near == far == between
 
 
 def test_counters_are_seen_from_the_carriers_side():

@@ -168,7 +168,9 @@ def test_freeswitch_mos_just_below_1_is_raised_to_1():
     ],
 )
 def test_contradictory_quality_is_dropped_with_a_reason(found, warning):
-    record, warnings = built(found, heard(QualityMethod.MEASURED, observer=Observer.CALLEE))
+    # The other direction is no worse.
+    other = heard(QualityMethod.MEASURED, observer=Observer.CALLEE, average=found.average)
+    record, warnings = built(found, other)
     assert record.quality is None
     assert [text[: len(warning) + 18] for text in warnings] == [f"quality left out: {warning}"], warnings
 
@@ -344,10 +346,13 @@ def test_no_mos_is_calculated_with_a_jitter_that_cannot_be(method):
     assert warnings[1].startswith("quality left out: no MOS was reported, and ")
 
 
-def test_a_reported_mos_goes_before_a_calculated_one():
-    found = heard(QualityMethod.MEASURED, average=NETWORK)
-    record, _ = built(found, heard(QualityMethod.MEASURED, observer=Observer.CALLEE), **LONG)
-    assert (record.quality.observer, record.quality.mean.mos_milli) == (Observer.CALLEE, 4_200)
+@pytest.mark.parametrize(
+    ("reported", "expected"), [(4_200, (Observer.CALLER, 3_962)), (3_000, (Observer.CALLEE, 3_000))]
+)
+def test_the_worse_of_a_reported_and_a_calculated_mos_is_recorded(reported, expected):
+    other = heard(QualityMethod.MEASURED, observer=Observer.CALLEE, average=replace(MEAN, mos_milli=reported))
+    record, _ = built(heard(QualityMethod.MEASURED, average=NETWORK), other, **LONG)
+    assert (record.quality.observer, record.quality.mean.mos_milli) == expected
 
 
 @pytest.mark.parametrize(

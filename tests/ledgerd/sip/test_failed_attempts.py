@@ -29,6 +29,8 @@ def test_failover_gives_one_call_and_one_attempt(is_proxy, first_code, last_code
         (DESK.host(), "sip:9901", "300" if first_code else None),
         (MOBILE.host(), "sip:9902", "1000"),
     ]
+    if is_proxy:
+        assert read_call(documents[-1]).caller_post_dial_ms == 1_500
     assert [(parsed.is_attempt, parsed.sip_code, parsed.source_address) for parsed in map(read_call, documents)] == [
         (True, first_code or 408, ""),
         (False, last_code, PHONE.host()),

@@ -19,7 +19,7 @@ import msgspec
 
 from ledger.cdr import ReleasedBy
 from ledger.errors import FieldError
-from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, parse_delay_ms, read_lrn
+from ledgerd.cdr.platforms.added_fields import CALLER_POST_DIAL_FIELD, POST_DIAL_FIELD, parse_delay_ms, read_lrn
 from ledgerd.cdr.platforms.base import U32_MAX, Adapter, DocumentKind, decimal_seconds_to_ms, decode_or_none
 from ledgerd.cdr.platforms.fields import Fields, check_options, decode_fields
 from ledgerd.cdr.platforms.hangup_causes import parse_reason_header, parse_sip_status, released_by_code
@@ -144,6 +144,7 @@ def _read_invite(fields: Fields, code: int, raw: str) -> Source:
         leg=parse_leg(_text(fields, "leg")),
         lrn=read_lrn(fields.names(), fields.text),
         post_dial_ms=parse_delay_ms(fields.raw_text(POST_DIAL_FIELD)),
+        caller_post_dial_ms=parse_delay_ms(fields.raw_text(CALLER_POST_DIAL_FIELD)),
         notes=tuple(fields.notes),
     )
     if not answered:

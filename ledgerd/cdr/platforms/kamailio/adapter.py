@@ -25,7 +25,13 @@ import msgspec
 from ledger.cdr import OCTETS_MAX, Observer, QualityMethod
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
-from ledgerd.cdr.platforms.added_fields import POST_DIAL_FIELD, lrn_fields, parse_delay_ms, read_lrn
+from ledgerd.cdr.platforms.added_fields import (
+    CALLER_POST_DIAL_FIELD,
+    POST_DIAL_FIELD,
+    lrn_fields,
+    parse_delay_ms,
+    read_lrn,
+)
 from ledgerd.cdr.platforms.base import (
     COUNTER_MAX,
     DOCUMENTS_PER_BODY_MAX,
@@ -214,7 +220,7 @@ def parse_cdr(document: object, method: QualityMethod = QualityMethod.RTPENGINE_
     for name, others in _OTHER_NAMES.items():
         if name not in members:
             members = {name if each in others else each: value for each, value in members.items()}
-    added = {POST_DIAL_FIELD, *lrn_fields(tuple(members))}
+    added = {POST_DIAL_FIELD, CALLER_POST_DIAL_FIELD, *lrn_fields(tuple(members))}
     values, raw, notes = read_tolerantly(members, core=_REQUIRED, read=_READ, optional=added)
     mistyped = describe_mistyped_fields(
         [name for name in ("from", "to") if not values.get(name)], members.keys() - _KNOWN
@@ -290,6 +296,7 @@ def _make_call(
         is_mistyped=is_mistyped,
         lrn=read_lrn(values, text),
         post_dial_ms=parse_delay_ms(text(POST_DIAL_FIELD)),
+        caller_post_dial_ms=parse_delay_ms(text(CALLER_POST_DIAL_FIELD)),
     )
     return as_attempt(call, _integer(values, ATTEMPT_FIELD, ATTEMPTS_MAX))
 

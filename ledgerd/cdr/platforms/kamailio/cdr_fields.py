@@ -149,7 +149,7 @@ FIELDS: Final = (
     *(Field(name) for name in ("duration", "method", "sip_reason", "rtt_leg_avg", "rtt_leg_avg_a", "rtt_leg_avg_b")),
     *(Field(name) for name in ("dst_ip", "announcement")),
     Field("leg", FieldKind.TEXT),
-    *(Field(name) for name in ("headers", "dialled", "src_port", "dst_port", "pdd_ms")),
+    *(Field(name) for name in ("headers", "dialled", "src_port", "dst_port", "pdd_ms", "caller_pdd_ms")),
 )
 """The fields that a CDR may have. ``ledgerd/cdr/_usual_records.c`` refers to them by their positions in this tuple."""
 

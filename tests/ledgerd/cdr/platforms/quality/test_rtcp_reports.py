@@ -71,9 +71,10 @@ def test_call_gets_a_mos_from_its_rtcp_reports() -> None:
     call = replace(call, end_ms=call.answer_ms + 60_000)
     record, _, warnings = build_record(add_quality_reports(call, [parsed()]), CarrierProfile(KEY), SALTS)
     assert record.quality is not None
-    assert (warnings, record.quality.observer) == ([], Observer.CALLER)
+    assert (warnings, record.quality.observer) == ([], Observer.CALLEE)
     assert record.quality.method in {QualityMethod.G107, QualityMethod.MEASURED}
-    assert record.quality.mean.mos_milli > 4_300
+    assert record.quality.mean.loss_ppm > 10_000
+    assert 3_000 < record.quality.mean.mos_milli < 4_300
 
 
 def test_reports_from_one_side_need_an_explicit_round_trip_delay() -> None:

@@ -55,11 +55,11 @@ def test_configured_formula_is_used_when_both_fit(named):
     assert quality_of(heard(RATES[OLD], CLEAN, named=named))[0].method is named
 
 
-def test_other_side_also_identifies_the_formula():
+def test_lossy_direction_identifies_the_formula():
     """The caller lost nothing, which fits both; the callee did: one relay has one formula."""
     callee = heard(RATES[NEW], (61_000, 9_000, 50_000), observer=Observer.CALLEE)
     quality, _ = quality_of(heard(RATES[NEW], CLEAN), callee)
-    assert (quality.method, quality.observer) == (NEW, Observer.CALLER)
+    assert (quality.method, quality.observer) == (NEW, Observer.CALLEE)
 
 
 def test_means_identify_the_formula_only_at_high_loss():
