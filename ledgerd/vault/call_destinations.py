@@ -113,13 +113,15 @@ class CallDestination(msgspec.Struct, frozen=True, gc=False):
     product: str = ""
     """The product of the call's trunk; empty for the partner's default product."""
     post_dial_ms: int | None = None
-    """The time until the first ringing or final response; null if the CDR does not have it."""
+    """The time until the call rang or was answered; null if it did neither, or the CDR does not have it."""
     is_failover: bool = False
     """Whether this is a failed attempt after which another route was tried."""
     lrn: str | None = None
     """With ``with_lrn``, if the number is ported: as ``prefix``, of its LRN; empty if that is unreadable or erased."""
     call_id: int | None = None
     """In a carrier's service: a number that the records of this call have in common on all chains."""
+    mos_gain_milli: int | None = None
+    """By how much the MOS x 1000 on the partner's side exceeds the record's; null if the CDR does not show that."""
 
 
 class CallDestinations(msgspec.Struct, frozen=True):
@@ -272,6 +274,7 @@ def _with_route(called: CallDestination, route: CallRoute, lrn: str | None) -> C
         post_dial_ms=route.post_dial_ms,
         is_failover=route.is_failover,
         lrn=lrn,
+        mos_gain_milli=route.mos_gain_milli,
     )
 
 

@@ -15,7 +15,7 @@ ROUTES_SQL: Final = """coalesce((
     FROM route_list WHERE number = r.route_list), '')"""
 """The routes of the record ``r``, exactly as they were given."""
 _PLACEHOLDER: Final = ",-1,"
-_DELAY: Final = re.compile(r",(0|[1-9][0-9]{0,8}),(?:true|false)(?:,[0-9]+)?\]\]\Z")
+_DELAY: Final = re.compile(r",(0|[1-9][0-9]{0,8}),(?:true|false)(?:,(?:[0-9]+|null))*\]\]\Z")
 """The end of an encoded ``CallRoute`` that has a delay."""
 
 StoredRoutes = tuple[int | None, int | None]
