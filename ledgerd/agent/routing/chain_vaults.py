@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -140,7 +141,7 @@ class ChainVaults:
         if chain in self.unread:
             raise StoreLocked("the chain's calls are being read again", where=str(location.directory))
         secret = read_secret(location.secret_file)
-        keys = _possible_keys(table, secret, location.accounts, calls)
+        keys = _possible_keys(table.carrier, secret, location.accounts, calls)
         with open_vault(location, secret) as vault:
             rows = vault.find([key for _, key in keys])
             routes = vault.routes_of(list(rows))
@@ -158,7 +159,7 @@ def _content_of(call: SourceCall, content_hash: Callable[[bytes], bytes]) -> byt
 
 
 def _possible_keys(
-    table: RoutingTable, secret: bytes, accounts: Collection[str], calls: Sequence[SourceCall]
+    carrier: str, secret: bytes, accounts: Collection[str], calls: Sequence[SourceCall]
 ) -> list[tuple[int, bytes]]:
     """Return the index of each call with each key that its records may have."""
     identities = [
@@ -171,12 +172,13 @@ def _possible_keys(
     for (index, _), commitment in zip(identities, commitments, strict=True):
         if accounts:
             leg = calls[index].leg
-            own = [(commitment_in_account(commitment, name), table.leg if leg is None else leg) for name in accounts]
+            in_accounts = [commitment_in_account(commitment, name) for name in accounts]
+            own = list(product(in_accounts, all_legs if leg is None else [leg]))
         else:
             own = [(commitment, any_leg) for any_leg in all_legs]
         records += own
         indexes += [index] * len(own)
-    return list(zip(indexes, record_keys_of_calls(table.carrier, records), strict=True))
+    return list(zip(indexes, record_keys_of_calls(carrier, records), strict=True))
 
 
 def _encodable(text: str) -> str:

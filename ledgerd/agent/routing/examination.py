@@ -19,6 +19,7 @@ from ledgerd.cdr.call_routes import CallRoute, SideOfCall, talk_seconds
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.ported_numbers import COUNTRY, find_lrn
+from ledgerd.cdr.side_figures import SideFigures, find_side_figures
 from ledgerd.cdr.trunks.call_numbers import CalledNumber, NumberReader
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.format_evidence import EvidenceRecorder, FormatEvidence
@@ -56,12 +57,10 @@ class ReadCall(NamedTuple):
         pairs = zip(self.route.routes, self.route.directions, strict=True)
         return [(route, direction, self.called[direction]) for route, direction in pairs]
 
-    def side_with(self, direction: str, called: str) -> SideOfCall:
+    def side_with(self, direction: str, called: str, figures: tuple[SideFigures, SideFigures]) -> SideOfCall:
         """Return one side of the call, with the called number that was decided on."""
-        outgoing, delay_ms = self.call.outgoing, self.call.post_dial_ms
-        if direction == OUTGOING and outgoing is not None and outgoing.post_dial_ms is not None:
-            delay_ms = outgoing.post_dial_ms
-        return SideOfCall(self.callers[direction], called, delay_ms)
+        incoming, outgoing = figures
+        return SideOfCall(self.callers[direction], called, *(outgoing if direction == OUTGOING else incoming))
 
     def to_price(self, route: CallRoute, direction: str) -> list[QuotedCall]:
         """Return the call with one partner, under each reading of its number."""
@@ -142,11 +141,11 @@ def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, table: Routi
 
 
 def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: RoutingTable, now_ms: int) -> Verdict:
-    verdict, is_answered = Verdict({}, []), talk_seconds(read.call) > 0
+    verdict, is_answered, figures = Verdict({}, []), talk_seconds(read.call) > 0, find_side_figures(read.call)
     for route, direction in zip(read.route.routes, read.route.directions, strict=True):
         called = read.called[direction]
         likeliest = called.number or next((reading.number for reading in called.readings), "")
-        verdict.sides[route.side] = read.side_with(direction, likeliest)
+        verdict.sides[route.side] = read.side_with(direction, likeliest, figures)
         if not is_answered or not (called.is_in_doubt or read.route.unknown_side):
             continue
         possible = [prices[each] for each in read.to_price(route, direction)]
@@ -155,7 +154,7 @@ def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: Routin
         has_one_price = len(possible) > 1 and len(amounts) == 1 and None not in amounts
         if called.is_in_doubt and not has_one_price:
             # Just before it expires, the call is recorded without a country, and so without a price.
-            verdict.sides[route.side] = read.side_with(direction, called.digits)
+            verdict.sides[route.side] = read.side_with(direction, called.digits, figures)
             destination = table.destinations.get(route.partner)
             if destination is None or not destination.is_overdue(read.call.setup_ms, read.call.end_ms, now_ms):
                 verdict.open_sides.append(OpenSide(NUMBER_FORMAT, route.partner, dearest))

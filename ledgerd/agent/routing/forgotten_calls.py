@@ -208,7 +208,9 @@ class ForgottenCalls:
                 entered = call_counts.TRANSIT if sighting.passages else call_counts.RECEIVED
                 counts.add(entered, call.setup_ms, talk_seconds(call))
                 counts.add(call_counts.DELIVERED, call.setup_ms, talk_seconds(call), stored.partner, chain)
-            route = replace(stored, renumbering=None, post_dial_ms=None, is_failover=False, lrn_at=None)
+            route = replace(
+                stored, renumbering=None, post_dial_ms=None, is_failover=False, lrn_at=None, mos_gain_milli=None
+            )
             account = stored.partner if chain == table.own_chain else ""
             deliveries.append(Delivery(chain, (route,), (stored.partner,), (), is_recorded=True, account=account))
             reads.append(ReadCall(call, table.route(call, own_trunks, now_ms, (), ()), {}, {}, own_trunks))

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.trunks import IMPORTED, Trunk
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, SideOfCall, decide_routes, talk_seconds
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, SideOfCall, decide_routes, leg_by_trunks, talk_seconds
 from ledgerd.cdr.partner_references import CallPartners, PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
@@ -126,9 +126,8 @@ def make_slip(
     """Return the routing slip of a delivery. sides: by ``CallRoute.side``."""
     seconds, routes, called, callers = talk_seconds(call), list[CallRoute](), list[str](), list[str]()
     for route in delivery.routes:
-        caller, number, post_dial_ms = sides.get(route.side, _UNREAD_SIDE)
-        is_complete = (route.post_dial_ms, route.is_failover) == (post_dial_ms, call.is_attempt)
-        routes.append(route if is_complete else replace(route, post_dial_ms=post_dial_ms, is_failover=call.is_attempt))
+        caller, number, delay_ms, gain_milli = sides.get(route.side, _UNREAD_SIDE)
+        routes.append(replace(route, post_dial_ms=delay_ms, is_failover=call.is_attempt, mos_gain_milli=gain_milli))
         called.append(number)
         callers.append(caller)
     return RoutingSlip(
@@ -321,6 +320,13 @@ class RoutingTable:
         routes = tuple(route for route in decided if route.partner != self.carrier)
         if matched.is_loop and earlier and earlier[0].partner == ends[0] and ends[0] in sent:
             return self._complete_loop(call, matched, routes, earlier[0], now_ms)
+        unassigned = set() if call.is_sensitive or len(ends) == 2 else self._unassigned_sides(call, matched, trunks)
+        directions = tuple(route.direction(leg) for route in routes)
+        unknown = unassigned - {"", *directions} if len(decided) == len(routes) == 1 else ()
+        lacking = ""
+        if not unknown and len(decided) == len(routes) == 1 and self._may_lack_side(call, matched):
+            lacking = self.side_for_others(routes[0].partner, directions[0])
+        routes = self._with_leg(routes, call, sent, earlier, is_open=bool(unassigned or lacking))
         partners = list(dict.fromkeys(route.partner for route in routes))
         if not partners and not sent and self.keeps_other_calls and not call.is_attempt:
             partners = [self.carrier]
@@ -339,12 +345,6 @@ class RoutingTable:
                 if account:
                     delivery, has_own_record = delivery._replace(account=account, is_further_side=has_own_record), True
                 deliveries.append(self._deliveries.setdefault(delivery, delivery))
-        unassigned = set() if call.is_sensitive or len(ends) == 2 else self._unassigned_sides(call, matched, trunks)
-        directions = tuple(route.direction(leg) for route in routes)
-        unknown = unassigned - {"", *directions} if len(decided) == len(routes) == 1 else ()
-        lacking = ""
-        if not unknown and len(decided) == len(routes) == 1 and self._may_lack_side(call, matched):
-            lacking = self.side_for_others(routes[0].partner, directions[0])
         return Route(
             deliveries=tuple(deliveries),
             routes=routes,
@@ -355,6 +355,21 @@ class RoutingTable:
             unknown_side=min(unknown, default=lacking),
             is_one_sided=bool(lacking),
         )
+
+    def _with_leg(
+        self,
+        routes: tuple[CallRoute, ...],
+        call: SourceCall,
+        sent: Collection[str],
+        earlier: Sequence[CallRoute],
+        *,
+        is_open: bool,
+    ) -> tuple[CallRoute, ...]:
+        """Return a call's routes with the leg that its trunks show, or with which it has already been delivered."""
+        if call.leg is not None or self.leg is not Leg.ORIGINATING:
+            return routes
+        leg = next((route.leg for route in earlier), None) if sent else leg_by_trunks(routes, is_open=is_open)
+        return tuple(replace(route, leg=leg) for route in routes)
 
     def _may_lack_side(self, call: SourceCall, matched: MatchedTrunks) -> bool:
         """Return whether an answered call has one trunk, although its CDR is meant to describe both sides."""

@@ -59,12 +59,13 @@ def test_each_side_has_its_own_numbers_cause_delay_and_quality():
     call = SourceCall(
         call_id="a", platform="export", raw='{"dst_ip":"192.0.2.2"}', source_address="192.0.2.1", caller="02079460123",
         callee="02071838750", sip_code=480, q850_cause=19, post_dial_ms=1_500, qualities=good, outgoing=outgoing,
+        end_ms=9_000,
     )  # fmt: skip
     read = ReadCall.of(call, table.route(call, trunks_of_call(call), 0, (), ()), NumberReader("GB"))
     (verdict,) = judge_calls([read], without_rates, table, 0)
     assert [verdict.sides[route.side] for route in read.route.routes] == [
-        ("+442079460123", "+442071838750", 1_500),
-        ("+33199001234", "+33142685300", 900),
+        ("+442079460123", "+442071838750", 1_500, None),
+        ("+33199001234", "+33142685300", 900, None),
     ]
     on_one_chain = split_transit_call(call, read.route.routes, Leg.TRANSIT)
     on_two_chains = [split_transit_call(call, [route], Leg.TRANSIT)[0] for route in read.route.routes]
