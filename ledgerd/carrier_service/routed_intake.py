@@ -38,8 +38,12 @@ class RoutedIntake:
 
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store CDRs durably; return the result of each, in order. Raises StoreError."""
-        incoming = [self._in_account(record) for record in incoming]
-        known = await self._writer.find([record.record_key for record in incoming])
+        keys = [self._possible_keys(record) for record in incoming]
+        known = await self._writer.find([key for own in keys for key in own])
+        incoming = [
+            replace(record, record_key=next(filter(known.__contains__, own), own[0]))
+            for record, own in zip(incoming, keys, strict=True)
+        ]
         outcomes, new, first = dict[int, Outcome](), dict[int, IncomingRecord](), dict[bytes, int]()
         for index, record in enumerate(incoming):
             if (row := known.get(record.record_key)) is not None and row.tx_id is not None:
@@ -70,17 +74,21 @@ class RoutedIntake:
         view = await self._writer.private_view(record.record_key)
         raw = view.fields.get("raw") if view is not None else None
         other = record.after_conflict(raw.value) if raw is not None and record.after_conflict is not None else None
-        return other and self._in_account(replace(other, cdr=record.cdr))
+        if other is None:
+            return None
+        other = replace(other, cdr=record.cdr)
+        return replace(other, record_key=self._possible_keys(other)[0])
 
-    def _in_account(self, incoming: IncomingRecord) -> IncomingRecord:
-        """Return a record with the key that it gets on this chain."""
-        router = self._router()
-        if self._chain != router.table.own_chain:
-            return incoming
-        accounts = (delivery.account for delivery in _route_of(router, incoming).deliveries if delivery.account)
-        commitment = commitment_in_account(incoming.record.call_commitment, self._partner or next(accounts, ""))
-        (record_key,) = record_keys_of_calls(router.table.carrier, [(commitment, incoming.record.leg)])
-        return replace(incoming, record_key=record_key)
+    def _possible_keys(self, incoming: IncomingRecord) -> list[bytes]:
+        """Return the key that a new record gets on this chain, then the one that it has if its leg was the default."""
+        router, commitment = self._router(), incoming.record.call_commitment
+        route = _route_of(router, incoming)
+        if is_own := self._chain == router.table.own_chain:
+            accounts = (delivery.account for delivery in route.deliveries if delivery.account)
+            commitment = commitment_in_account(commitment, self._partner or next(accounts, ""))
+        firsts = [each.routes[0] for each in route.deliveries if each.chain == self._chain and each.routes]
+        legs = [leg for each in firsts[:1] if (leg := each.leg_on_chain(is_own=is_own))] + [incoming.record.leg]
+        return record_keys_of_calls(router.table.carrier, [(commitment, leg) for leg in legs])
 
     def _why_not_recorded_here(self, router: Router, record: IncomingRecord) -> str:
         """Return why the router does not pass a CDR to this chain at once; empty if it does."""

@@ -38,6 +38,9 @@ from ledgerd.vault.keyed_hashes import KeyedHashes
 _COMMITMENT: Final = b"\xc4\x10"
 """The MessagePack header that precedes the 16 bytes of a call's commitment in an encoded record."""
 _read_cdr: Final = KamailioAdapter().read_document
+_Variant = tuple[Leg | None, bool]
+"""The leg that a call's trunks show, and whether another of its records has its energy."""
+_UNROUTED: Final[_Variant] = None, False
 
 
 class KamailioRecordBuilder:
@@ -47,9 +50,8 @@ class KamailioRecordBuilder:
         self, adapter: Adapter | None, profile: CarrierProfile, member_id: str, names: KeyedHashes, version: int
     ) -> None:
         """version: the chain's version of the protocol."""
-        method = adapter.method if isinstance(adapter, KamailioAdapter) else None
-        self._drafter = _Drafter(profile, method)
-        self._drafter_without_energy = _Drafter(replace(profile, energy=None), method)
+        self._method = adapter.method if isinstance(adapter, KamailioAdapter) else None
+        self._drafters: dict[_Variant, _Drafter] = {}
         self._profile = profile
         self._record_key = profile.record_key
         self._linking = profile.linking if version >= LINKS_SINCE_VERSION else None
@@ -126,17 +128,24 @@ class KamailioRecordBuilder:
         return stored_route(routes[0], _read_cdr(private[6]) if may_have_lrn(private[6]) else None, private)
 
     def _draft_in_c(self, documents: list[bytes], slips: Sequence[RoutingSlip | None]) -> list[DraftRecord | None]:
-        """Return the drafts of documents. Only the first side of a call has its energy."""
-        are_further = [slip is not None and slip.is_further_side for slip in slips]
+        """Return the drafts of documents, each by the profile that its slip asks for."""
+        variants = [(slip.leg, slip.is_further_side) if slip else _UNROUTED for slip in slips]
         parties = [("", "") if slip is None else slip.parties(0) for slip in slips]
-        if not any(are_further):
-            return self._drafter.draft(documents, parties)
-        are_first = [not is_further for is_further in are_further]
-        first, further = (
-            iter(drafter.draft(list(compress(documents, chosen)), list(compress(parties, chosen))))
-            for drafter, chosen in ((self._drafter, are_first), (self._drafter_without_energy, are_further))
-        )
-        return [next(further if is_further else first) for is_further in are_further]
+        if len(distinct := set(variants) or {_UNROUTED}) == 1:
+            return self._drafter_for(distinct.pop()).draft(documents, parties)
+        drafts = {}
+        for variant in distinct:
+            chosen = [each == variant for each in variants]
+            own = self._drafter_for(variant).draft(list(compress(documents, chosen)), list(compress(parties, chosen)))
+            drafts[variant] = iter(own)
+        return [next(drafts[variant]) for variant in variants]
+
+    def _drafter_for(self, variant: _Variant) -> _Drafter:
+        if variant not in self._drafters:
+            (leg, is_further_side), profile = variant, self._profile
+            profile = replace(profile, leg=leg or profile.leg, energy=None if is_further_side else profile.energy)
+            self._drafters[variant] = _Drafter(profile, self._method)
+        return self._drafters[variant]
 
 
 class _Drafter:

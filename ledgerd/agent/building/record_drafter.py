@@ -97,6 +97,7 @@ class RecordDrafter:
         for place, each in enumerate(calls):
             side, onward = self._sides_of(each)
             is_same_call = each.call is previous and each.call.outgoing is None and each.call.stream is None
+            is_same_call = is_same_call and side.profile.leg is sides[-1].profile.leg
             side.is_like_previous = is_same_call and side.profile.energy is None and not each.call.is_sensitive
             sides.append(side)
             previous = each.call if each.slip is not None and side.route is not None else None
@@ -115,14 +116,15 @@ class RecordDrafter:
             call, bare = (self._profile.sensitive.remove_parties(each) for each in (call, bare))
             call = round_times(call)
         if self._linking is None:
-            return _Side(call, call, bare, self._profile_of(call, has_energy=True)), None
+            return _Side(call, call, bare, self._profile_of(call, None, has_energy=True)), None
         routed, routes = route_by_present_trunks(call, self._linking) if wanted.slip is None else (call, slip.routes)
-        profile, parties = self._profile_of(call, has_energy=not slip.is_further_side), slip.parties(0)
+        leg, parties = slip.leg, slip.parties(0)
+        profile = self._profile_of(call, leg, has_energy=not slip.is_further_side)
         first, onward = split_transit_call(routed, routes, profile.leg)
         side = _Side(_in_generation(first, slip), first, bare, profile, routes[0] if routes else None, parties)
         if onward is None or call.stream is not None:
             return side, None
-        (caller, callee), profile = slip.parties(1), self._profile_of(call, has_energy=False)
+        (caller, callee), profile = slip.parties(1), self._profile_of(call, leg, has_energy=False)
         return side, _Side(
             _in_generation(onward, slip), first, bare, profile, routes[1], (caller, callee or parties[1])
         )
@@ -168,14 +170,14 @@ class RecordDrafter:
             drafts.append(_Draft(record, warnings[0] if warnings else "", [flag.name for flag in flags_of(record)]))
         return drafts
 
-    def _profile_of(self, call: SourceCall, *, has_energy: bool) -> CarrierProfile:
-        """Return the carrier's profile with the leg and the service that the platform reported for this call."""
-        name = call.leg, call.service, has_energy
+    def _profile_of(self, call: SourceCall, leg: Leg | None, *, has_energy: bool) -> CarrierProfile:
+        """Return the carrier's profile with the leg and the service of a call. leg: the one that its trunks show."""
+        name = call.leg or leg, call.service, has_energy
         profile = self._profiles.get(name)
         if profile is None:
             profile = self._profiles[name] = replace(
                 self._profile,
-                leg=self._profile.leg if call.leg is None else call.leg,
+                leg=call.leg or leg or self._profile.leg,
                 service=self._profile.service if call.service is None else call.service,
                 energy=self._profile.energy if has_energy else None,
             )

@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.routing.held_calls import Documents, RoutedCall
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
@@ -105,7 +107,12 @@ class NewPartners:
                 return Passage("incomplete")
             documents, call = recovered
         route = self.router.table.route(call, trunks_of_call(call), now_ms(), (), ())
-        passage = self._find_passage(withdrawn, call, route)
+        key = withdrawn.record_key
+        stored = decode_routes(self._vault_of(withdrawn).routes_of([key]).get(key, ""))
+        # The call keeps its leg, by which a chain recognises the record of its other side.
+        leg = stored[0].leg if stored else None
+        route = route._replace(routes=tuple(replace(each, leg=leg) for each in route.routes))
+        passage = self._find_passage(withdrawn, call, route, stored)
         if not is_preview and held is not None and passage.fate in {"passed_on", "no_partner"}:
             self._release_held(held, route, passage.partner, records)
         elif not is_preview and passage.partner:
@@ -127,9 +134,10 @@ class NewPartners:
             for name, value in recorded.items()
         )
 
-    def _find_passage(self, withdrawn: WithdrawnCall, call: SourceCall, route: Route) -> Passage:
-        table, former, key = self.router.table, self.release.partner, withdrawn.record_key
-        stored = decode_routes(self._vault_of(withdrawn).routes_of([key]).get(key, ""))
+    def _find_passage(
+        self, withdrawn: WithdrawnCall, call: SourceCall, route: Route, stored: Sequence[CallRoute]
+    ) -> Passage:
+        table, former = self.router.table, self.release.partner
         ends = next((each for each in stored if each.partner == former), CallRoute(former)).ends
         if withdrawn.direction and withdrawn.direction not in ends:
             # The direction was corrected after the route was stored.

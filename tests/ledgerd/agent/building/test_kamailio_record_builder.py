@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import sys
+from itertools import product
 from pathlib import Path
 from random import Random
 
 import pytest
 
-from ledger.cdr import CallRecord, Leg, Observer
+from ledger.cdr import CallRecord, Leg, Observer, read_records
 from ledger.codec import decode
 from ledgerd.agent.building import kamailio_record_builder
 from ledgerd.agent.building.build_results import BuiltRecord
@@ -18,6 +19,7 @@ from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.agent.intake.figure_monitor import FigureMonitor
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, encode_slip
 from ledgerd.cdr.kamailio_records import IS_NATIVE
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.kamailio import adapter as kamailio
@@ -27,6 +29,7 @@ from ledgerd.vault.keyed_hashes import KeyedHashes
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, SECRET, cdr
 from tests.ledgerd.agent.building.builder_kit import PROFILES, RULES, made, makers
 from tests.ledgerd.agent.building.kit import same_salts
+from tests.ledgerd.cdr.platforms.quality.relayed_calls import mos_milli_at, relayed_cdr
 
 sys.path.insert(0, str(Path(__file__).parents[4] / "scripts"))
 
@@ -197,7 +200,7 @@ def test_leg_field_sets_the_record_leg_and_quality_observer(
         "terminating": Leg.TERMINATING,
         "transit": Leg.TRANSIT,
     }
-    answered = next(document for document in documents if json.loads(document).get("mos_min"))
+    answered = json.dumps(relayed_cdr(time_of(documents) // 1000 - 100)).encode()
     told = [answered[:-1] + b',"leg":"%b"}' % name.encode() for name in sides]
     quick, careful = makers(PROFILES[0], monkeypatch)
     outcomes = made(quick, told, time_of(documents))
@@ -207,6 +210,21 @@ def test_leg_field_sets_the_record_leg_and_quality_observer(
     assert [record.leg for record in records] == list(sides.values())
     heard = [record.quality.observer for record in records if record.quality]
     assert heard == [Observer.CALLER, Observer.CALLER, Observer.CALLEE, Observer.BOTH]
+
+
+def test_fast_path_records_the_worse_direction_and_the_leg_of_the_route(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_ms = int(1000 * float(json.loads(cdr(0))["end_time"])) + 3_600_000
+    cases, frames = list(product((0, 1, 5, 16, 30), (0, 1, 5, 16, 30), (None, Leg.TERMINATING, Leg.TRANSIT))), []
+    for to_caller, to_callee, leg in cases:
+        document = relayed_cdr(now_ms // 1000 - 100, to_customer=to_caller, to_supplier=to_callee)
+        slip = encode_slip(RoutingSlip((CallRoute("bora", leg=leg),), account="bora"))
+        frames.append(Frame(1, now_ms, int(DocumentKind.KAMAILIO), json.dumps(document).encode(), slip=slip))
+    quick, careful = makers(PROFILES[3], monkeypatch)
+    outcomes = quick.build_all(frames, now_ms)
+    assert quick.is_mostly_ordinary
+    assert outcomes == careful.build_all(frames, now_ms)
+    for record, (*losses, leg) in zip(read_records([one.data for one in outcomes]), cases, strict=True):
+        assert (record.quality.mean.mos_milli, record.leg) == (mos_milli_at(max(losses)), leg or Leg.ORIGINATING)
 
 
 @pytest.mark.slow
