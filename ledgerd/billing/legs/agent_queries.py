@@ -186,4 +186,5 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
         is_failover=called.is_failover,
         lrn=called.lrn,
         call_id=called.call_id,
+        mos_gain_milli=called.mos_gain_milli,
     )

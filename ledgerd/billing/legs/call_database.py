@@ -26,6 +26,7 @@ from ledgerd.billing.legs.database_schema import (
     ACCOUNTS_SINCE_FORMAT,
     COMPRESSION,
     DROPPED_DAYS,
+    EARLIER_FACTS,
     FORMAT_VERSION,
     PORTED_CALLS,
     PUBLIC_COLUMNS,
@@ -34,10 +35,12 @@ from ledgerd.billing.legs.database_schema import (
     TO_LEGS,
     UPGRADES,
     VIEWS,
+    WIDEN_FACTS,
     compress_references,
     our_legs_sql,
 )
 from ledgerd.billing.legs.duplicates import DuplicateFinder
+from ledgerd.billing.legs.leg_facts import FACTS_TYPE
 from ledgerd.runtime.clock import now_ms
 
 if TYPE_CHECKING:
@@ -135,8 +138,12 @@ class DatabaseReader(ABC):
     def legs_sql(self) -> str:
         """A subquery of our sides of calls, whether or not they have the partner's record."""
         if "tx" in self._leg_columns:
-            return leg_table.LEGS
-        return our_legs_sql(self.fetch_cached("SELECT format FROM book.about")[0][0])
+            legs = leg_table.LEGS
+        else:
+            legs = our_legs_sql(self.fetch_cached("SELECT format FROM book.about")[0][0])
+        # The database of a closed chain is not upgraded.
+        is_earlier = self.fetch_cached(EARLIER_FACTS)
+        return f"(SELECT * REPLACE (facts::{FACTS_TYPE} AS facts) FROM {legs})" if is_earlier else legs
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
         """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""
@@ -398,6 +405,10 @@ class CallDatabase(LocalReader):
             self.db.execute(f"USE book; BEGIN; {SPLIT_PLACES} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
         if (columns := self.db.execute(_LEG_COLUMNS_SQL).fetchall()) and ("shift_ms",) not in columns:
             self.db.execute(f"USE book; BEGIN; {leg_table.ADD_SHIFT} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
+        if tables := [table for (table,) in self.db.execute(EARLIER_FACTS).fetchall()]:
+            changes = "".join(WIDEN_FACTS.format(table=table) for table in tables)
+            views = leg_table.VIEWS + VIEWS if "leg" in tables else VIEWS
+            self.db.execute(f"USE book; BEGIN; {changes} {views} COMMIT; USE memory")
 
     def use_legs(self) -> None:
         """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""

@@ -26,6 +26,8 @@ POOR_MILLI: Final = 3_600
 """Calls with a lower MOS x 1000 count as poor: many users are dissatisfied (ITU-T G.107, Annex B)."""
 GROUPS_MAX: Final = 10
 """Number of partners, of trunks and of destinations that are shown, those with the most rated calls."""
+_OWN_SIDE: Final = ";own side"
+"""Follows the scale in the table, as an ``AudioFault`` does."""
 _COLUMNS: Final = {"day": "BIGINT"} | dict.fromkeys(("partner", "trunk", "destination", "scale"), "VARCHAR")
 _COLUMNS.update(dict.fromkeys(("calls", "mos_milli", "poor"), "BIGINT"))
 
@@ -56,6 +58,8 @@ class CallQuality(msgspec.Struct, frozen=True):
     """Calls in which one side heard nothing. This and ``dead_air`` are only detected in captures and by HEP."""
     dead_air: int
     """Other calls whose audio stopped for several seconds."""
+    whole_call: int
+    """Calls whose MOS is that of the whole call, because their CDRs do not show the partner's own side."""
 
 
 class Score(NamedTuple):
@@ -67,14 +71,18 @@ class Score(NamedTuple):
     destination: str | None
     scale: str
     mos_milli: int
+    mos_gain_milli: int | None = None
+    """As in ``CallRoute``."""
 
 
 def add_quality(db: DuckDBPyConnection, records: Iterable[Score]) -> None:
     """Add the MOS of our own new records to the sums in the table ``quality``."""
     scores = defaultdict[tuple[int, str, str, str, str], list[int]](list)
     for score in records:
-        key = score.start_ms // DAY_MS, score.partner, score.trunk or "", score.destination or "", score.scale
-        scores[key].append(score.mos_milli)
+        is_own_side = score.mos_gain_milli is not None and ";" not in score.scale
+        scale = score.scale + _OWN_SIDE if is_own_side else score.scale
+        key = score.start_ms // DAY_MS, score.partner, score.trunk or "", score.destination or "", scale
+        scores[key].append(score.mos_milli + (score.mos_gain_milli or 0))
     if not scores:
         return
     rows = [(*key, len(each), sum(each), sum(mos < POOR_MILLI for mos in each)) for key, each in scores.items()]
@@ -95,15 +103,16 @@ def _read_quality_by_column(tables: DatabaseReader, days: Days, partner: str, by
     """Return the voice quality of a period for each value of a column. by: such as ``trunk``."""
     rows = tables.fetch_rows(
         f"""SELECT partner, {by} AS name, split_part(scale, ';', 1) AS own_scale, day, sum(calls), sum(mos_milli),
-                sum(poor), sum(calls * ends_with(scale, ?)::INTEGER), sum(calls * ends_with(scale, ?)::INTEGER)
+                sum(poor), sum(calls * ends_with(scale, ?)::INTEGER), sum(calls * ends_with(scale, ?)::INTEGER),
+                sum(calls * (NOT ends_with(scale, ?))::INTEGER)
             FROM book.quality WHERE day BETWEEN ? AND ? AND (? = '' OR partner = ?) AND {by} <> ''
             GROUP BY partner, name, own_scale, day ORDER BY partner, name, own_scale, day""",
-        [AudioFault.ONE_WAY.value, AudioFault.DEAD_AIR.value, *days, partner, partner],
+        [AudioFault.ONE_WAY.value, AudioFault.DEAD_AIR.value, _OWN_SIDE, *days, partner, partner],
     )
     found = []
     for (who, name, scale), each in groupby(rows, key=lambda row: row[:3]):
         sums = [tuple(map(int, row[3:])) for row in each]
-        calls, mos, poor, one_way, dead_air = (sum(row[at] for row in sums) for at in range(1, 6))
+        calls, mos, poor, *special = (sum(row[at] for row in sums) for at in range(1, 7))
         daily = [DayQuality(format_period((day, day)), count, total // count) for day, count, total, *_ in sums]
-        found.append(CallQuality(by, who, name, scale, calls, mos // calls, poor, daily, one_way, dead_air))
+        found.append(CallQuality(by, who, name, scale, calls, mos // calls, poor, daily, *special))
     return sorted(found, key=lambda one: (-one.calls, one.partner, one.name))[:GROUPS_MAX]

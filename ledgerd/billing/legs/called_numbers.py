@@ -64,6 +64,7 @@ class HashedCalledNumber(msgspec.Struct, frozen=True, gc=False):
     lrn: str | None = None
     """As in ``CallDestination``."""
     call_id: int | None = None
+    mos_gain_milli: int | None = None
 
     def direction(self, leg: int) -> tuple[str, bool]:
         """Return the direction of a call whose record has this leg, and whether the trunks fail to confirm it."""
@@ -98,6 +99,8 @@ class HashedCalledNumber(msgspec.Struct, frozen=True, gc=False):
             is_failover=self.is_failover,
             is_withdrawn=record.answer_ms is not None and not is_answered,
             block=self.block,
+            mos_gain_milli=self.mos_gain_milli,
+            server_mj=record.server_mj,
         )
 
 

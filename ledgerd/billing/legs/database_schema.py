@@ -138,6 +138,11 @@ INSERT INTO leg BY NAME SELECT * EXCLUDE (place), {SPLIT_PLACE} FROM earlier_leg
 DROP TABLE earlier_leg;
 """
 """Converts the first form of the table ``leg``, which had each record's place in one column."""
+EARLIER_FACTS: Final = """SELECT table_name FROM duckdb_columns()
+    SEMI JOIN duckdb_tables() USING (database_name, table_name)
+    WHERE database_name = 'book' AND column_name = 'facts' AND NOT contains(data_type, 'server_mj')"""
+"""Lists the tables whose facts lack the fields that were added after release 1.3."""
+WIDEN_FACTS: Final = f"ALTER TABLE {{table}} ALTER facts TYPE {FACTS_TYPE};"
 DROPPED_DAYS: Final = "CREATE TABLE IF NOT EXISTS book.dropped_day (partner VARCHAR, day BIGINT, counts BLOB)"
 PORTED_COLUMNS: Final = {
     "partner": "VARCHAR", "place": "VARCHAR", "start_ms": "BIGINT", "direction": "VARCHAR", "product": "VARCHAR",

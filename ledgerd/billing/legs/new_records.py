@@ -215,7 +215,7 @@ def _transit_key(record: CallRecord, block: int | None) -> int | None:
 
 
 def _facts_of(record: CallRecord, route: CallRoute, block: int | None, mos_milli: int, quality_scale: str) -> LegFacts:
-    energy_mj, co2_ug, energy_method = energy_of(record.energy)
+    energy_mj, co2_ug, energy_method, server_mj = energy_of(record.energy)
     return LegFacts(
         span_ms=record.end_ms - record.setup_ms,
         sip_code=record.sip_code,
@@ -228,4 +228,6 @@ def _facts_of(record: CallRecord, route: CallRoute, block: int | None, mos_milli
         post_dial_ms=route.post_dial_ms,
         is_failover=route.is_failover,
         block=block,
+        mos_gain_milli=route.mos_gain_milli,
+        server_mj=server_mj,
     )

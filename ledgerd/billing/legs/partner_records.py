@@ -97,12 +97,13 @@ class RecordToMatch(NamedTuple):
     shift_ms: int | None = None
     """What a correction has added to the recorded times; None if none applies."""
     span_ms: int = 0
-    """This and the following five are as in ``LegFacts``."""
+    """This and the following six are as in ``LegFacts``."""
     sip_code: int = 0
     is_delivered: bool | None = None
     energy_mj: int = 0
     co2_ug: int = 0
     energy_method: str = ""
+    server_mj: int = 0
     is_in_quality: bool = False
     """Whether the table ``quality`` already has this record, which is read again."""
 
@@ -305,13 +306,18 @@ def _make_record(
     ))  # fmt: skip
 
 
-def energy_of(energy: Energy | None) -> tuple[int, int, str]:
-    """Return energy, CO2e and their method, such as ``power_marginal,core,GB,ember-2026``."""
+def energy_of(energy: Energy | None) -> tuple[int, int, str, int]:
+    """Return energy, CO2e, their method and the servers' share of the energy, as in ``LegFacts``."""
     if energy is None:
-        return 0, 0, ""
+        return 0, 0, "", 0
     energy_mj = total_mj(energy.device_mj, energy.network_mj, energy.server_mj, energy.pue_milli)
-    method = f"{_scale_name(energy.method, energy.boundary)},{energy.grid_zone},{energy.intensity_table}"
-    return energy_mj, energy.co2_ug, method
+    method = _method_name(energy.method, energy.boundary, energy.grid_zone, energy.intensity_table, energy.device_class)
+    return energy_mj, energy.co2_ug, method, energy_mj - energy.device_mj - energy.network_mj
+
+
+@lru_cache(typed=True)
+def _method_name(method: Enum, boundary: Enum, grid_zone: str, intensity_table: str, device_class: Enum) -> str:
+    return f"{_scale_name(method, boundary)},{grid_zone},{intensity_table},{_scale_name(device_class)}"
 
 
 def mos_of(quality: Quality | None) -> tuple[int, str]:

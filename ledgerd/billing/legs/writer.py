@@ -186,4 +186,5 @@ def _with_known_lrn(called: HashedCalledNumber, before: PortedNumber) -> HashedC
 def _scores_of(legs: Sequence[Leg]) -> Iterator[Score]:
     for leg in legs:
         if leg.facts.mos_milli:
-            yield Score(leg.start_ms, leg.partner, leg.trunk, leg.destination, leg.quality_scale, leg.facts.mos_milli)
+            mos = leg.quality_scale, leg.facts.mos_milli, leg.facts.mos_gain_milli
+            yield Score(leg.start_ms, leg.partner, leg.trunk, leg.destination, *mos)

@@ -14,11 +14,11 @@ export function qualityPanel(quality, { partner }) {
   const shown = GROUPS.map(([by, title]) => [title, quality.filter((one) => one.by === by)]).filter(([, rows]) => rows.length);
   return shown.length ? h("section", { class: "panel owed", "aria-label": "Voice quality" }, h("h2", null, "Voice quality"),
     shown.map(([title, rows]) => table(`Voice quality by ${title.toLowerCase()}`,
-      [[title, "long"], ["Rated", "n"], ["Mean MOS", "n"], ["Below 3.6", "n"],
+      [[title, "long"], ["Rated", "n"], ["Mean MOS", "n"], ["Below 3.6", "n"], ["Whole call", "n"],
         ...(hasFaults ? [["One-way audio", "n"], ["Dead air", "n"]] : []), ["Daily trend", "wide"]],
-      rows.map((one) => [nameOf(one, partner, scales.size > 1), f.count(one.calls), f.milli(one.mos_milli), f.percent(one.poor, one.calls),
+      rows.map((one) => [nameOf(one, partner, scales.size > 1), f.count(one.calls), f.milli(one.mos_milli), f.percent(one.poor, one.calls), f.percent(one.whole_call, one.calls),
         ...faults(one), trend(one)]), { hidden: true })),
-    h("p", { class: "note" }, "Based on your own records. MOS values are comparable only if they have the same estimation method, MOS type and audio band.")) : null;
+    h("p", { class: "note" }, "Based on your own records. The MOS is that of the partner's own side, except for the share under “Whole call”. MOS values are comparable only if they have the same estimation method, MOS type and audio band.")) : null;
 }
 
 function nameOf({ by, partner, name, scale }, chosen, hasScales) {

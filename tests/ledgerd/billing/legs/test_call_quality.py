@@ -29,7 +29,9 @@ def test_each_day_has_the_mean_of_its_own_rated_calls() -> None:
     carrier.matching.add_records(rated[3:], 2, MIDNIGHT_MS + 2 * DAY_MS + 1)
     today = MIDNIGHT_MS // DAY_MS
     daily = [DayQuality("2026-12-10", 2, 3_500), DayQuality("2026-12-11", 2, 4_300)]
-    by_partner = CallQuality("partner", "bravo", "bravo", SCALE, 4, 3_900, 1, daily, one_way=1, dead_air=0)
+    by_partner = CallQuality(
+        "partner", "bravo", "bravo", SCALE, 4, 3_900, 1, daily, one_way=1, dead_air=0, whole_call=4
+    )
     assert read_call_quality(carrier.tables, (today, today + 30))[0] == by_partner
     assert read_call_quality(carrier.tables, (today, today + 30), "charlie") == []
     assert read_call_quality(carrier.tables, (today, today), "bravo")[0].days == daily[:1]
