@@ -352,7 +352,8 @@ def _scores_of(results: StepResults) -> Iterator[Score]:
     """Yield the MOS of our new records that the table ``quality`` lacks."""
     for record, leg in results.originals():
         if record.is_ours and record.mos_milli and not record.is_in_quality:
-            yield Score(leg.start_ms, leg.partner, leg.trunk, leg.destination, record.mos_scale, record.mos_milli)
+            mos = record.mos_scale, record.mos_milli, leg.facts.mos_gain_milli if leg.facts else None
+            yield Score(leg.start_ms, leg.partner, leg.trunk, leg.destination, *mos)
 
 
 def _mark_repeats(legs: Sequence[CallLeg], repeats: Repeats) -> set[int]:
