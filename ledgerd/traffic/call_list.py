@@ -33,6 +33,8 @@ class TrafficSide(msgspec.Struct, frozen=True):
     chain: str
     record: str
     """``TX_ID/INDEX`` on that chain; empty at the customer's side of a failover."""
+    mos: float | None
+    """Of this side; null if only that of the whole call is known."""
 
 
 class TrafficCall(msgspec.Struct, frozen=True, kw_only=True):
@@ -156,4 +158,5 @@ def _side_of(row: Mapping[str, Any], role: str, product: str, amount: str) -> Tr
         currency=row[f"{amount}_currency"],
         chain=row[f"{role}_chain"],
         record=row[f"{role}_record"],
+        mos=(row[f"{role}_mos_milli"] or 0) / 1000 or None,
     )

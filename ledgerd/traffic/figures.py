@@ -59,6 +59,8 @@ class TrafficFigures(msgspec.Struct, frozen=True, kw_only=True):
     mos: list[ScaleQuality]
     unmeasured_percent: float | None
     """The share of answered calls without a MOS."""
+    whole_call_percent: float | None
+    """The share of the measured calls whose MOS is that of the whole call, and not of the report's ``mos_side``."""
     revenue: str | None
     cost: str | None
     margin: str | None
@@ -73,11 +75,21 @@ class TrafficFigures(msgspec.Struct, frozen=True, kw_only=True):
     co2e_g: float | None
 
 
-def figures_sql(sums: str, keys: Mapping[str, str]) -> str:
+def _sums_for(side: str, *, counts_failovers: bool) -> dict[str, str]:
+    """Return the SQL of each sum in a view of customers or of suppliers, or of whole calls if ``side`` is empty."""
+    sums = _SUMS | {"whole_call": f"measured - {side}_rated" if side else "measured"}
+    if side:
+        sums |= {"mos_milli": f"mos_milli + {side}_gain_milli", "bad": f"bad - {side}_cleared"}
+    # Where failed attempts count separately, a delay does not include them.
+    return sums if counts_failovers else sums | {"post_dial_ms": "post_dial_ms + failover_ms"}
+
+
+def figures_sql(sums: str, keys: Mapping[str, str], side: str, *, counts_failovers: bool) -> str:
     """Return the query for the rows that ``figures_of`` takes. keys: the SQL of each grouping, by its name."""
+    summed = _sums_for(side, counts_failovers=counts_failovers)
     by_scale = [*(f"{sql} AS key_{name}" for name, sql in keys.items()), "mos_scale"]
-    by_scale += (f"sum({sql}) AS {name}" for name, sql in _SUMS.items())
-    whole = [*(f"key_{name}" for name in keys), *(f"coalesce(sum({name}), 0) AS {name}" for name in _SUMS)]
+    by_scale += (f"sum({sql}) AS {name}" for name, sql in summed.items())
+    whole = [*(f"key_{name}" for name in keys), *(f"coalesce(sum({name}), 0) AS {name}" for name in summed)]
     return f"""SELECT list((mos_scale, measured, mos_milli, bad)) FILTER (measured > 0) AS scales, {", ".join(whole)}
         FROM (SELECT {", ".join(by_scale)} FROM {sums} sums {WITH_FACTORS} GROUP BY ALL) GROUP BY ALL"""
 
@@ -101,6 +113,7 @@ def figures_of(row: Mapping[str, Any], currency: str) -> TrafficFigures:
         post_dial_ms=_ratio(row["post_dial_ms"], row["timed"]),
         mos=sorted(scales, key=lambda each: (-each.calls, each.scale)),
         unmeasured_percent=_ratio(100 * (answered - row["measured"]), answered),
+        whole_call_percent=_ratio(100 * row["whole_call"], row["measured"]),
         revenue=format_sum(row["revenue"], currency) if row["sold_seconds"] or row["revenue"] else None,
         cost=format_sum(row["cost"], currency) if row["bought_seconds"] or row["cost"] else None,
         margin=format_sum(row["margin"], currency) if row["margin_calls"] else None,

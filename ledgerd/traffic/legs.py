@@ -22,17 +22,19 @@ CALL_COLUMNS: Final = {
     "cost_currency": "VARCHAR", "mos_milli": "SMALLINT", "mos_scale": "VARCHAR", "energy_mj": "BIGINT",
     "co2_ug": "BIGINT", "energy_method": "VARCHAR", "is_customer_moved": "BOOLEAN", "is_supplier_moved": "BOOLEAN",
     "block": "BIGINT", "is_loose": "BOOLEAN",
+    "customer_mos_milli": "SMALLINT", "supplier_mos_milli": "SMALLINT", "customer_post_dial_ms": "INTEGER",
+    "server_mj": "BIGINT",
 }  # fmt: skip
 """Of an attempt. Texts are never NULL. Amounts are in 10^-4 of their currency, and NULL without a price. A side is
 moved if it was first recorded for another partner. An attempt is loose if it may depend on legs with other starts,
-which then have its block of numbers."""
+which then have its block of numbers. The MOS of a side is NULL if only that of the whole call is known."""
 NO_CALLS: Final = f"(SELECT {', '.join(f'NULL::{kind} AS {name}' for name, kind in CALL_COLUMNS.items())} LIMIT 0)"
 NAME: Final = "coalesce(nullif(destination, ''), facts.destination)"
 """A leg's name for its destination."""
 LEG_COLUMNS: Final = f"""{PAIRING_COLUMNS}, prefix IS NULL AS is_unknown, partner, prefix, currency,
     product::VARCHAR AS product, trim(replace(trunk, '{ASSUMED_MARK}', '')) AS trunk, (price * 10000)::BIGINT AS units,
     {NAME} AS name, facts.code_digits, facts.is_delivered, facts.mos_milli, facts.mos_scale, facts.energy_mj,
-    facts.co2_ug, facts.energy_method"""
+    facts.co2_ug, facts.energy_method, facts.mos_gain_milli, facts.server_mj"""
 """What is read of ``DatabaseReader.legs_sql``, besides its chain and record."""
 
 _SIDES: Final = """sides AS MATERIALIZED (
@@ -44,7 +46,7 @@ _SIDES: Final = """sides AS MATERIALIZED (
 # A call's energy counts once, whether one of its records has it or both. That may be a record which was withdrawn,
 # because the call moved to another partner.
 _MOVED: Final = """moved AS (
-        SELECT DISTINCT ON (transit_key) transit_key, energy_mj, co2_ug, energy_method,
+        SELECT DISTINCT ON (transit_key) transit_key, energy_mj, co2_ug, energy_method, server_mj,
             list(direction) OVER (PARTITION BY transit_key) AS directions
         FROM leg WHERE is_withdrawn ORDER BY energy_method NULLS LAST
     )"""
@@ -57,7 +59,13 @@ def _side_sql(leg: str, role: str, product: str, amount: str) -> str:
     return ", ".join([*columns, f"{leg}.units AS {amount}"])
 
 
-# With separate CDRs, the outgoing leg has the supplier's delay, and measures the audio that comes from it.
+def _side_mos_sql(leg: str, other: str) -> str:
+    """Return the MOS of one side. With separate CDRs, each leg measures the audio that comes from its partner."""
+    gain = f"coalesce({leg}.mos_gain_milli, if(is_separate AND a.mos_scale = b.mos_scale, 0, NULL))"
+    return f"(coalesce({leg}.mos_milli, {other}.mos_milli) + {gain})::SMALLINT"
+
+
+# A call is as good as its worse leg, if their scales can be compared.
 _JOINED: Final = f"""joined AS MATERIALIZED (
         SELECT coalesce(sold, bought) AS number, coalesce(a.call_id, b.call_id) AS call_id,
             coalesce(a.start_ms, b.start_ms) AS start_ms,
@@ -72,9 +80,15 @@ _JOINED: Final = f"""joined AS MATERIALIZED (
             coalesce(b.is_failover, false) AS is_failover, coalesce(nullif(a.seconds, 0), b.seconds, 0) AS seconds,
             (greatest(a.seconds, b.seconds) > 0 OR coalesce(a.is_delivered, b.is_delivered)) AS is_delivered,
             coalesce(a.sip_code, b.sip_code, 0) AS sip_code,
-            coalesce(if(is_separate, b.post_dial_ms, NULL), a.post_dial_ms, b.post_dial_ms) AS post_dial_ms,
-            coalesce(if(is_separate, b.mos_milli, NULL), a.mos_milli, b.mos_milli, 0) AS mos_milli,
-            coalesce(if(is_separate AND b.mos_milli > 0, b.mos_scale, NULL), a.mos_scale, b.mos_scale, '') AS mos_scale,
+            coalesce(b.post_dial_ms, a.post_dial_ms) AS post_dial_ms,
+            coalesce(a.post_dial_ms, b.post_dial_ms) AS customer_post_dial_ms,
+            if(a.mos_scale = b.mos_scale, least(a.mos_milli, b.mos_milli), coalesce(b.mos_milli, a.mos_milli, 0))
+                AS mos_milli,
+            coalesce(b.mos_scale, a.mos_scale, '') AS mos_scale,
+            if(a.mos_scale <> b.mos_scale, NULL, {_side_mos_sql("a", "b")}) AS customer_mos_milli,
+            {_side_mos_sql("b", "a")} AS supplier_mos_milli,
+            CASE WHEN a.energy_method IS NOT NULL THEN a.server_mj WHEN b.energy_method IS NOT NULL THEN b.server_mj
+                ELSE moved.server_mj END AS server_mj,
             coalesce(a.energy_mj, b.energy_mj, moved.energy_mj, 0) AS energy_mj,
             coalesce(a.co2_ug, b.co2_ug, moved.co2_ug, 0) AS co2_ug,
             coalesce(a.energy_method, b.energy_method, moved.energy_method, '') AS energy_method,

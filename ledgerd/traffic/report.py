@@ -6,6 +6,7 @@ Source: docs/settle/traffic.md.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final, Literal
 
 import msgspec
@@ -54,7 +55,7 @@ class Omission(msgspec.Struct, frozen=True):
 
 
 class EnergyByMethod(msgspec.Struct, frozen=True):
-    """The energy of the calls for which it was calculated in one way."""
+    """The estimated energy of the calls for which it was calculated in one way."""
 
     method: str
     boundary: str
@@ -63,6 +64,38 @@ class EnergyByMethod(msgspec.Struct, frozen=True):
     answered: int
     energy_wh: float
     co2e_g: float
+    device_class: str
+    """The assumed end device; empty for calls that release 1.3 recorded."""
+    server_wh: float | None
+    """With ``server_co2e_g``, the part of the carrier's own servers; null for calls that release 1.3 recorded."""
+    server_co2e_g: float | None
+
+    @classmethod
+    def of_sums(cls, name: str, answered: int, energy_mj: int, co2_ug: int, server_mj: int) -> EnergyByMethod:
+        """Return the energy of some calls. name: as in ``LegFacts.energy_method``."""
+        method, boundary, zone, intensities, *device = name.split(",")
+        # All parts of a call have the same grid.
+        server_co2_ug = round(co2_ug * server_mj / energy_mj) if energy_mj else 0
+        return cls(
+            method=method,
+            boundary=boundary,
+            grid_zone=zone,
+            intensity_table=intensities,
+            answered=answered,
+            energy_wh=round(energy_mj / MJ_PER_WH, 6),
+            co2e_g=co2_ug / UG_PER_G,
+            device_class=device[0] if device else "",
+            server_wh=round(server_mj / MJ_PER_WH, 6) if device else None,
+            server_co2e_g=server_co2_ug / UG_PER_G if device else None,
+        )
+
+    def describe(self) -> str:
+        """Return these figures and their method as a sentence."""
+        method = ", ".join(
+            filter(None, (self.method, self.boundary, self.grid_zone, self.intensity_table, self.device_class))
+        )
+        servers = "" if self.server_wh is None else f", of which own servers {self.server_wh} Wh"
+        return f"Energy: {self.energy_wh} Wh by {method}, estimated{servers}."
 
 
 class TrafficReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,6 +109,8 @@ class TrafficReport(msgspec.Struct, frozen=True, kw_only=True):
     """Those in which calls of these days are billed."""
     counts_failovers: bool
     """Whether failed attempts before a failover are counted, as they are in views of suppliers."""
+    mos_side: str
+    """``customer`` or ``supplier`` if the MOS is that of their side, as far as it is known; empty for whole calls."""
     total: TrafficFigures
     groups: list[TrafficFigures]
     group_count: int
@@ -105,11 +140,13 @@ def read_report(
     currency, currencies = prepare_factors(table, selection.days, rates, currency)
     grouped, values = _prepare_sums(table, selection, by, is_hourly="hour" in {interval, *by})
     keys = {name: GROUPINGS[name] for name in by}
-    query = f"""SELECT *, count(*) OVER () AS group_count FROM ({figures_sql(grouped, keys)})
+    side = selection.judged_side(by)
+    figures = partial(figures_sql, side=side, counts_failovers=selection.counts_failovers(by))
+    query = f"""SELECT *, count(*) OVER () AS group_count FROM ({figures(grouped, keys)})
         ORDER BY {_order_sql(by, sort)} LIMIT {limit:d}"""
     groups = table.fetch_dicts(query, values) if by else []
-    (total,) = table.fetch_dicts(figures_sql("whole", {}))
-    series = table.fetch_dicts(f"{figures_sql('whole', {interval: _TIMES[interval]})} ORDER BY key_{interval}")
+    (total,) = table.fetch_dicts(figures("whole", {}))
+    series = table.fetch_dicts(f"{figures('whole', {interval: _TIMES[interval]})} ORDER BY key_{interval}")
     energy, energy_left_out = _read_energy(table)
     return TrafficReport(
         first_day=format_day(first_day),
@@ -117,6 +154,7 @@ def read_report(
         currency=currency,
         currencies=currencies,
         counts_failovers=selection.counts_failovers(by),
+        mos_side=side,
         total=figures_of(total, currency),
         groups=[figures_of(row, currency) for row in groups],
         group_count=groups[0]["group_count"] if groups else 0,
@@ -212,14 +250,12 @@ def _find_moved(table: TrafficTable, selection: Selection, by: Sequence[str]) ->
 
 
 def _read_energy(table: TrafficTable) -> tuple[list[EnergyByMethod], list[Omission]]:
-    query = """SELECT energy_method, sum(answered) AS calls, sum(energy_mj) AS mj, sum(co2_ug) FROM whole
-        GROUP BY 1 HAVING calls > 0 OR mj > 0 ORDER BY mj DESC, 1"""
+    query = """SELECT energy_method, sum(answered) AS calls, sum(energy_mj) AS mj, sum(co2_ug), sum(server_mj)
+        FROM whole GROUP BY 1 HAVING calls > 0 OR mj > 0 ORDER BY mj DESC, 1"""
     methods, omissions = [], []
-    for name, calls, energy_mj, co2_ug in table.fetch_rows(query):
+    for name, calls, *sums in table.fetch_rows(query):
         if name:
-            method, boundary, zone, intensities = name.split(",")
-            energy_wh, co2e_g = round(energy_mj / MJ_PER_WH, 6), co2_ug / UG_PER_G
-            methods.append(EnergyByMethod(method, boundary, zone, intensities, calls, energy_wh, co2e_g))
+            methods.append(EnergyByMethod.of_sums(name, calls, *sums))
         else:
             text = f"Energy and CO2e exclude {format_count(calls, 'answered call')} recorded without an energy figure."
             omissions.append(Omission("energy", text))

@@ -10,7 +10,9 @@ from ledgerd.traffic.figures import TrafficFigures
 from ledgerd.traffic.report import TrafficReport
 
 _AMOUNTS: Final = frozenset({"revenue", "cost", "margin", "revenue_per_minute", "cost_per_minute"})
-_FIGURES: Final = tuple(name for name in TrafficFigures.__struct_fields__ if name not in {"key", "mos"})
+_FIGURES: Final = tuple(
+    name for name in TrafficFigures.__struct_fields__ if name not in {"key", "mos", "whole_call_percent"}
+)
 
 
 def report_table(report: TrafficReport, by: Sequence[str]) -> tuple[list[str], list[list[object]]]:
@@ -20,11 +22,9 @@ def report_table(report: TrafficReport, by: Sequence[str]) -> tuple[list[str], l
     """
     scales = [each.scale for each in report.total.mos]
     quality = [f"{name} ({scale})" for scale in scales for name in ("mos", "measured_calls", "bad_percent")]
-    methods = (
-        f"Energy: {each.energy_wh} Wh by {each.method}, {each.boundary}, {each.grid_zone}, {each.intensity_table}."
-        for each in report.energy
-    )
-    notes = " ".join([*(each.text for each in report.left_out), *methods])
+    methods = (each.describe() for each in report.energy)
+    side = [f"The MOS is that of the {report.mos_side}'s side, except for whole_call_percent of the calls."]
+    notes = " ".join([*(each.text for each in report.left_out), *methods, *(side if report.mos_side else ())])
     rows = list[list[object]]()
     for group in report.groups if by else [report.total]:
         figures = ((name, getattr(group, name)) for name in _FIGURES)
@@ -32,5 +32,5 @@ def report_table(report: TrafficReport, by: Sequence[str]) -> tuple[list[str], l
         row += (Decimal(value) if name in _AMOUNTS and value else value for name, value in figures)
         measured = {each.scale: (each.mean, each.calls, each.bad_percent) for each in group.mos}
         row += (value for scale in scales for value in measured.get(scale, (None, None, None)))
-        rows.append([*row, "" if rows else notes])
-    return [*by, "currency", *_FIGURES, *quality, "notes_on_all_rows"], rows
+        rows.append([*row, group.whole_call_percent, "" if rows else notes])
+    return [*by, "currency", *_FIGURES, *quality, "whole_call_percent", "notes_on_all_rows"], rows

@@ -63,6 +63,13 @@ class Selection(NamedTuple):
         """Return whether a view by some columns is about suppliers, whose failed attempts then count."""
         return not {*columns, *self.filters}.isdisjoint(SIDES["supplier"])
 
+    def judged_side(self, columns: Collection[str]) -> str:
+        """Return the side that a view by some columns, or else its filters, is about; empty for both or neither."""
+        for names in (columns, self.filters):
+            if sides := [side for side in _DIRECTIONS if not {*names}.isdisjoint(SIDES[side])]:
+                return sides[0] if len(sides) == 1 else ""
+        return ""
+
     def is_summed(self, table: TrafficTable, columns: Collection[str], *, is_hourly: bool) -> bool:
         """Return whether the stored sums can give these calls by some columns."""
         needs_hours = is_hourly and bool(columns or self.filters)

@@ -30,6 +30,18 @@ KEPT_APART: Final = "day, is_failover, revenue_currency, cost_currency, mos_scal
 
 _IS_PAIRED: Final = "(revenue IS NOT NULL AND cost IS NOT NULL)"
 _IS_MEASURED: Final = "seconds > 0 AND mos_milli > 0"
+
+
+def _side_measures(side: str) -> dict[str, str]:
+    """Return how the MOS figures of one side differ from those of the whole call."""
+    is_known = f"({_IS_MEASURED} AND {side}_mos_milli IS NOT NULL)"
+    return {
+        f"{side}_rated": is_known,
+        f"{side}_gain_milli": f"if({is_known}, {side}_mos_milli - mos_milli, 0)",
+        f"{side}_cleared": f"{is_known} AND mos_milli < {POOR_MILLI} AND {side}_mos_milli >= {POOR_MILLI}",
+    }
+
+
 MEASURES: Final = {
     "attempts": "1",
     "answered": "seconds > 0",
@@ -50,6 +62,10 @@ MEASURES: Final = {
     "bad": f"{_IS_MEASURED} AND mos_milli < {POOR_MILLI}",
     "energy_mj": "energy_mj",
     "co2_ug": "co2_ug",
+    "server_mj": "coalesce(server_mj, 0)",
+    "failover_ms": "coalesce(customer_post_dial_ms - post_dial_ms, 0)",
+    **_side_measures("customer"),
+    **_side_measures("supplier"),
 }
 """What one call adds to each sum. A call is paired if both its sides have a price. The exceptions are counted
 rather than the rule, because zeros take no space."""

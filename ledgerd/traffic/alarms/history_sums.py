@@ -55,8 +55,9 @@ HISTORY_SUMS: Final = {
             count(*) FILTER (seconds > 0) AS answered, sum({AMOUNT})::BIGINT AS units
         FROM {{calls}} WHERE supplier != '' AND {IS_MOVED} IS NOT TRUE GROUP BY ALL""",
     "past_scores": f"""SELECT {_by(DAY_MS)}, supplier, destination, mos_scale, count(*) AS calls,
-            sum(mos_milli)::BIGINT AS total, sum(mos_milli::BIGINT * mos_milli)::BIGINT AS squares
-        FROM {{calls}} WHERE supplier != '' AND mos_milli > 0 GROUP BY ALL""",
+            sum(own_milli)::BIGINT AS total, sum(own_milli::BIGINT * own_milli)::BIGINT AS squares
+        FROM (SELECT *, coalesce(supplier_mos_milli, mos_milli) AS own_milli FROM {{calls}})
+        WHERE supplier != '' AND mos_milli > 0 GROUP BY ALL""",
     "past_hours": f"SELECT {_by(HOUR_MS)}, sum({_WEIGHT})::FLOAT AS calls FROM {{calls}} WHERE {IS_FED} GROUP BY ALL",
     "past_countries": f"""SELECT {_by(DAY_MS)}, customer, left(prefix, if(prefix LIKE '1%', 4, 3)) AS code,
             sum(weight)::FLOAT AS calls, sum(weight * sign(seconds))::FLOAT AS answered,
