@@ -106,6 +106,7 @@ class MediaSession:
 
     Attributes:
         late_s: the longest that this program came too late to send, because the machine had other work.
+        lose_every: every n-th RTP packet that it sends is lost on its way; 0 for none.
     """
 
     def __init__(self, port: int, rtp: asyncio.DatagramTransport, rtcp: asyncio.DatagramTransport, heard: Reception):
@@ -117,6 +118,7 @@ class MediaSession:
         self._task: asyncio.Task[None] | None = None
         self.packets_sent = 0
         self.late_s = 0.0
+        self.lose_every = 0
 
     @classmethod
     async def open(cls, port: int, *, drop_every: int = 0, place: Place = HERE) -> MediaSession:
@@ -150,7 +152,8 @@ class MediaSession:
         payload = b"\xd5" * SAMPLES_PER_PACKET
         while True:
             header = struct.pack("!BBHII", 0x80, PCMA, seq & 0xFFFF, stamp & 0xFFFFFFFF, self._ssrc)
-            self._rtp.sendto(header + payload, remote)
+            if not self.lose_every or seq % self.lose_every:
+                self._rtp.sendto(header + payload, remote)
             self.packets_sent += 1
             seq, stamp = seq + 1, stamp + SAMPLES_PER_PACKET
             now_s = time.monotonic()

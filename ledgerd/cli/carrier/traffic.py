@@ -79,12 +79,14 @@ def _print_report(report: dict[str, Any]) -> None:
         print_rows([{title: name, **_money_cells(each)} for name, each in named])
         for number, scale in enumerate(scales, 1):
             print_line(f"MOS {number}: {scale}")
+        if scales and report["mos_side"]:
+            print_line(f"The MOS is that of the {report['mos_side']}'s own side, except for the share of whole calls.")
     else:
         print_line("No calls match.")
     for method in report["energy"]:
-        print_line(
-            "Energy: {energy_wh:.1f} Wh by {method}, {boundary}, {grid_zone}, {intensity_table}".format(**method)
-        )
+        servers = "" if method["server_wh"] is None else ", of which your own servers {server_wh:.1f} Wh"
+        line = "Energy: {energy_wh:.1f} Wh by {method}, {boundary}, {grid_zone}, {intensity_table}, estimated" + servers
+        print_line(line.format(**method))
     if report["group_count"] > len(groups):
         print_line(f"Showing {len(groups):,} of {report['group_count']:,} groups; use --limit or --out for more.")
     for omission in report["left_out"]:
@@ -96,7 +98,7 @@ def _quality_cells(figures: dict[str, Any], scales: list[str]) -> dict[str, Any]
     cells = {"attempts": figures["attempts"]} | {title: figures[name] for title, name in names.items()}
     measured = {each["scale"]: f"{each['mean']:.2f} ({each['bad_percent']})" for each in figures["mos"]}
     cells |= {f"MOS {number} (bad %)": measured.get(scale) for number, scale in enumerate(scales, 1)}
-    return cells | {"no MOS %": figures["unmeasured_percent"]}
+    return cells | {"whole call %": figures["whole_call_percent"], "no MOS %": figures["unmeasured_percent"]}
 
 
 def _money_cells(figures: dict[str, Any]) -> dict[str, Any]:

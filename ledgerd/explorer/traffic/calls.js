@@ -44,6 +44,13 @@ addEventListener("hashchange", () => {
   if (!location.hash.includes("view=calls")) number = "";
 });
 
+/** Return the MOS of each side, unless both are that of the call. */
+function sideScores(call) {
+  const known = ["customer", "supplier"].filter((role) => call[role]?.mos);
+  if (!known.length) return second("whole call");
+  return known.some((role) => call[role].mos !== call.mos) ? known.map((role) => second(`${role} ${call[role].mos.toFixed(2)}`)) : null;
+}
+
 function callRow(call) {
   const partner = (side) => (side ? [side.partner, second([side.trunk, side.product].filter(Boolean).join(", ")),
     side.record ? second(h("a", { href: `chains/${side.chain}/#/record/${side.record}` }, "Record and receipt")) : null] : emptyCell());
@@ -52,6 +59,6 @@ function callRow(call) {
   return [[f.utcTime(call.start_ms), second(f.utcDay(call.start_ms))],
     [call.destination, second(call.callee ?? (call.prefix && `+${call.prefix}…`)), call.caller ? second(`from ${call.caller}`) : null],
     partner(call.customer), partner(call.supplier), [call.seconds ? `Answered, ${f.count(call.seconds)}\u00a0s` : failure, call.is_failover ? second("another route was tried") : null],
-    delay(call.post_dial_ms), call.mos ? h("span", { title: scaleName(call.mos_scale) }, call.mos.toFixed(2)) : emptyCell(),
+    delay(call.post_dial_ms), call.mos ? h("span", { title: scaleName(call.mos_scale) }, call.mos.toFixed(2), sideScores(call)) : emptyCell(),
     price(call.customer), price(call.supplier), call.energy_wh ? energy(call.energy_wh) : emptyCell()];
 }

@@ -114,7 +114,13 @@ def check_figures(shown, attempts):
     assert shown["ner_percent"] == round(
         100 * sum(call.sip_code not in {404, 503} for call in attempts) / len(attempts), 1
     )
-    assert shown["post_dial_ms"] == round(sum(int(call.call_id[:3], 16) for call in attempts) / len(attempts), 1)
+    delays_ms = [
+        delay_ms
+        for call in attempts
+        for delay_ms in [int(call.call_id[:3], 16)]
+        if call.talk_ms or (call.sip_code not in {404, 503} and call.ring_ms >= delay_ms + 100)
+    ]
+    assert shown["post_dial_ms"] == (round(sum(delays_ms) / len(delays_ms), 1) if delays_ms else None)
     revenue, cost = (sum(in_euros(call, getattr(call, role)) for call in answered) for role in ("customer", "supplier"))
     for name, amount in (("revenue", revenue), ("cost", cost), ("margin", revenue - cost)):
         assert abs(Decimal(shown[name] or 0) - amount) <= Decimal("0.0051"), name

@@ -47,7 +47,9 @@ class Peer(Endpoint):
             self.respond(request, 200)
 
     def respond(self, request: Message, code: int) -> None:
-        self.send(reply(request, code, "Status", tag=str(self.port), contact=self.contact))
+        response = reply(request, code, "Status", tag=str(self.port), contact=self.contact)
+        response.headers += [("Reason", "Q.850;cause=34")] if code == 503 else []
+        self.send(response)
 
     async def expect(self, dialog: Dialog, start: str) -> Message:
         def matches() -> list[Message]:
@@ -186,6 +188,9 @@ async def check_attempts(carrier: Carrier, caller: str, codes: list[int], record
         assert cdr["ruri"].startswith(f"sip:{9901 + index}{NUMBER}@")
         assert cdr.get("src_port") == (None if call.is_attempt else str(carrier.customer.port))
         assert not cdr.get("pdd_ms") if codes[index] == SILENT else int(cdr["pdd_ms"]) >= 100
+    if carrier.platform != "opensips" and caller == "serial" and SILENT not in codes:
+        assert calls[outcome].caller_post_dial_ms >= sum(call.post_dial_ms for call in calls)
+        assert [call.q850_cause for call in calls if call.is_attempt] == [34] * (len(codes) - 1)
 
 
 async def test_failovers_timeouts_and_forks_report_every_attempt(carrier: Carrier) -> None:
