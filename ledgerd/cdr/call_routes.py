@@ -73,7 +73,7 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """If the called number is ported, where the recorded CDR has its LRN; see ``ledgerd.cdr.ported_numbers``."""
     leg: Leg | None = None
     """The leg that the trunks at both ends show, unless the CDR names one. It is part of the record's key, so a call
-    keeps it once it has been delivered. None: the carrier's default."""
+    keeps it once it has been delivered. None: the carrier's default, as in release 1.3."""
     mos_gain_milli: int | None = None
     """By how much the MOS x 1000 of this side exceeds the record's; None if only that of the whole call is known. It is
     set on delivery."""
@@ -181,15 +181,15 @@ def decide_routes(
     )
 
 
-def leg_by_trunks(routes: Sequence[CallRoute], *, is_open: bool) -> Leg | None:
-    """Return the leg of a call with these partners; None if it is originating, or its trunks do not show it.
+def leg_by_trunks(routes: Sequence[CallRoute], *, is_open: bool) -> Leg:
+    """Return the leg of a call with these partners; originating unless its trunks show another.
 
     is_open: the trunk at one end of the call is unknown, so it may have a further partner.
     """
     sources = {route.source for route in routes}
     if sources == {FROM_PARTNER, TO_PARTNER}:
         return Leg.TRANSIT
-    return Leg.TERMINATING if sources == {FROM_PARTNER} and not is_open else None
+    return Leg.TERMINATING if sources == {FROM_PARTNER} and not is_open else Leg.ORIGINATING
 
 
 def slip_for_corrected(encoded: bytes, document: bytes, corrected: bytes) -> bytes:
