@@ -5,9 +5,10 @@ Source: docs/start/two-carriers.md, "The carrier's directory".
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import tomlkit
@@ -37,8 +38,11 @@ _COMMENTS: Final = {
 }
 
 
-def create_carrier(path: Path, settings: CarrierSettings) -> Carrier:
-    """Create a carrier in a new or empty directory. Raises ConfigError, or StoreError if the disk fails."""
+def create_carrier(path: Path, settings: CarrierSettings, *, energy: Mapping[str, Any] | None = None) -> Carrier:
+    """Create a carrier in a new or empty directory. Raises ConfigError, or StoreError if the disk fails.
+
+    energy: the table ``[energy]`` of its ``agent.toml``.
+    """
     make_private_directory(path)
     carrier, mark = Carrier(path, settings), path / INCOMPLETE_MARK
     try:
@@ -53,6 +57,9 @@ def create_carrier(path: Path, settings: CarrierSettings) -> Carrier:
             path.chmod(0o700)
             for folder in (carrier.chains_path, carrier.invitations_path):
                 make_private_directory(folder)
+            carrier.agent_config.unlink(missing_ok=True)
+            if energy:
+                replace_file(carrier.agent_config, tomlkit.dumps({"energy": energy}).encode())
             for file, data in _initial_files(carrier).items():
                 replace_file(file, data)
             mark.unlink()

@@ -263,6 +263,7 @@ class Carrier:
         self.books = path / "books.log"
         self.activity = path / "activity.jsonl"
         self.exchange_rates = path / "exchange-rates.json"
+        self.metered_energy = path / "metered-energy.json"
         self.traffic = path / TRAFFIC_DATABASE
         self.last_run = path / "last-run"
         self.alarms = path / "alarms.json"

@@ -94,6 +94,8 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     unassigned_left_ms: int | None = None
     """For how long assigning a trunk can still deliver the oldest call that has no partner's trunk."""
     tasks: list[ServiceTask] = []
+    has_country: bool = True
+    """False until the site's country is set. Calls are recorded without energy until then."""
     disk: DiskUsage | None = None
     """The usage of the whole directory; None until it is measured."""
     workers: list[WorkerStatus] = msgspec.field(default_factory=list)

@@ -56,6 +56,7 @@ from ledgerd.carrier_service.rate_review.routes import RATE_REVIEW_ROUTES
 from ledgerd.carrier_service.reconcile import Scope, reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.status import collect_metrics, service_status
+from ledgerd.carrier_service.traffic.energy_routes import ENERGY_ROUTES
 from ledgerd.carrier_service.traffic.exchange_routes import EXCHANGE_ROUTES
 from ledgerd.carrier_service.traffic.routes import TRAFFIC_ROUTES
 from ledgerd.carrier_service.transit_routes import TRANSIT_ROUTES
@@ -289,6 +290,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *RATE_REVIEW_ROUTES,
     *TRAFFIC_ROUTES,
     *EXCHANGE_ROUTES,
+    *ENERGY_ROUTES,
     *TRANSIT_ROUTES,
     *ERASURE_ROUTES,
     Route(

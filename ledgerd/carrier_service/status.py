@@ -96,6 +96,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         ),
         problems=problems,
         tasks=_service_tasks(service, time_ms),
+        has_country=bool(service.platform.energy),
         unassigned_left_ms=None if deadline_ms is None else deadline_ms - time_ms,
         disk=service.disk.usage if service.disk is not None else None,
     )

@@ -1,7 +1,7 @@
 """Default power and network figures for energy calculations, by device class and grid zone.
 
-Each figure has a year and a source; docs/reference/energy.md lists them. All can be replaced by measured values. There
-is no default for servers, because no published figure applies to other operators' servers.
+Each figure has a year and a source; docs/reference/energy.md lists them. All can be replaced by measured values. No
+published figure applies to other operators' servers, so ``SITE_ASSUMPTIONS`` has a round one.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 from ledger.cdr import DeviceClass, EnergyBoundary, EnergyMethod
 from ledger.errors import ConfigError
 from ledger.models import carbon
+from ledger.models.tables import INTENSITY_MG_PER_KWH, NETWORK_FACTORS
+from ledgerd.cdr.energy_profile import EnergyProfile
 
 _BOAVIZTA: Final = "Boavizta API 2.5.0, archetype of user terminals: average"
 _ENERGY_STAR: Final = "ENERGY STAR telephony 3.0: base allowance, partial-on"
@@ -24,6 +26,18 @@ SERVER_MW_DEFAULT: Final = 0
 PUE_MILLI_DEFAULT: Final = 2_000
 """Power usage effectiveness of a standard data centre, as The Green Grid classifies them. It applies only to servers.
 """
+
+SITE_ASSUMPTIONS: Final[Mapping[str, str | int]] = {
+    "device_class": "smartphone",
+    "network_method": "power_attributed",
+    "boundary": "core",
+    "server_mw": 100,
+    "pue_milli": PUE_MILLI_DEFAULT,
+}
+"""The table ``[energy]`` of a carrier that has only named its country. Each part depends on the duration, so calls
+without packet counters have it too. The servers' share is that of a 200 W machine with 2,000 calls."""
+SITE_BASIS: Final = "lifecycle"
+"""The carbon basis of a carrier's own chain."""
 
 
 class DeviceDefault(NamedTuple):
@@ -88,6 +102,32 @@ def find_intensity_table(grid_zone: str, carbon_basis: str, pinned: Container[st
     """
     tables = [each for each in TABLES_BY_BASIS.get(carbon_basis, ()) if pinned is None or each in pinned]
     return next((each for each in tables if carbon.intensity_mg_per_kwh(each, grid_zone) is not None), None)
+
+
+def site_zones() -> list[str]:
+    """Return the countries and states whose carbon intensity is known."""
+    return sorted({zone for table, zone in INTENSITY_MG_PER_KWH if table in TABLES_BY_BASIS[SITE_BASIS]})
+
+
+def describe_assumptions(profile: EnergyProfile) -> list[str]:
+    """Return a sentence on each input of a call's energy and CO2e."""
+    factor = NETWORK_FACTORS[profile.network_method, profile.boundary]
+    network = [
+        f"{factor.base_mw / 1000:g} W per call" if factor.base_mw else "",
+        f"{factor.nj_per_bit / 1000:g} W per Mbit/s" if factor.nj_per_bit else "",
+        f"{factor.mwh_per_gb / 1000:g} Wh per GB" if factor.mwh_per_gb else "",
+    ]
+    method = f"{profile.network_method.name}, {profile.boundary.name}".lower()
+    device = (
+        f"one {profile.device_class.name.lower()} at {profile.device_mw / 1000:g} W" if profile.device_mw else "none"
+    )
+    grams = (carbon.intensity_mg_per_kwh(profile.intensity_table, profile.grid_zone) or 0) / 1000
+    return [
+        f"Own servers: {profile.server_mw / 1000:g} W per call, with a PUE of {profile.pue_milli / 1000:g}.",
+        f"Network: {' plus '.join(filter(None, network))} ({method}).",
+        f"Device: {device}.",
+        f"Grid, for all three: {profile.grid_zone}, {grams:.0f} g CO2e per kWh ({profile.intensity_table}).",
+    ]
 
 
 def zone_or_country(grid_zone: str, carbon_basis: str, pinned: Container[str] | None = None) -> str:

@@ -63,7 +63,7 @@ class LedgerctlCommands(Program):
             "mos": ("ctl.mos:mos", "Calculate the MOS of a call from delay, jitter and loss."),
             "energy": (
                 "ctl.energy:energy_app",
-                "Show call energy estimates, and compare locations by emissions.",
+                "Report the energy of calls, and compare locations by emissions.",
             ),
             "erase": ("carrier.erase:erase", "Erase a person from all your chains, and verify the result."),
             "erasures": ("ctl.erasures:erasures", "Show which private fields members have erased."),

@@ -14,12 +14,17 @@ import msgspec
 from ledger.cdr import DeviceClass, EnergyBoundary, EnergyMethod
 from ledger.errors import ConfigError
 from ledger.genesis import RuleSetPin
+from ledger.models.carbon import intensity_mg_per_kwh
+from ledger.texts import Setting
 from ledgerd.cdr.energy_defaults import (
     DEVICES,
     PUE_MILLI_DEFAULT,
     SERVER_MW_DEFAULT,
+    SITE_ASSUMPTIONS,
+    SITE_BASIS,
     carbon_table_of,
     phone_power_mw,
+    site_zones,
     zone_or_country,
 )
 from ledgerd.cdr.energy_profile import EnergyProfile
@@ -49,6 +54,19 @@ def _parse_name(kind: type[E], name: str, *, where: str) -> E:
     if name not in members:
         raise ConfigError("unknown value", where=where, expected=", ".join(members), actual=name)
     return members[name]
+
+
+def energy_in_country(table: Mapping[str, Any], country: str, *, where: str | Setting) -> dict[str, Any]:
+    """Return a section ``[energy]`` for a country; an empty one gets the default assumptions. Raises ConfigError."""
+    zone = country.strip().upper()
+    if zone not in site_zones():
+        expected = "an ISO code such as GB or DE, or a US state such as US-CA"
+        raise ConfigError("no carbon intensity for this country", where=where, expected=expected, actual=country[:40])
+    energy = {**(table or SITE_ASSUMPTIONS), "grid_zone": zone}
+    if intensity_mg_per_kwh(str(energy.get("intensity_table")), zone) is None:
+        energy.pop("intensity_table", None)
+    parse_energy_profile(energy, carbon_basis=SITE_BASIS)
+    return energy
 
 
 def parse_energy_profile(

@@ -18,11 +18,12 @@ import { mountPartners } from "./settlement/partners.js";
 import { mountReconciliation } from "./settlement/reconciliation.js";
 import { mountTrunks } from "./settlement/trunks.js";
 import { mountTeam } from "./team/team.js";
+import { mountEnergy } from "./traffic/energy.js";
 import { mountExchangeRates } from "./traffic/exchange_rates.js";
 import { mountTraffic } from "./traffic/traffic.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["traffic", "Traffic"], ["transit", "Traffic"], ["exchange-rates", "Exchange rates"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["import", "Import"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Partner settings"]]);
+const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["traffic", "Traffic"], ["transit", "Traffic"], ["exchange-rates", "Exchange rates"], ["energy", "Energy"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["import", "Import"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Partner settings"]]);
 
 /** @param {string} selector @returns {any} */
 const element = (selector) => document.querySelector(selector);
@@ -61,6 +62,7 @@ async function show() {
     else if (title === "Invite or join") mountInvitations(page, mayEdit, signal);
     else if (title === "Reconciliation") await mountReconciliation(page, status, signal);
     else if (title === "Traffic") await mountTraffic(page, parseHash(location.hash).query, signal);
+    else if (title === "Energy") await mountEnergy(page, { month: parseHash(location.hash).query.month, mayEdit });
     else if (title === "Exchange rates") await mountExchangeRates(page, { currency: parseHash(location.hash).query.currency, mayEdit });
     else if (partner && ["Rates", "Add partner"].includes(title)) await mountPartnerRates(page, { partner, mayEdit });
     else if (partner && title === "Partner settings") await mountPartnerSettings(page, { partner, mayEdit });

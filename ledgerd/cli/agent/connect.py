@@ -28,6 +28,7 @@ from ledgerd.agent.discovery.source_finder import (
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.location import is_in_use
+from ledgerd.carrier.site_energy import check_on_chains
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.mapping.adapter import EXPORT
@@ -52,8 +53,10 @@ from ledgerd.cli.agent.config_writer import (
 from ledgerd.cli.agent.export_options import ExportOptions
 from ledgerd.cli.agent.implied_zone import find_implied_zone, is_in_other_zone, offset_name
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.energy_assumptions import SITE_COUNTRY_HELP, print_assumptions
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_line
+from ledgerd.config.energy_options import energy_in_country
 from ledgerd.config.options import AgentConfig, load_agent_config, parse_address, read_toml
 from ledgerd.runtime.clock import format_time
 from ledgerd.runtime.file_owner import keep_owner
@@ -92,11 +95,12 @@ def connect(
     yes: Annotated[bool, typer.Option("--yes", help="Overwrite the configuration file without asking.")] = False,
     home: Home = None,
     *,
+    site_country: Annotated[str, typer.Option(metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
     exports: ExportOptions,
 ) -> None:
     """Locate a platform's CDRs, preview the first ten as records, and write the agent configuration.
 
-    Example: ledger-agent connect /var/log/asterisk/cdr-csv/Master.csv --region GB
+    Example: ledger-agent connect /var/log/asterisk/cdr-csv/Master.csv --region GB --site-country GB
 
     Nothing is sent, and the platform is not modified.
     """
@@ -106,9 +110,9 @@ def connect(
     parse_zone(zone, "--timezone")
     found = _apply_options(find_call_source(place or _find_platform_config(), zone), source, senders)
     print_line(f"found {found.found}")
-    settings: dict[str, Any] = read_toml(config) if config.exists() else {}
-    settings |= {"region": region} if region else {}
-    settings |= {"kafka_config": str(kafka_config.absolute())} if kafka_config else {}
+    settings = _read_settings(config, region=region, country=site_country, kafka_config=kafka_config)
+    if site_country and is_service:
+        check_on_chains(Carrier.open(home), settings["energy"], where="--site-country")
     answers = exports.answers()
     sample = None if answers else _read_known_sample(found, settings, zone, wait, replaces_zones=bool(timezone))
     sample = sample or _read_export(found, settings, answers | ({"timezone": zone} if timezone else {}), config)
@@ -126,7 +130,21 @@ def connect(
         if sample.profile is not None:
             save_profile(*sample.profile)
         save_config(config, settings, password_file, found.password)
+    if site_country:
+        print_assumptions(settings["energy"])
+    elif "energy" not in settings:
+        print_line("- energy: calls will have no energy or CO2e. Specify your servers' country, e.g. --site-country GB")
     _print_next_step(config, settings, is_service=is_service)
+
+
+def _read_settings(config: Path, *, region: str, country: str, kafka_config: Path | None) -> dict[str, Any]:
+    """Return the present settings with the options that were given. Raises ConfigError."""
+    settings: dict[str, Any] = read_toml(config) if config.exists() else {}
+    settings |= {"region": region} if region else {}
+    settings |= {"kafka_config": str(kafka_config.absolute())} if kafka_config else {}
+    if country:
+        settings["energy"] = energy_in_country(settings.get("energy", {}), country, where="--site-country")
+    return settings
 
 
 def _confirm_update(config: Path) -> None:

@@ -14,6 +14,8 @@ from ledgerd.carrier.endpoint import DEFAULT_PORT, parse_endpoint
 from ledgerd.carrier.location import HOME_VARIABLE, home_path
 from ledgerd.cli.carrier.pairing import check_member_name
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.energy_assumptions import SITE_COUNTRY_HELP, print_assumptions
+from ledgerd.config.energy_options import energy_in_country
 from ledgerd.config.options import parse_address
 
 
@@ -41,10 +43,12 @@ def init(
         str, typer.Option(metavar="HOST:PORT", help="Address to which your platform posts CDRs.")
     ] = "127.0.0.1:8090",
     home: Home = None,
+    *,
+    country: Annotated[str, typer.Option("--country", "--site-country", metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
 ) -> None:
     """Create your carrier's keys, TLS certificate, tokens and configuration in one directory.
 
-    Example: ledgerctl init alpha --endpoint ledger.alpha.example
+    Example: ledgerctl init alpha --country GB --endpoint ledger.alpha.example
     """
     check_member_name(name, where="NAME")
     endpoint = parse_endpoint(endpoint, where="--endpoint") if endpoint else ""
@@ -52,7 +56,8 @@ def init(
     for option, address in {"--listen": listen, "--api": api, "--agent-listen": agent_listen}.items():
         parse_address(address, where=option)
     settings = CarrierSettings(name=name, endpoint=endpoint, listen=listen, api=api, agent_listen=agent_listen)
-    carrier = create_carrier(home_path(home), settings)
+    energy = energy_in_country({}, country, where="--country") if country else {}
+    carrier = create_carrier(home_path(home), settings, energy=energy)
     reach = (
         f"Partners connect to {endpoint}: open that port in your firewall."
         if endpoint
@@ -65,8 +70,13 @@ def init(
         f"Created the carrier {name} in {carrier.path}.\n{reach}\n\nTake this file offline once your first "
         f"agreement is signed: {carrier.govern_key}\nIt is your governance key and cannot be recovered. "
         f"You will be told when a command needs it.\n\nWeb page: {carrier.api_url} (sign in with the token "
-        f"in {carrier.admin_token})\n\nNext, start the service:"
+        f"in {carrier.admin_token})\n"
     )
+    if energy:
+        print_assumptions(energy)
+    else:
+        typer.echo("Calls have no energy or CO2e until you set your country on that page, before you load any.")
+    typer.echo("\nNext, start the service:")
     if carrier.path != home_path():
         typer.echo(f"  export {HOME_VARIABLE}={shlex.quote(str(carrier.path))}")
     typer.echo("  ledgerd serve")

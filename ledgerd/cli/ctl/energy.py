@@ -29,10 +29,11 @@ from ledgerd.cdr.energy_of_conferences import conference_energy
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import Json, warn_unused_options
 from ledgerd.cli.common.output import print_json, print_line, print_rows
+from ledgerd.cli.ctl.site_energy import country, metered, report
 
-energy_app = command_group(
-    "Show how call energy is estimated, and compare locations by carbon emissions. Does not require a node."
-)
+energy_app = command_group("Set your country, report energy by customer, and compare locations by carbon emissions.")
+for _command in (country, report, metered):
+    energy_app.command()(_command)
 
 
 class _Unit(NamedTuple):

@@ -7,7 +7,7 @@ import { h, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { isAboutToken } from "../lib/sign_in.js";
 import { accountOrder } from "../money/account_order.js";
-import { firstSteps } from "../money/first_steps.js";
+import { COUNTRY_TASK, firstSteps } from "../money/first_steps.js";
 import { ALARMS_PATH, alarmTasks } from "../money/alarms.js";
 import { COLUMNS, balanceCell, dayCharts, missingBanners, moneyTask, partnerCells, totalTiles } from "../money/positions.js";
 import { taskList } from "../money/task_groups.js";
@@ -138,8 +138,10 @@ function overview(status, { books, reconciled, rejected, alarms, money, isCurren
   const running = status.chains.filter((chain) => chain.state === "running" && chain.partners.length);
   const offers = new Map(running.flatMap((chain) => openOffers(chain, books.get(chain.name))));
   const amounts = money?.totals ? money : null;
+  const steps = firstSteps(status, amounts, lacksChecks);
   const tasks = byStake(withOneProposal([...alarms, ...(amounts?.tasks ?? []).map(moneyTask),
     ...status.chains.flatMap((chain) => chainTasks(chain, running.includes(chain) && books.get(chain.name), status.member)), ...trunkTasks(status), ...status.tasks.map(serviceTask),
+    ...(status.has_country || steps ? [] : [{ kind: "Energy", ...COUNTRY_TASK }]),
     ...rejected ?? [], ...callTasks(reconciled, status).filter((task) => !rejected || task.kind !== "Rejected")], offers));
   const isLoading = !reconciled || running.some((chain) => !books.has(chain.name));
   return [
@@ -148,7 +150,7 @@ function overview(status, { books, reconciled, rejected, alarms, money, isCurren
     money?.error ? h("p", { class: "banner warn", role: "alert" }, `The amounts could not be loaded. ${money.error}`) : null,
     !money || amounts?.loading.length ? h("p", { class: "banner", role: "status" }, "The amounts are still being added up.") : null,
     amounts ? [missingBanners(amounts.problems), totalTiles(amounts)] : null,
-    firstSteps(status, amounts, lacksChecks),
+    steps,
     section("Needs action", muted(isLoading ? "Loading…" : !isCurrent ? "Updating…" : tasks.length ? f.plural(tasks.length, "item") : ""),
       tasks.length ? taskList(tasks) : !isLoading && isCurrent && h("p", { class: "empty-note" }, "No action is needed.")),
   ];

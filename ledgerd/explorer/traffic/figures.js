@@ -2,18 +2,14 @@
 
 import { fetchFile, fetchJson, queryString } from "../lib/api.js";
 import { choiceLinks, downloadButton, emptyCell, muted, tile } from "../lib/components.js";
-import { h } from "../lib/dom.js";
+import { h, link } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { listing, minutes, section } from "../settlement/parts.js";
+import { methodTable } from "./energy_methods.js";
 import { amount, changed, delay, DIMENSIONS, energy, mass, NONE, omissionBanner, percent, scaleName, second, selectionOf } from "./parts.js";
 import { seriesCharts } from "./series.js";
 
 const GROUPINGS = { ...DIMENSIONS, day: "Day" };
-const METHODS = {
-  average_kwh_gb: "Average energy per gigabyte", power_marginal: "Additional power that a call causes",
-  power_attributed: "Share of the network's total power", metered: "Metered",
-};
-const BOUNDARIES = { core: "Core", core_access: "Core and access", core_access_cpe: "Core, access and customer's router", mobile: "Mobile" };
 
 /** Return the grouping that says most about calls with these filters; undefined if only single calls are left. */
 const nextGrouping = (query) => ["destination", "supplier", "customer"].find((name) => !query[name] && !query[`${name}_trunk`]);
@@ -34,11 +30,12 @@ export async function figuresView(query, signal) {
       h("p", { class: "note" }, report.group_count > report.groups.length ? `Showing ${report.groups.length} of ${f.count(report.group_count)} rows; the downloads have all. ` : "",
         `Amounts are in ${report.currency}, from your own records, before disputes and notes. `,
         report.counts_failovers ? "Attempts include those that failed before another route was tried. " : "",
-        "ASR is the share of answered attempts; NER adds those that were busy, unanswered or declined. ACD is the average duration, PDD the post-dial delay. A MOS below 3.6 is bad.")),
+        "ASR is the share of answered attempts; NER adds those that were busy, unanswered or declined. ACD is the average duration, PDD the post-dial delay. A MOS below 3.6 is bad. ",
+        report.mos_side ? `The MOS is that of the ${report.mos_side}'s own side of your relay. “Whole call” marks calls whose records do not show the side.` : "The MOS is that of the whole call, in its worse direction.")),
     energySection(report)];
 }
 
-function totals({ total, currency, energy: methods }) {
+function totals({ total, currency, energy: methods, mos_side: side }) {
   const withoutEnergy = total.answered - methods.reduce((sum, each) => sum + each.answered, 0);
   const energyGap = withoutEnergy ? `; excludes ${f.count(withoutEnergy)} of ${f.count(total.answered)} answered calls` : "";
   const partly = total.lacks_exchange_rate ? "incomplete: exchange rates are missing" : null;
@@ -46,16 +43,17 @@ function totals({ total, currency, energy: methods }) {
   const [main, ...otherScales] = total.mos;
   return h("section", { class: "tiles", "aria-label": "Totals" },
     tile("Attempts", f.count(total.attempts), `ASR ${percent(total.asr_percent)}, NER ${percent(total.ner_percent)}, ${minutes(total.seconds)} minutes`),
-    tile("MOS", main?.mean.toFixed(2) ?? "–", [main ? `${scaleName(main.scale)}: ${percent(main.bad_percent)} bad. ` : "",
-      otherScales.map((each) => `${scaleName(each.scale)}: ${each.mean.toFixed(2)}. `), `${percent(total.unmeasured_percent)} unmeasured`]),
-    tile("Energy", total.energy_wh ? energy(total.energy_wh) : "–", total.energy_wh ? `${mass(total.co2e_g)} CO₂e${energyGap}` : "not recorded"),
+    tile(side ? `MOS, ${side}s' side` : "MOS", main?.mean.toFixed(2) ?? "–", [main ? `${scaleName(main.scale)}: ${percent(main.bad_percent)} bad. ` : "",
+      otherScales.map((each) => `${scaleName(each.scale)}: ${each.mean.toFixed(2)}. `), side && total.whole_call_percent ? `${percent(total.whole_call_percent)} whole call, ` : "",
+      `${percent(total.unmeasured_percent)} unmeasured`]),
+    tile("Energy, estimated", total.energy_wh ? energy(total.energy_wh) : "–", total.energy_wh ? `${mass(total.co2e_g)} CO₂e${energyGap}` : "not recorded"),
     tile("Revenue", tileAmount(total.revenue, currency), perMinute(total.revenue_per_minute)),
     tile("Cost", tileAmount(total.cost, currency), perMinute(total.cost_per_minute)),
     tile("Margin", tileAmount(total.margin, currency), total.calls_without_margin
       ? `excludes ${f.count(total.calls_without_margin)} of ${f.plural(total.answered, "answered call")}` : `${percent(total.margin_percent)} of revenue`));
 }
 
-function groupTable({ groups, total }, query) {
+function groupTable({ groups, total, mos_side: side }, query) {
   const column = (title, name, first = `-${name}`, kind = "n") => {
     const order = { [name]: "ascending", [`-${name}`]: "descending" }[query.sort] ?? null;
     return [title, kind, { order, href: changed(query, { sort: { ascending: `-${name}`, descending: name }[order] ?? first }) }];
@@ -63,10 +61,10 @@ function groupTable({ groups, total }, query) {
   const columns = [column(GROUPINGS[query.by], "name", "name", "long"), column("Attempts", "attempts"), column("ASR", "asr"), column("NER", "ner"),
     column("ACD", "acd"), column("PDD", "post_dial"), column("MOS", "bad"), column("Revenue", "revenue"), column("Cost", "cost"),
     column("Cost/min", "cost_per_minute", "cost_per_minute"), column("Margin", "margin", "margin"), column("Energy", "energy")];
-  return listing("Figures by group", columns, groups.map((group) => groupRow(group, query, total.mos.length > 1)), "");
+  return listing("Figures by group", columns, groups.map((group) => groupRow(group, query, total.mos.length > 1, side)), "");
 }
 
-function groupRow(group, query, namesScales) {
+function groupRow(group, query, namesScales, side) {
   const value = group.key[query.by];
   const narrowed = { ...query, by: "", sort: "", ...(query.by === "day" ? { from: value, until: value } : { [query.by]: value || NONE }) };
   const name = value || muted(query.by.endsWith("product") ? "default" : "none");
@@ -75,6 +73,7 @@ function groupRow(group, query, namesScales) {
     [h("a", { href: changed(narrowed, { view: "calls" }), title: "List these calls" }, f.count(group.attempts)), second(`${minutes(group.seconds)} min`)],
     percent(group.asr_percent), percent(group.ner_percent), group.acd_seconds === null ? emptyCell() : `${Math.round(group.acd_seconds)}\u00a0s`, delay(group.post_dial_ms),
     [group.mos.length ? group.mos.map((each) => [each.mean.toFixed(2), namesScales ? second(scaleName(each.scale)) : null, second(`${percent(each.bad_percent)} bad`)]) : emptyCell(),
+      side && group.whole_call_percent ? second(`${percent(group.whole_call_percent)} whole call`) : null,
       group.unmeasured_percent && group.mos.length ? second(`${percent(group.unmeasured_percent)} unmeasured`) : null],
     amount(group.revenue), amount(group.cost), group.cost_per_minute ?? emptyCell(),
     [amount(group.margin), excluded ? h("span", { class: "second warn" }, excluded) : group.margin_percent !== null && second(percent(group.margin_percent))],
@@ -82,11 +81,8 @@ function groupRow(group, query, namesScales) {
 }
 
 function energySection({ energy: methods, left_out: omissions }) {
-  const columns = [["Method for the network", "long"], ["Network"], ["Grid"], ["Carbon intensities"], ["Answered calls", "n"], ["Energy", "n"], ["CO₂e", "n"]];
-  const rows = methods.map((each) => [METHODS[each.method] ?? each.method, BOUNDARIES[each.boundary] ?? each.boundary, each.grid_zone,
-    each.intensity_table, f.count(each.answered), energy(each.energy_wh), mass(each.co2e_g)]);
-  return section("Energy by method", null, listing("Energy and CO₂e", columns, rows, "These calls were recorded without energy. An operator can add an [energy] section to agent.toml."),
-    rows.length ? h("p", { class: "note" }, "Devices, network and servers; a transit call counts once. ", omissions.find(({ kind }) => kind === "energy")?.text) : null);
+  return section("Energy by method", link("energy", "Monthly report and assumptions"), methodTable(methods),
+    methods.length ? h("p", { class: "note" }, "All energy and CO₂e on this page are estimates; a transit call counts once. ", omissions.find(({ kind }) => kind === "energy")?.text) : null);
 }
 
 /** In a narrow tile, the currency moves to the next line instead of being split. */

@@ -62,3 +62,21 @@ async def test_tasks_are_grouped_and_accounts_are_searched_and_sorted(alpha, pag
     await page.get_by_label("Filter assigned trunks").fill("2.177")
     await expect(rows).to_have_text(["partner-177"])
     await page.unroute_all(behavior="ignoreErrors")
+
+
+async def test_the_first_step_sets_the_country_and_a_meter_reading_is_shown(alpha, page, faults):
+    analyst = Analyst(page)
+    await page.goto(alpha.carrier.api_url)
+    await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
+    await analyst.press("Sign in")
+    await page.get_by_role("link", name="Set the country").click()
+    faults[:] = [fault for fault in faults if "401" not in fault]
+    await page.get_by_role("combobox", name="Country").select_option(label="Norway")
+    await analyst.press("Save the country")
+    await analyst.sees("The country was saved", "NO, 28 g CO2e per kWh")
+    await page.get_by_label("Kilowatt-hours").fill("1000")
+    await analyst.press("Save the reading")
+    await analyst.sees("28.1\xa0kg CO₂e", "the month has no minutes")
+    await page.get_by_role("link", name="Partners", exact=True).click()
+    await analyst.sees("Load your calls")
+    await expect(page.get_by_role("link", name="Set the country")).to_have_count(0)

@@ -255,3 +255,5 @@ def test_the_call_from_the_readmes_program_is_billed(machines):
     command, balance = re.search(r"`(ledger-settle account beta)` shows `(.*?)`", readme).groups()
     assert balance == "alpha pays beta 0.85 EUR"  # ten minutes at 0.085 EUR
     wait_for(lambda: balance in alpha.run_when_in_step(command), alpha.everything)
+    mos, wh, grams = re.search(r"MOS of (\S+) and .* (\S+) Wh and (\S+) g CO2e", readme).groups()
+    assert re.search(rf"(?s)total .* {mos} .*total .* {wh} +{grams}\n", alpha.run("ledgerctl traffic"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -41,6 +42,9 @@ def test_a_record_is_final_on_each_of_three_nodes(terminal: Terminal) -> None:
     for port in ("8080", "8081", "8082"):
         shown = records.replace("8082", port)
         wait_until(f"the record is final at port {port}", lambda shown=shown: "  alpha  " in terminal.type(shown))
+    (record,) = json.loads(terminal.type(f"{records} --json"))["records"]
+    assert record["mos_milli"] == 4_300
+    assert record["co2_ug"] > 0
     verdict = terminal.type(audit)
     assert re.search(r"^OK: \d+ blocks?, .*\b1 record", verdict, re.MULTILINE), verdict
 

@@ -1,0 +1,20 @@
+"""What commands print about the site's country and the energy of calls."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from ledgerd.cdr.energy_defaults import SITE_BASIS, describe_assumptions
+from ledgerd.cli.common.output import print_line
+from ledgerd.config.energy_options import parse_energy_profile
+
+SITE_COUNTRY_HELP: Final = "Country of your servers, e.g. DE or US-CA. Without it, calls have no energy or CO2e."
+
+
+def print_assumptions(energy: Mapping[str, Any]) -> None:
+    """Print how calls are estimated with a table ``[energy]``."""
+    if (profile := parse_energy_profile(energy, carbon_basis=SITE_BASIS)) is not None:
+        print_line("The energy and CO2e of new calls are estimated as follows:")
+        for assumption in describe_assumptions(profile):
+            print_line(f"- {assumption}")

@@ -1,0 +1,84 @@
+"""The commands of ``ledgerctl energy`` that concern a carrier: its country, meter readings and monthly report.
+
+Source: docs/reference/energy.md.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any, Final
+from urllib.parse import urlencode
+
+import msgspec
+import typer
+
+from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.site_energy import set_country
+from ledgerd.cli.common.books_client import connect, save_export
+from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.energy_assumptions import print_assumptions
+from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
+from ledgerd.runtime.file_owner import keep_owner
+
+_PARTS: Final = {
+    "own_servers_metered": "Own servers, metered and allocated by minutes",
+    "own_servers": "Own servers, estimated",
+    "networks_and_devices": "Networks and devices, estimated",
+    "undivided": "Both together in calls of release 1.3, estimated",
+}
+
+
+def country(
+    code: Annotated[str, typer.Argument(help="Country of your servers, e.g. DE, or a US state, e.g. US-CA.")],
+    home: Home = None,
+) -> None:
+    """Set your site's country, so that new calls are recorded with energy and CO2e."""
+    carrier = Carrier.open(home)
+    with keep_owner(carrier.path):
+        print_assumptions(set_country(carrier, code, where="CODE"))
+    print_line("A running service applies this within a few seconds.")
+
+
+def metered(
+    month: Annotated[str, typer.Argument(help="Such as 2027-01.")],
+    kwh: Annotated[str, typer.Argument(help="Kilowatt-hours, including cooling; an empty string removes the reading.")],
+    home: Home = None,
+) -> None:
+    """Enter the electricity that your own servers used in a month."""
+    _print_report(connect(home).post("/v1/energy/metered", msgspec.json.encode({"month": month, "kwh": kwh})))
+
+
+def report(
+    month: Annotated[str, typer.Argument(help="Such as 2027-01, in UTC. [default: the current month]")] = "",
+    out: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a .csv or .xlsx file.")] = None,
+    home: Home = None,
+    as_json: Json = False,
+) -> None:
+    """Show a month's energy and CO2e by customer, with your own servers apart from networks and devices."""
+    if out is not None:
+        save_export(home, "/v1/energy/export", {"month": month}, out, suffixes=(".csv", ".xlsx"))
+    else:
+        (print_json if as_json else _print_report)(connect(home).get(f"/v1/energy?{urlencode({'month': month})}"))
+
+
+def _print_report(energy: dict[str, Any]) -> None:
+    print_line(f"{energy['month']}, UTC. {energy['estimates']}")
+    named = [*((each["customer"] or "-", each) for each in energy["customers"]), ("total", energy["total"])]
+    for part, title in _PARTS.items():
+        if energy["total"][part] is not None:
+            print_line(f"\n{title}")
+            print_rows([_row(name, each["seconds"], each[part]) for name, each in named])
+    print_line("\nNew calls are estimated as follows:" if energy["site"]["country"] else "")
+    for assumption in energy["site"]["assumptions"]:
+        print_line(f"- {assumption}")
+    warnings = [each["text"] for each in energy["left_out"]]
+    if not energy["site"]["country"]:
+        warnings.append("Calls are recorded without energy until you run: ledgerctl energy country CODE")
+    for warning in warnings:
+        typer.echo(escape_unprintable(f"Warning: {warning}"), err=True)
+
+
+def _row(name: str, seconds: int, part: dict[str, float] | None) -> dict[str, str | None]:
+    wh, co2e_g = (f"{part[figure]:.3f}" if part else None for figure in ("energy_wh", "co2e_g"))
+    return {"customer": name, "minutes": f"{seconds / 60:.1f}", "Wh": wh, "g CO2e": co2e_g}
