@@ -84,8 +84,8 @@ def _print_report(report: dict[str, Any]) -> None:
     else:
         print_line("No calls match.")
     for method in report["energy"]:
-        servers = "" if method["server_wh"] is None else ", of which your own servers {server_wh:.1f} Wh"
-        line = "Energy: {energy_wh:.1f} Wh by {method}, {boundary}, {grid_zone}, {intensity_table}, estimated" + servers
+        servers = "" if method["server_wh"] is None else ", of which your own servers {server_wh:.2f} Wh"
+        line = "Energy: {energy_wh:.2f} Wh by {method}, {boundary}, {grid_zone}, {intensity_table}, estimated" + servers
         print_line(line.format(**method))
     if report["group_count"] > len(groups):
         print_line(f"Showing {len(groups):,} of {report['group_count']:,} groups; use --limit or --out for more.")

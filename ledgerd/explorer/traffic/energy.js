@@ -3,7 +3,6 @@
 import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { downloadButton, emptyCell, field, muted, pageHeading, tile } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
-import * as f from "../lib/format.js";
 import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
 import { listing, minutes, section } from "../settlement/parts.js";
 import { methodTable } from "./energy_methods.js";

@@ -1,6 +1,6 @@
 // The Traffic page: its period, its filters, and the choice of view.
 
-import { fetchJson, queryString } from "../lib/api.js";
+import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, errorBanner, field, pageHeading } from "../lib/components.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -37,7 +37,8 @@ export async function mountTraffic(page, written, signal) {
 function toolbar(query, view) {
   const [current] = periods().find(([, from, until]) => from === query.from && until === query.until) ?? [];
   return h("div", { class: "tools" },
-    choiceLinks("View", [...VIEWS].map(([name, each]) => [each.title, changed(query, { view: name }), each === view])),
+    choiceLinks("View", [...[...VIEWS].map(([name, each]) => [each.title, changed(query, { view: name }), each === view]),
+      ["Energy report", viewUrl("energy", { month: query.until.slice(0, 7) }), false]]),
     choiceLinks("Period, UTC", periods().map(([title, from, until]) => [title, changed(query, { from, until }), title === current])));
 }
 
