@@ -88,7 +88,7 @@ async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
         await expect(page.get_by_role("region", name="Trunks with the largest differences")).to_contain_text("bravo-1")
         await expect(page.get_by_role("region", name="Charges by month", exact=True)).to_contain_text("you pay")
         quality = page.get_by_role("table", name="Voice quality by your trunk").get_by_role("row").last
-        await expect(quality).to_contain_text(re.compile(r"bravo-1.*10.*4\.15.*20\.0\D*1\s*0", re.DOTALL))
+        await expect(quality).to_contain_text(re.compile(r"bravo-1.*10.*4\.15.*20\.0\D*100\.0\D*1\s*0", re.DOTALL))
         async with page.expect_download() as download:
             await page.get_by_role("button", name="CSV").press("Enter")
         path = tmp_path / "differences.csv"

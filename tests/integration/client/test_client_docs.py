@@ -23,7 +23,7 @@ CALL = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}\+00:00"
 PRINTED = {
     1: r"stored None\n",
     2: r"stored [0-9a-f]{64} 0 None\nfinal\n",
-    0: rf"({CALL} alpha 200 60\.0 None\n)+",
+    0: rf"({CALL} alpha 200 60\.0 (None|4\.3)\n)+",
     3: rf"({CALL} originating 60\.0 \S+ [0-9a-f]{{64}}/0\n)+",
     4: r"(final|stored|accepted|included) \+12025550123 [0-9a-f]{64}/0\n",
     5: r"record 0 of transaction [0-9a-f]{64} by alpha is in block .*; it counts\nalpha 60000 True\n",
