@@ -26,7 +26,7 @@ def describe_period_quality(tables: DatabaseReader, partner: str, days: Days) ->
     )
     sentences = [
         f"Mean MOS {Decimal(mos_milli) / rated / 1000:.2f} ({scale.replace(',', ', ')}) over {count_calls(rated)}, "
-        f"with {poor:,} below {POOR_MILLI / 1000}."
+        f"with {poor:,} below {POOR_MILLI / 1000}. It is for the whole call, not for one side."
         for scale, rated, mos_milli, poor, _, _ in rows
         if rated
     ]
