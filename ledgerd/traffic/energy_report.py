@@ -80,7 +80,7 @@ def read_month_energy(
 ) -> MonthEnergy:
     """Return the energy of some days, the customer with the most minutes first."""
     query = f"""SELECT customer, energy_method, sum(seconds), sum(answered), sum(energy_mj), sum(co2_ug), sum(server_mj)
-        FROM {Selection(days, {}).stored_sums_sql(["customer"])} WHERE NOT is_failover
+        FROM {Selection(days, {}).stored_sums_sql(table, ["customer"])} WHERE NOT is_failover
         GROUP BY ALL HAVING sum(answered) > 0 OR sum(energy_mj) > 0 ORDER BY ALL"""
     rows, by_customer = list(map(_Sums._make, table.fetch_rows(query))), defaultdict[str, list[_Sums]](list)
     for row in rows:
