@@ -9,6 +9,7 @@ from typing import Final, cast
 
 from aiohttp import web
 
+from ledgerd.account_pages.page_requests import RequestPage
 from ledgerd.api.backend import Backend
 from ledgerd.api.metrics import Metrics
 from ledgerd.api.phone_proxy import PhoneProxy
@@ -20,7 +21,6 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.http.access import Tokens
 from ledgerd.runtime import clock
 from ledgerd.runtime.keyfile import Token
-from ledgerd.settlement.service.page_requests import RequestPage
 from ledgerd.vault.vault import Vault
 
 

@@ -9,6 +9,8 @@ from typing import Final
 from aiohttp import web
 
 from ledger import number_entries, state_entries
+from ledgerd.account_pages import page_responses
+from ledgerd.account_pages.stated_balances import StatedAmount, StatedBalance
 from ledgerd.api.calls.routes import ROUTES as CALL_ROUTES
 from ledgerd.api.chain.routes import ROUTES as CHAIN_ROUTES
 from ledgerd.api.explorer.routes import ROUTES as EXPLORER_ROUTES
@@ -25,8 +27,6 @@ from ledgerd.schemas import calls
 from ledgerd.schemas.types import JsonObject
 from ledgerd.settlement.disputes.claim_check import ClaimPreview
 from ledgerd.settlement.disputes.disputes import Dispute
-from ledgerd.settlement.service import page_responses
-from ledgerd.settlement.service.stated_balances import StatedAmount, StatedBalance
 
 _INFO: Final = {
     "title": "ledgerd",
@@ -60,7 +60,8 @@ _SCHEMA_NAMES: Final[dict[type, str]] = {
 
 
 def _schema_name(kind: type) -> str:
-    prefix = "Settlement" if kind.__module__.startswith(("ledgerd.billing.", "ledgerd.settlement.")) else ""
+    settlement_packages = ("ledgerd.account_pages.", "ledgerd.billing.", "ledgerd.settlement.")
+    prefix = "Settlement" if kind.__module__.startswith(settlement_packages) else ""
     return _SCHEMA_NAMES.get(kind, prefix + kind.__name__)
 
 

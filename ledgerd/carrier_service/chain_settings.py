@@ -19,11 +19,14 @@ from ledger.errors import ConfigError
 from ledger.genesis import chain_id_of
 from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
+from ledgerd.account_pages.own_accounts_view import open_accounts
 from ledgerd.agent.agent import AgentSettings
 from ledgerd.agent.building.record_builder import genesis_rules
 from ledgerd.agent.delivery.node_client import LocalNode
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import table_of, trunks_in
+from ledgerd.billing.service.alert_texts import AlertDelivery
+from ledgerd.billing.service.alerts import Webhook, read_webhook
 from ledgerd.billing.service.timestamping import TimestampAuthority
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.mail_outbox import MailOutbox
@@ -51,9 +54,6 @@ from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.spelling import suggest_name
 from ledgerd.settlement.messages.steps import Step
-from ledgerd.settlement.service.alert_texts import AlertDelivery
-from ledgerd.settlement.service.alerts import Webhook, read_webhook
-from ledgerd.settlement.statements.own_accounts_view import open_accounts
 from ledgerd.vault.reference_secrets import read_reference_secrets
 
 SETTLEMENT_POLL_S: Final = 10.0

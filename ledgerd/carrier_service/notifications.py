@@ -16,6 +16,8 @@ import msgspec
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.billing.service.alert_texts import AlertDelivery
+from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.bookkeeping import reminders
 from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.facts import OpenOffer
@@ -26,8 +28,6 @@ from ledgerd.carrier_service.service import CarrierService
 from ledgerd.carrier_service.status import service_status
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log, run_in_background
-from ledgerd.settlement.service.alert_texts import AlertDelivery
-from ledgerd.settlement.service.alerts import AlertSender
 
 POLL_S: Final = 15.0
 EXPIRY_INTERVAL_MS: Final = 10 * MINUTE_MS

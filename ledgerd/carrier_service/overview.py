@@ -18,6 +18,7 @@ from aiohttp import web
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.account_pages.page_service import ChainOverview, PageService
 from ledgerd.bookkeeping.views import MoneyOverview
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier_service.json_requests import read_query
@@ -27,7 +28,6 @@ from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.routes import Parameter, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log, run_in_background
-from ledgerd.settlement.service.page_service import ChainOverview, PageService
 
 WAIT_S: Final = 20.0
 """How long a request waits for changed chains, before it answers with their previous state."""

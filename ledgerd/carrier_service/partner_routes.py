@@ -15,6 +15,8 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
+from ledgerd.account_pages.page_requests import UPLOAD_BYTES_MAX, Upload
+from ledgerd.account_pages.page_signing import uploaded_file
 from ledgerd.api.settlement.endpoints import READING_ROLE
 from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.trunks_file import parse_trunk
@@ -34,8 +36,6 @@ from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.rating.decks.deck_choices import DeckChoices, RateBy
 from ledgerd.rating.schedule.rates import Mode
 from ledgerd.schemas.types import Count
-from ledgerd.settlement.service.page_requests import UPLOAD_BYTES_MAX, Upload
-from ledgerd.settlement.service.page_signing import uploaded_file
 
 BODY_BYTES_MAX: Final = 3 * UPLOAD_BYTES_MAX
 T = TypeVar("T")

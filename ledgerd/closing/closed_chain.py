@@ -25,6 +25,7 @@ from ledger.genesis import Genesis
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, space_range
 from ledger.transaction import Transaction, tx_id_of
+from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
 from ledgerd.agent.building.pending_documents import PendingDocuments
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.agent.delivery.outbox import Outbox
@@ -42,7 +43,6 @@ from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_key, read_secret
 from ledgerd.runtime.spool_files import spool_id
-from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from ledgerd.vault.private_parts import PrivateView

@@ -23,6 +23,7 @@ from ledger.errors import ConfigError, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY, delete_leftovers
+from ledgerd.account_pages.page_requests import RequestPage, page_requester
 from ledgerd.api.app import make_app
 from ledgerd.api.context import CONTEXT, ApiParts
 from ledgerd.api.phone_proxy import read_phone_proxy
@@ -71,7 +72,6 @@ from ledgerd.runtime.listeners import stop_listening
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.node_counters import measure_loop_lag
 from ledgerd.runtime.python_process import run_main
-from ledgerd.settlement.service.page_requests import RequestPage, page_requester
 from ledgerd.vault.vault import Vault
 from p2p.limits import HANDSHAKES_MAX
 from p2p.transport import PATH, Transport

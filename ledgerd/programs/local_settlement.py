@@ -9,11 +9,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from ledgerd.account_pages.database_socket import CONNECTIONS_MAX
+from ledgerd.account_pages.page_requests import RequestPage, WebPageRequest, WebPageResponse, page_requester
 from ledgerd.node.events import EventHub
 from ledgerd.programs.settlement_service import SettlementControl
 from ledgerd.runtime.threads import run_in_thread
-from ledgerd.settlement.service.database_socket import CONNECTIONS_MAX
-from ledgerd.settlement.service.page_requests import RequestPage, WebPageRequest, WebPageResponse, page_requester
 
 RESUBSCRIBE_S: Final = 2.0
 CurrentSettlement = Callable[[], SettlementControl]

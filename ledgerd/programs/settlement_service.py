@@ -18,10 +18,13 @@ from typing import Final
 
 from ledger.errors import LedgerError
 from ledger.partner_references import AgreementStarts
+from ledgerd.account_pages.database_socket import serve_socket
+from ledgerd.account_pages.page_service import PageService
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.agent_queries import AgentQueries
 from ledgerd.billing.legs.call_database import FILE_NAME, ReadPosition
 from ledgerd.billing.legs.damaged_database import is_damage, set_aside
+from ledgerd.billing.service.alerts import AlertSender, send_difference_alerts
 from ledgerd.billing.service.follower import AccountFollower
 from ledgerd.billing.service.metrics import SettlementMetrics, serve_metrics
 from ledgerd.billing.service.periodic_tasks import PeriodicTask, start_tasks
@@ -33,13 +36,10 @@ from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.agreements.reference_key_deletion import delete_requested_reference_keys
-from ledgerd.settlement.service.alerts import AlertSender, send_difference_alerts
 from ledgerd.settlement.service.automatic_balances import AutomaticBalances
 from ledgerd.settlement.service.call_price_sender import CallPriceSender
-from ledgerd.settlement.service.database_socket import serve_socket
 from ledgerd.settlement.service.dispute_alerts import send_dispute_alerts
 from ledgerd.settlement.service.matching_follower import MatchingFollower
-from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 IDLE_POLLS: Final = 6

@@ -10,14 +10,14 @@ from typing import Final
 
 from ledgerd.billing.legs.agent_queries import FindDestinations
 from ledgerd.billing.legs.new_legs import NewLegs
+from ledgerd.billing.service.alert_texts import AlertDelivery
+from ledgerd.billing.service.alerts import Webhook
 from ledgerd.billing.service.follower import AccountFollower, FollowerSettings
 from ledgerd.billing.service.leg_follower import LegFollower
 from ledgerd.billing.service.timestamping import TimestampAuthority
 from ledgerd.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.config.options import Address
 from ledgerd.remote import Client
-from ledgerd.settlement.service.alert_texts import AlertDelivery
-from ledgerd.settlement.service.alerts import Webhook
 from ledgerd.settlement.service.automatic_balances import BalancePeriod
 from ledgerd.settlement.service.matching_follower import MatchingFollower
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts

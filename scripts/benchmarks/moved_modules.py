@@ -14,6 +14,7 @@ from typing import Final
 
 MOVED: Final = {
     "consensus.pending_transactions": "consensus.transaction_pool",
+    "ledgerd.account_pages.database_socket": "ledgerd.settlement.service.database_socket",
     "ledgerd.billing.accounts.books": "ledgerd.settlement.accounts.books",
     "ledgerd.billing.accounts.posting": "ledgerd.settlement.accounts.posting",
     "ledgerd.billing.formats.price_lists": "ledgerd.settlement.messages.terms",

@@ -33,6 +33,7 @@ from ledger.genesis import Genesis, chain_id_of
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens
 from ledger.state.validation import record_keys
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.account_pages.database_socket import open_database, serve_socket
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.billing.accounts.books import Basis, Books
 from ledgerd.billing.accounts.posting import draft_statement
@@ -45,7 +46,6 @@ from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.commands import GC_OBJECTS
 from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.service.database_socket import open_database, serve_socket
 from ledgerd.setup.cluster import make_cluster
 
 T = TypeVar("T")

@@ -15,10 +15,10 @@ import msgspec
 import pytest
 from playwright.async_api import Page, Route, expect
 
+from ledgerd.account_pages.database_socket import serve_socket
 from ledgerd.file_checks.calls.report import PAGE_ROWS, ComparisonReport
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.report import render_report_html
-from ledgerd.settlement.service.database_socket import serve_socket
 from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, HIDDEN_CELLS, DevNode, running_node, serve_modules
 from tests.integration.api.settlement.kit import OPENED

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import cast
 
+from ledgerd.account_pages.page_service import PageService
 from ledgerd.billing.legs.agent_queries import AgentQueries
 from ledgerd.settlement.messages.chain_account_log import ChainAccountLog
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.service.page_service import PageService
 from tests.ledgerd.settlement.live_days import Carrier
 
 

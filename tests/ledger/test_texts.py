@@ -11,7 +11,14 @@ from ledger.errors import ConfigError, InputError
 from ledger.texts import Command, Setting, Text
 
 ROOT = Path(__file__).parents[2]
-SHOWN_ON_PAGES = ("ledgerd/settlement", "ledgerd/file_checks", "ledgerd/rating", "ledgerd/tables")
+SHOWN_ON_PAGES = (
+    "ledgerd/account_pages",
+    "ledgerd/billing",
+    "ledgerd/settlement",
+    "ledgerd/file_checks",
+    "ledgerd/rating",
+    "ledgerd/tables",
+)
 """Packages of which a page may show any message."""
 HINTS_SHOWN_ON_PAGES = ("ledger", "ledgerd/api", "ledgerd/calls", "ledgerd/http", "ledgerd/node", "ledgerd/remote")
 """Packages whose hints reach the explorer in problem documents."""

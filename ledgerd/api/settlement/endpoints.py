@@ -20,16 +20,7 @@ from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
 from ledger.texts import Setting, Text
-from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
-from ledgerd.api.context import CONTEXT, VIEWED_PARTNER
-from ledgerd.audit.statements.page import render_verifier_page
-from ledgerd.billing.sums.overview import ORDERS, CallQuery
-from ledgerd.http.access import read_body
-from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
-from ledgerd.http.json_responses import json_response, raw_response
-from ledgerd.rating.periods import parse_period_days
-from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.service.page_requests import (
+from ledgerd.account_pages.page_requests import (
     NO_DAYS,
     REQUEST_BYTES_MAX,
     SIGNING_WAIT_S,
@@ -50,7 +41,16 @@ from ledgerd.settlement.service.page_requests import (
     WebPageRequest,
     WebPageResponse,
 )
-from ledgerd.settlement.service.page_responses import ServiceMember, Session, Task
+from ledgerd.account_pages.page_responses import ServiceMember, Session, Task
+from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
+from ledgerd.api.context import CONTEXT, VIEWED_PARTNER
+from ledgerd.audit.statements.page import render_verifier_page
+from ledgerd.billing.sums.overview import ORDERS, CallQuery
+from ledgerd.http.access import read_body
+from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
+from ledgerd.http.json_responses import json_response, raw_response
+from ledgerd.rating.periods import parse_period_days
+from ledgerd.runtime.logs import get_log
 
 T = TypeVar("T")
 READING_ROLE: Final = "settle-read"

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final, Literal
 
+from ledgerd.account_pages import page_requests, page_responses
+from ledgerd.account_pages.page_agreements import Agreements
+from ledgerd.account_pages.stated_balances import StatedBalance
 from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
 from ledgerd.api.parameters import INDEX, MEMBER_FILTER, TX_ID, Number, count_parameter
 from ledgerd.api.settlement import endpoints, messages_and_disputes
@@ -15,9 +18,6 @@ from ledgerd.settlement.agreements.rates import NoticeDetails
 from ledgerd.settlement.agreements.views import OfferDetails
 from ledgerd.settlement.disputes.claim_check import ClaimPreview
 from ledgerd.settlement.disputes.disputes import Dispute
-from ledgerd.settlement.service import page_requests, page_responses
-from ledgerd.settlement.service.page_agreements import Agreements
-from ledgerd.settlement.service.stated_balances import StatedBalance
 from ledgerd.vault.call_destinations import CallParties
 
 _PERIODS: Final = (

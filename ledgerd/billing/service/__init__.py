@@ -1,1 +1,1 @@
-"""The parts of the running service: the follower of a chain, the accounts' amounts, and exports."""
+"""The parts of the running service: the follower of a chain, amounts, alerts and exports."""

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from ledger.errors import LedgerError
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.calls.alarms import Alarm as CallAlarm
 from ledgerd.calls.fraud.countries import country_code_of, region_country_code
 from ledgerd.carrier_service.alarms.views import describe_alarm
@@ -25,7 +26,6 @@ from ledgerd.carrier_service.service import CarrierService
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.traffic.alarm_source import LegCalls
 from ledgerd.traffic.alarms.alarm_log import Alarm, update_alarms
 from ledgerd.traffic.alarms.credit import CREDIT_KINDS, CREDIT_LOW, find_low_credit, read_allowances, sum_owed

@@ -15,6 +15,9 @@ from msgspec.structs import replace
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
+from ledgerd.account_pages.page_requests import BalanceRequest, WebPageRequest
+from ledgerd.account_pages.page_service import PageService
+from ledgerd.account_pages.stated_balances import StatedBalance
 from ledgerd.billing.accounts.lines import UNREAD_GAP
 from ledgerd.billing.accounts.views import AccountPeriod, Payment, StatementReview
 from ledgerd.bookkeeping.requests import ShortText
@@ -27,9 +30,6 @@ from ledgerd.carrier_service.reconcile import Scope, reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.routes import Content, Route
 from ledgerd.rating.periods import EPOCH, parse_period_days
-from ledgerd.settlement.service.page_requests import BalanceRequest, WebPageRequest
-from ledgerd.settlement.service.page_service import PageService
-from ledgerd.settlement.service.stated_balances import StatedBalance
 from ledgerd.workers.open_items import find_missing_messages
 
 T = TypeVar("T")

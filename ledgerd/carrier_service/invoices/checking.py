@@ -17,6 +17,7 @@ import msgspec
 from ledger.cdr import read_records
 from ledger.errors import ConfigError
 from ledger.state.validation import record_keys
+from ledgerd.account_pages.page_requests import Upload
 from ledgerd.api.views import find_transaction
 from ledgerd.billing.legs.moved_calls import read_moved_keys
 from ledgerd.billing.service.former_vaults import vaults_of
@@ -59,7 +60,6 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.schemas.types import MemberName
-from ledgerd.settlement.service.page_requests import Upload
 from ledgerd.vault.vault import Vault
 
 SYNC_WAIT_S: Final = 20.0

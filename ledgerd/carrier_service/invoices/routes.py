@@ -13,6 +13,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from ledger.errors import FieldError, StoreError
+from ledgerd.account_pages.page_requests import UPLOAD_BYTES_MAX
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.invoice_checks import FINDINGS, PACKAGE, CheckSummary, StoredChecks
 from ledgerd.carrier_service.chain_runner import ChainRunner
@@ -27,7 +28,6 @@ from ledgerd.http.errors import NotFound, TooLarge
 from ledgerd.http.routes import Content, Parameter, Route, file_response
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.settlement.service.page_requests import UPLOAD_BYTES_MAX
 
 CHECKING_ROLES: Final = ("settle", "private")
 """A check shows whether a number was called, and its findings may list calls."""

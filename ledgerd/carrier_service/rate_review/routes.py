@@ -12,6 +12,8 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
+from ledgerd.account_pages.page_requests import UPLOAD_BYTES_MAX, Upload
+from ledgerd.account_pages.page_signing import uploaded_file
 from ledgerd.api.settlement.endpoints import READING_ROLE
 from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier_service.handover import own_runner_of
@@ -30,8 +32,6 @@ from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Mode, Tariff
 from ledgerd.schemas.types import MemberName
-from ledgerd.settlement.service.page_requests import UPLOAD_BYTES_MAX, Upload
-from ledgerd.settlement.service.page_signing import uploaded_file
 
 NoticeDays = Annotated[int, msgspec.Meta(ge=0, le=366)]
 

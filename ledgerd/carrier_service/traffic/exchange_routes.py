@@ -13,12 +13,12 @@ from aiohttp import web
 
 from ledger.errors import FieldError
 from ledger.texts import Setting
+from ledgerd.account_pages.page_requests import Upload
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.runtime.clock import now_utc
-from ledgerd.settlement.service.page_requests import Upload
 from ledgerd.traffic.exchange_rate_files import TEXT_BYTES_MAX, parse_currency, parse_rate, read_reference_rates
 from ledgerd.traffic.exchange_rates import ExchangeRate, ExchangeRates
 

@@ -47,8 +47,8 @@ def billing_today(settlement: SettlementClient, partner: str) -> int:
 
 def stored_billing_today(folder: Path, partner: str) -> int:
     """Like ``billing_today``, for a command that has only the settlement database."""
+    from ledgerd.account_pages.database_socket import open_database
     from ledgerd.billing.sums.account_calls import read_calendar
-    from ledgerd.settlement.service.database_socket import open_database
 
     with open_database(folder, 0) as tables:
         return read_calendar(tables, partner).day_of(now_ms())

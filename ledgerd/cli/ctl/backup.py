@@ -112,7 +112,7 @@ def _plan_backup(
 
 def _copy_database(folder: Path) -> Path:
     # Imported late: it loads the whole settlement service.
-    from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
 
     return folder / request_database(folder, DatabaseRequest(copy=True)).copy
 

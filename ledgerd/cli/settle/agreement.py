@@ -72,10 +72,10 @@ class SettlementOptions:
     def open(self, *, signs: bool = False) -> SharedAccounts:
         """Return a client for this member. signs: whether it needs the govern key. Raises ConfigError."""
         from ledger.errors import ConfigError
+        from ledgerd.account_pages.own_accounts_view import open_accounts
         from ledgerd.cli.common.options import make_clients
         from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
         from ledgerd.runtime.keyfile import read_key, read_secret
-        from ledgerd.settlement.statements.own_accounts_view import open_accounts
 
         if signs and self.key is None:
             raise ConfigError(
@@ -444,9 +444,9 @@ def _check_keys_are_unused(links: list[ReferenceSecret], day: int, before: str) 
 def _describe_deletion_consequences(at: SettlementOptionsWithJson, partners: list[str], day: int) -> list[str]:
     """Return sentences on the consequences of deleting the partner-reference keys of days before ``day``."""
     from ledger.errors import LedgerError
+    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
     from ledgerd.billing.sums.billing_totals import DestinationLine
     from ledgerd.settlement.agreements.reference_key_deletion import find_unsettled_calls
-    from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
     def read(partner: str, first: int, last: int) -> list[DestinationLine]:
         return request_database(at.folder, DatabaseRequest(partner=partner, days=(first, last))).statement_lines()

@@ -370,7 +370,7 @@ def open_tables(folder: Path, settlement: SharedAccounts | None = None) -> Itera
 
     settlement: wait until the service has read the blocks that are final now.
     """
-    from ledgerd.settlement.service.database_socket import open_database
+    from ledgerd.account_pages.database_socket import open_database
 
     height = 0 if settlement is None else settlement.signer.get("/v1/head")["final"]["height"]
     with open_database(folder, height) as tables:

@@ -105,6 +105,7 @@ def run(
     Example: ledger-settle run --submit-key submit.pem --member-secret secret --node http://127.0.0.1:8080
     """
     import_structlog()
+    from ledgerd.billing.service.alerts import read_webhook
     from ledgerd.cli.common.options import read_token, warn_unused_options
     from ledgerd.config.options import parse_address
     from ledgerd.programs.settlement_service import retry_until_answered, run_settle
@@ -112,7 +113,6 @@ def run(
     from ledgerd.rating.money import format_amount, parse_amount
     from ledgerd.remote import Client
     from ledgerd.runtime.logs import set_up_logs
-    from ledgerd.settlement.service.alerts import read_webhook
 
     set_up_logs(log_level, log_format)
     if not balances:
@@ -159,7 +159,7 @@ def differences(
     import time
 
     from ledger.errors import ConfigError, StoreError
-    from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
 
     if partner and member and partner != member:
         raise ConfigError("only one partner is allowed", where="--partner", expected=partner, actual=member)
@@ -188,7 +188,7 @@ def copy_database(
     import shutil
 
     from ledger.errors import ConfigError
-    from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
 
     if file.exists():
         raise ConfigError("already exists", where=str(file), hint="Choose another name")

@@ -34,9 +34,9 @@ def traffic(
     """
     import msgspec
 
+    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
     from ledgerd.billing.sums.billing_totals import balances_by_currency, line_amounts
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
     period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or datetime.now(UTC).strftime("%Y-%m")
     (first, last), days = parse_period(period), parse_period_days(period)

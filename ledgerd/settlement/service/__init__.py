@@ -1,1 +1,1 @@
-"""Parts of ``ledger-settle run``: matching, alerts, automatic balances, and data for a node's pages."""
+"""The parts of the running service that need a partner: matching, dispute alerts, and automatic balances and prices."""

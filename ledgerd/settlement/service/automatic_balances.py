@@ -21,6 +21,7 @@ from ledgerd.billing.accounts.posting import deviation
 from ledgerd.billing.accounts.views import Approval
 from ledgerd.billing.formats.balance import describe_balance
 from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.billing.statements.account_log import open_account
 from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.refusals import StatementMismatch
@@ -28,7 +29,6 @@ from ledgerd.billing.statements.statements import send_statement
 from ledgerd.rating.money import format_amount
 from ledgerd.rating.periods import Calendar, Cycle, Days, format_day, period_of
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.statements.approval import agree_to_statement
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 

@@ -18,13 +18,13 @@ from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.accounts.entries import member_index
+from ledgerd.billing.service.alert_texts import LAST_DAY_PREFIX, without_numbers
+from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.billing.service.metrics import ServiceStatus
 from ledgerd.rating.money import format_amount
 from ledgerd.settlement.disputes.disputes import outcome_if_unanswered, reason_name
 from ledgerd.settlement.history.dispute_history import DisputeCase, read_disputes
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.service.alert_texts import LAST_DAY_PREFIX, without_numbers
-from ledgerd.settlement.service.alerts import AlertSender
 
 FIRST_ALERT: Final = "first"
 LAST_DAY_ALERT: Final = "last"

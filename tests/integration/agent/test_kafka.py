@@ -21,6 +21,7 @@ from chaoslab.machines import Machine
 from harness.kafka_broker import why_no_broker
 from harness.warm_start import run_program
 
+from ledgerd.account_pages.database_socket import open_database
 from ledgerd.agent.intake.kafka_offsets import SavedOffsets
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, parse_topic_settings
 from ledgerd.audit.receipts.receipt import verify_receipt
@@ -32,7 +33,6 @@ from ledgerd.kafka.producer import Producer, ProducerMessage
 from ledgerd.kafka.topic_address import TopicAddress
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.spool_gap import open_gap
-from ledgerd.settlement.service.database_socket import open_database
 from ledgerd.setup.cluster import Cluster, add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports

@@ -12,6 +12,7 @@ import pytest
 from aiohttp import ClientResponse, web
 from aiohttp.test_utils import TestClient, TestServer
 
+from ledgerd.account_pages.page_requests import WebPageRequest, WebPageResponse
 from ledgerd.api import ApiParts, make_app
 from ledgerd.api.calls.call_endpoints import CallEndpoints
 from ledgerd.api.openapi import openapi_document
@@ -20,7 +21,6 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.messages import Forbidden, Head, TokenCheck
 from ledgerd.runtime.keyfile import ROLES, new_token, with_included_roles
-from ledgerd.settlement.service.page_requests import WebPageRequest, WebPageResponse
 from ledgerd.vault.vault import Vault
 from tests.integration.api_node import MEMBER, SECRET, ApiNode
 

@@ -46,7 +46,7 @@ INTERVALS = {
     "ledgerd.programs.settlement_service.RETRY_DELAY_S": 0.2,
     "ledgerd.remote.governance.POLL_S": 0.1,
     "ledgerd.runtime.commit_pace.INTERVAL_S": 0.5,
-    "ledgerd.settlement.service.page_service.KEEP_FACTOR": 0,
+    "ledgerd.account_pages.page_service.KEEP_FACTOR": 0,
 }
 
 

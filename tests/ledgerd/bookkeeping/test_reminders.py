@@ -3,10 +3,10 @@
 import pytest
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.service.alert_texts import without_numbers
 from ledgerd.bookkeeping.balances import Debt
 from ledgerd.bookkeeping.facts import OpenOffer
 from ledgerd.bookkeeping.reminders import expiry_reminders, offer_reminder, payment_reminders
-from ledgerd.settlement.service.alert_texts import without_numbers
 
 
 def test_reminders_are_sent_once_per_stage():

@@ -37,6 +37,7 @@ from ledger.state.validation import record_keys
 from ledger.state_entries import DisputeRules, KeyEntry, KeyStatus, MemberEntry, OverdueOutcome
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledger.util.time_units import DAY_MS
+from ledgerd.account_pages.own_accounts_view import open_accounts
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.billing.corrections import reassignment
 from ledgerd.billing.formats.price_lists import PriceRow, price_list_digest
@@ -47,7 +48,6 @@ from ledgerd.rating.periods import parse_period_days
 from ledgerd.remote import ApiFault
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
 from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
-from ledgerd.settlement.statements.own_accounts_view import open_accounts
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from ledgerd.vault.vault import RoutedRecords
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, GENESIS_MS, make_record

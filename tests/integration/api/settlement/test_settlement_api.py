@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from ledgerd.account_pages import page_signing
+from ledgerd.account_pages.database_socket import serve_socket
+from ledgerd.account_pages.page_requests import page_requester
+from ledgerd.account_pages.page_service import _REASONS
 from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.runtime.keyfile import new_token
-from ledgerd.settlement.service import page_signing
-from ledgerd.settlement.service.database_socket import serve_socket
-from ledgerd.settlement.service.page_requests import page_requester
-from ledgerd.settlement.service.page_service import _REASONS
 from tests.integration.api.api_kit import Api, serving
 from tests.integration.api.settlement.kit import OPENED
 from tests.integration.settle_pages_kit import pages_of

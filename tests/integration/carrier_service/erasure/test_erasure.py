@@ -15,6 +15,7 @@ import pytest
 from msgspec.structs import replace
 from typer.testing import CliRunner
 
+from ledgerd.account_pages.database_socket import open_database
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.agent.routing.held_calls import HeldCalls
 from ledgerd.agent.routing.seen_trunks import SeenTrunks
@@ -29,7 +30,6 @@ from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
-from ledgerd.settlement.service.database_socket import open_database
 from ledgerd.vault.vault import Vault
 from tests.integration.service.billing_model import Agreement, Call
 from tests.integration.service.whole_way_kit import PARAMETERS, RefusedError, TwoServices, until, until_equal

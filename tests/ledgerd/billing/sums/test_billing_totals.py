@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 
 from ledger.cdr import Leg
 from ledger.errors import ConfigError, StoreError
+from ledgerd.account_pages.database_socket import DatabaseRequest, DatabaseResponse, answer_request, serve_socket
 from ledgerd.billing.accounts.books import Basis, Sums
 from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.billing.legs.partner_records import RecordToMatch
@@ -21,7 +22,6 @@ from ledgerd.billing.sums.call_sums import Breakdown, make_call_groups, read_cal
 from ledgerd.billing.sums.overview import count_ignored_records
 from ledgerd.cli.settle.settle import app
 from ledgerd.rating.periods import format_period, parse_period, parse_period_days
-from ledgerd.settlement.service.database_socket import DatabaseRequest, DatabaseResponse, answer_request, serve_socket
 from tests.integration.settle_pages_kit import pages_of
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import follow

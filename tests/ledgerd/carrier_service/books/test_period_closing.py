@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from ledgerd.account_pages.page_service import PageService
 from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain
 from ledgerd.carrier_service.books.period_closing import ClosingReport, ClosingRequest, _ChainCloser
-from ledgerd.settlement.service.page_service import PageService
 from tests.ledgerd.billing.accounts import steps
 from tests.ledgerd.billing.accounts.kit import start_with
 from tests.ledgerd.settlement.carriers_kit import Carriers, at

@@ -10,10 +10,10 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError, StoreError
+from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
 from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.cli.settle.run import _print_differences
 from ledgerd.cli.settle.settle import app
-from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
 
 @pytest.mark.parametrize("is_first", [True, False])
@@ -83,6 +83,6 @@ def test_differences_takes_the_partner_as_an_argument_or_as_the_former_option(wo
         partners.append(request.partner)
         return SimpleNamespace(differences=[], time_ms=0)
 
-    monkeypatch.setattr("ledgerd.settlement.service.database_socket.request_database", answer)
+    monkeypatch.setattr("ledgerd.account_pages.database_socket.request_database", answer)
     assert CliRunner().invoke(app, ["differences", *words, "--folder", str(tmp_path)]).exit_code == 0
     assert partners == ["beta"]

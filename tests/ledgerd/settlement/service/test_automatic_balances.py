@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from structlog.testing import capture_logs
 
+from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.rating.periods import Calendar, format_period
-from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.automatic_balances import RECORDS_DELAY_MS, AutomaticBalances, due_periods
 from tests.ledgerd.billing.accounts.steps import account, review
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck

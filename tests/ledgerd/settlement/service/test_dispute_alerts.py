@@ -12,9 +12,9 @@ from structlog.testing import capture_logs
 
 from ledger.state_entries import DisputeStage, OverdueOutcome
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.billing.service.metrics import ServiceStatus
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.dispute_alerts import (
     FIRST_ALERT,
     LAST_DAY_ALERT,

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.programs import settlement_service
-from ledgerd.settlement.service.alerts import AlertSender
 from tests.ledgerd.billing.accounts import steps
 from tests.ledgerd.settlement.carriers_kit import WAIT_MS, Carriers, Cdr, at, deck
 

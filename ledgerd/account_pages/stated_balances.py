@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
+from ledgerd.account_pages.page_requests import BalanceRequest
 from ledgerd.billing.accounts.entries import member_index
 from ledgerd.billing.accounts.views import Approval, Payment
 from ledgerd.billing.formats.balance import balance_document, statement_payments
@@ -15,7 +16,6 @@ from ledgerd.billing.statements.account_views import read_history
 from ledgerd.billing.statements.statement_history import SentStatement
 from ledgerd.billing.statements.statements import send_statement
 from ledgerd.rating.periods import format_period, parse_period_days
-from ledgerd.settlement.service.page_requests import BalanceRequest
 from ledgerd.settlement.statements.approval import agree_to_statement
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 

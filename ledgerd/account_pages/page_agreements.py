@@ -14,6 +14,10 @@ import msgspec
 
 from ledger.crypto import key_id_of
 from ledger.errors import ConfigError, LedgerError
+from ledgerd.account_pages.page_errors import NoSuchObject
+from ledgerd.account_pages.page_requests import BrowserKey, WebPageRequest
+from ledgerd.account_pages.page_responses import MessageToSign
+from ledgerd.account_pages.page_signing import uploaded_file
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.keyfile import read_key
 from ledgerd.runtime.logs import get_log
@@ -30,10 +34,6 @@ from ledgerd.settlement.agreements.views import (
 )
 from ledgerd.settlement.messages.held_calls import oldest_held_ms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
-from ledgerd.settlement.service.page_errors import NoSuchObject
-from ledgerd.settlement.service.page_requests import BrowserKey, WebPageRequest
-from ledgerd.settlement.service.page_responses import MessageToSign
-from ledgerd.settlement.service.page_signing import uploaded_file
 
 
 class Agreements(msgspec.Struct, frozen=True):

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import msgspec
 
 from ledger.errors import LedgerError
+from ledgerd.account_pages.page_requests import RequestErrorDetails, WebPageRequest
 from ledgerd.http.errors import hint_parts
-from ledgerd.settlement.service.page_requests import RequestErrorDetails, WebPageRequest
 
 
 class NoSuchObject(LedgerError):

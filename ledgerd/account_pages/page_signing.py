@@ -18,6 +18,9 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError
+from ledgerd.account_pages.page_errors import NoSuchObject
+from ledgerd.account_pages.page_requests import Upload, WebPageRequest
+from ledgerd.account_pages.stated_balances import StatedBalance, send_or_agree_to_statement
 from ledgerd.billing.accounts.views import CorrectionView, NoteView, ReroutingView
 from ledgerd.billing.corrections.corrections import RecordChange, read_changes, send_corrections
 from ledgerd.billing.corrections.rerouting import find_rerouting, preview_rerouting, send_rerouting
@@ -30,9 +33,6 @@ from ledgerd.settlement.agreements.rates import NoticeDetails, describe_notice, 
 from ledgerd.settlement.calls.disputed_calls import CallFilter
 from ledgerd.settlement.disputes.disputes import Dispute, answer_dispute, open_dispute
 from ledgerd.settlement.disputes.notes import answer_note, propose_note
-from ledgerd.settlement.service.page_errors import NoSuchObject
-from ledgerd.settlement.service.page_requests import Upload, WebPageRequest
-from ledgerd.settlement.service.stated_balances import StatedBalance, send_or_agree_to_statement
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 
 FINISHED_TASKS_MAX: Final = 64

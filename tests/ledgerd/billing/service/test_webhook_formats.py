@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from ledgerd.settlement.service.alerts import AlertSender, read_webhook
+from ledgerd.billing.service.alerts import AlertSender, read_webhook
+from ledgerd.billing.service.webhook_formats import FORMATS, detect_format
 from ledgerd.settlement.service.dispute_alerts import DisputeAlert
-from ledgerd.settlement.service.webhook_formats import FORMATS, detect_format
 from tests.integration.cluster_kit import wait_until
 
 WORDS = (

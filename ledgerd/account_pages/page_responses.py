@@ -9,6 +9,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Struct
 
+from ledgerd.account_pages.stated_balances import FoundStatement
 from ledgerd.billing.accounts.views import Account
 from ledgerd.billing.legs.call_quality import CallQuality
 from ledgerd.billing.legs.transit_margin import TransitRoute
@@ -26,7 +27,6 @@ from ledgerd.settlement.agreements.rates import NoticeSummary
 from ledgerd.settlement.disputes.claim_check import ComparedCall
 from ledgerd.settlement.disputes.disputes import Dispute
 from ledgerd.settlement.messages.steps import Step, step_names
-from ledgerd.settlement.service.stated_balances import FoundStatement
 
 
 class PairedCall(Struct):

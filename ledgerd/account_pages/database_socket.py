@@ -22,8 +22,11 @@ import msgspec
 
 from ledger.errors import LedgerError, StoreError, StoreLocked
 from ledger.texts import Command, Setting, Text
+from ledgerd.account_pages.page_requests import REQUEST_BYTES_MAX, WebPageRequest, WebPageResponse
+from ledgerd.account_pages.page_service import PageService
 from ledgerd.billing.accounts.views import Gap
 from ledgerd.billing.legs.call_database import FILE_NAME, DatabaseReader, LocalReader, open_read_only
+from ledgerd.billing.service.remote_database import RemoteReader, serve_queries
 from ledgerd.billing.statements.account_log import SYNC_WAIT_S
 from ledgerd.billing.sums.account_calls import read_calendar, read_gaps
 from ledgerd.billing.sums.billing_totals import DestinationLine, read_destination_lines
@@ -31,9 +34,6 @@ from ledgerd.billing.sums.overview import count_ignored_records
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.control_socket import SOCKET_NAME, socket_address
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.service.page_requests import REQUEST_BYTES_MAX, WebPageRequest, WebPageResponse
-from ledgerd.settlement.service.page_service import PageService
-from ledgerd.settlement.service.remote_database import RemoteReader, serve_queries
 
 CONNECTIONS_MAX: Final = 8
 """Number of connections at the same time."""

@@ -18,17 +18,17 @@ from prometheus_client.exposition import generate_latest
 from structlog.testing import capture_logs
 
 from ledger.errors import ConfigError
-from ledgerd.billing.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
-from ledgerd.billing.sums.overview import DailyDifference
-from ledgerd.config.options import Address
-from ledgerd.settlement.service import alerts as settle_alerts
-from ledgerd.settlement.service.alerts import (
+from ledgerd.billing.service import alerts as settle_alerts
+from ledgerd.billing.service.alerts import (
     AlertSender,
     Webhook,
     differences_to_alert,
     read_webhook,
     send_difference_alerts,
 )
+from ledgerd.billing.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
+from ledgerd.billing.sums.overview import DailyDifference
+from ledgerd.config.options import Address
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import wait_until
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day

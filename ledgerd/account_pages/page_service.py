@@ -21,6 +21,18 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.caches import drop_oldest
 from ledger.util.time_units import DAY_MS
+from ledgerd.account_pages import page_responses as responses
+from ledgerd.account_pages.page_agreements import AgreementPages
+from ledgerd.account_pages.page_errors import NoSuchObject, body_fields, make_error_details
+from ledgerd.account_pages.page_requests import (
+    NO_DAYS,
+    RESPONSE_BYTES_MAX,
+    RequestErrorDetails,
+    WebPageRequest,
+    WebPageResponse,
+)
+from ledgerd.account_pages.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue, reroute
+from ledgerd.account_pages.stated_balances import find_digests, read_stated_balances
 from ledgerd.agent.routing.seen_trunks import TrunkList
 from ledgerd.billing.accounts.lines import UNREAD_GAP
 from ledgerd.billing.accounts.views import Account, StatementReview
@@ -71,18 +83,6 @@ from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
 from ledgerd.settlement.disputes.signed_steps import read_signatures
 from ledgerd.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
 from ledgerd.settlement.messages.steps import Step, step_names
-from ledgerd.settlement.service import page_responses as responses
-from ledgerd.settlement.service.page_agreements import AgreementPages
-from ledgerd.settlement.service.page_errors import NoSuchObject, body_fields, make_error_details
-from ledgerd.settlement.service.page_requests import (
-    NO_DAYS,
-    RESPONSE_BYTES_MAX,
-    RequestErrorDetails,
-    WebPageRequest,
-    WebPageResponse,
-)
-from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue, reroute
-from ledgerd.settlement.service.stated_balances import find_digests, read_stated_balances
 from ledgerd.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.vault.call_destinations import CallParties
 

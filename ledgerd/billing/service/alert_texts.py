@@ -9,8 +9,8 @@ import re
 import unicodedata
 from typing import Final, NamedTuple
 
+from ledgerd.billing.service.webhook_formats import Fields
 from ledgerd.carrier.mail_outbox import MailOutbox
-from ledgerd.settlement.service.webhook_formats import Fields
 
 LAST_DAY_PREFIX: Final = "Less than one day left: "
 NUMBER_DIGITS_MIN: Final = 5

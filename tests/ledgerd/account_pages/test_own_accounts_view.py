@@ -6,8 +6,8 @@ from contextlib import closing
 import msgspec
 import pytest
 
-from ledgerd.settlement.service.page_requests import ClaimRequest, WebPageRequest
-from ledgerd.settlement.service.page_service import PageService
+from ledgerd.account_pages.page_requests import ClaimRequest, WebPageRequest
+from ledgerd.account_pages.page_service import PageService
 from tests.ledgerd.settlement.accounts_kit import InBooks
 from tests.ledgerd.settlement.carriers_kit import at
 

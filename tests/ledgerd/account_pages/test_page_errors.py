@@ -7,13 +7,13 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledger.texts import Command, Setting, Text
+from ledgerd.account_pages.page_errors import body_fields, make_error_details
+from ledgerd.account_pages.page_requests import OfferRequest, RequestErrorDetails, Upload, WebPageRequest
+from ledgerd.account_pages.page_signing import uploaded_file
 from ledgerd.api.settlement.endpoints import _to_api_error
 from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.http.errors import problem_of
 from ledgerd.settlement.agreements.proposal import draft_offer
-from ledgerd.settlement.service.page_errors import body_fields, make_error_details
-from ledgerd.settlement.service.page_requests import OfferRequest, RequestErrorDetails, Upload, WebPageRequest
-from ledgerd.settlement.service.page_signing import uploaded_file
 
 PROPOSAL = WebPageRequest("propose", offer=OfferRequest("beta"))
 

@@ -24,6 +24,8 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.legs.call_database import DatabaseReader
+from ledgerd.billing.service.alert_texts import AlertDelivery
+from ledgerd.billing.service.webhook_formats import FORMATS, detect_format
 from ledgerd.billing.sums.overview import DailyDifference, read_daily_differences
 from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import NoAnswer, WrongArgument
@@ -33,8 +35,6 @@ from ledgerd.client.tls import incomplete_certificate_hint
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.service.alert_texts import AlertDelivery
-from ledgerd.settlement.service.webhook_formats import FORMATS, detect_format
 
 FILE_NAME: Final = "alerts.json"
 ALERT_DAYS: Final = 7

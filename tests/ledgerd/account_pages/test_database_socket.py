@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import StoreError
+from ledgerd.account_pages import database_socket
+from ledgerd.account_pages.database_socket import DatabaseRequest, open_database, request_database, serve_socket
 from ledgerd.billing.legs import call_database
 from ledgerd.runtime.control_socket import SOCKET_NAME
-from ledgerd.settlement.service import database_socket
-from ledgerd.settlement.service.database_socket import DatabaseRequest, open_database, request_database, serve_socket
 from tests.ledgerd.rating.days import make_day
 from tests.ledgerd.settlement.live_days import follow
 
