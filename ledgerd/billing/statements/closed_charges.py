@@ -71,7 +71,8 @@ def read_closed_charges(journal: OwnJournal | None, review: StatementReview) -> 
 def _sum_rows(rows: Iterable[files.Row], rates: Mapping[str, files.Row]) -> dict[ChargeKey, _Sums]:
     by_rate = defaultdict[tuple[str, str, str, str], _Sums](_Sums)
     for row in rows:
-        sums = by_rate[row["charged_by"], row["currency"], row["destination"], row["rate_ids"]]
+        # Release 1.2.0 did not store the rates.
+        sums = by_rate[row["charged_by"], row["currency"], row["destination"], row.get("rate_ids", "")]
         sums.calls += row["kind"] != files.ADJUSTMENT
         sums.seconds += int(row["seconds"])
         sums.units += to_call_units(Decimal(row["price"] or 0))
