@@ -124,7 +124,7 @@ def connect(
     settings = add_source(settings, found, since=since)
     if not is_service:
         settings = {"nodes": [LOCAL_NODE_URL], **settings, **find_key_files(keys, config, settings)}
-    if config.exists() and not yes:
+    if not yes and _is_configured(config):
         _confirm_update(config)
     with keep_owner(config.parent) if is_service else nullcontext():
         if sample.profile is not None:
@@ -145,6 +145,11 @@ def _read_settings(config: Path, *, region: str, country: str, kafka_config: Pat
     if country:
         settings["energy"] = energy_in_country(settings.get("energy", {}), country, where="--site-country")
     return settings
+
+
+def _is_configured(config: Path) -> bool:
+    """Return whether the file exists, with more than the table that ``ledgerctl init --country`` writes."""
+    return config.exists() and set(read_toml(config)) != {"energy"}
 
 
 def _confirm_update(config: Path) -> None:
