@@ -9,7 +9,7 @@ from urllib.request import Request, urlopen
 import pytest
 from harness.warm_start import run_program
 
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.carrier.directory import Carrier
 from ledgerd.cdr.platforms.base import DocumentKind
@@ -39,7 +39,7 @@ from tests.waiting import WAIT_S
 pytestmark = pytest.mark.slow
 DAY = TODAY - 2
 SETTLED, FOLLOWED, SIGNED, SPOOLED, UNREAD, NEW = (Call(DAY, seconds) for seconds in range(101, 107))
-INCOMING, INCOMPLETE = Call(DAY, 30, "beta"), Call(DAY, 200, "beta")
+INCOMING, INCOMPLETE = Call(DAY, 30, "beta"), Call(DAY, 200, "beta", at_ms=11 * HOUR_MS)
 CALLS = [SETTLED, FOLLOWED, SIGNED, SPOOLED, UNREAD, NEW, INCOMING, INCOMPLETE]
 
 
