@@ -280,7 +280,8 @@ def test_mos_falls_as_the_network_gets_worse(tmp_path, batches):
             expected = rtpengine10_mos.mos_milli(reading.rtt_us, reading.jitter_us, reading.loss_ppm)
             assert abs(reading.mos_milli - expected) <= rtpengine10_mos.STEP_MILLI
         record, _, warnings = build_record(parsed, CarrierProfile(bytes(32)), fresh_salts())
-        assert (record.quality.mean.mos_milli, warnings) == (average.mos_milli, [])
+        worse_milli = min(quality.average.mos_milli for quality in parsed.qualities if quality.average.mos_milli)
+        assert (record.quality.mean.mos_milli, warnings) == (worse_milli, [])
 
 
 def processes_under(folder: Path) -> list[str]:
