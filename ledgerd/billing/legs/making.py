@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
@@ -19,8 +20,13 @@ from ledgerd.billing.legs.pricing import NumberToRate, price_legs
 from ledgerd.billing.legs.shifted_times import ShiftedTimes
 from ledgerd.billing.terms.partner_terms import Amendment, PartnerTerms
 from ledgerd.rating.call_matching import DUPLICATE_MS
+from ledgerd.rating.schedule.database import KeptConnection
 from ledgerd.rating.schedule.rates import Tariff
+from ledgerd.rating.schedule.tariff_rates import TariffRates
 from ledgerd.runtime.logs import get_log
+
+KEPT_CONNECTIONS_MAX: Final = 256
+"""Each takes a file descriptor. The schedules of further partners are opened for each batch."""
 
 
 class BilledCall(NamedTuple):
@@ -52,6 +58,8 @@ class LegMaker:
         self._amendments = {each.partner: each.amendments for each in terms if each.amendments}
         self._digits = dict(sorted((each.partner, each.digits) for each in terms if each.currency))
         self._digits_needed: dict[tuple[str, int], int] = {}
+        self._rates: dict[Tariff, TariffRates] = {}
+        self._connections: dict[Path, KeptConnection] = {}
         self.shifts = ShiftedTimes(terms)
 
     def has_rates(self, partner: str) -> bool:
@@ -106,10 +114,17 @@ class LegMaker:
 
     def _price(self, tariff: Tariff, calls: Sequence[tuple[Leg, NumberToRate]]) -> str:
         if (schedule := self._schedules.get(tariff.partner)) is not None:
-            return price_legs(schedule.rates(tariff), calls)
+            if tariff not in self._rates:
+                self._rates[tariff] = schedule.rates(tariff, self._connection_to(schedule.path))
+            return price_legs(self._rates[tariff], calls)
         for leg, number in calls:
             leg.prefix = number.digits[: number.shown_digits] or None
         return ""
+
+    def _connection_to(self, path: Path) -> KeptConnection | None:
+        if path not in self._connections and len(self._connections) < KEPT_CONNECTIONS_MAX:
+            self._connections[path] = KeptConnection(path)
+        return self._connections.get(path)
 
     def _describe(self, record: RecordToMatch, called: HashedCalledNumber) -> Leg:
         amendment = self._amendment_of(record) if self._amendments else None

@@ -16,7 +16,9 @@ from __future__ import annotations
 import errno
 import os
 import sqlite3
-from collections.abc import Iterator
+import threading
+import weakref
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
@@ -25,6 +27,8 @@ from ledger.errors import StoreDamaged, StoreError, StoreFull, StoreLocked, Stor
 
 FORMAT_VERSION: Final = 1
 LOCK_WAIT_S: Final = 120.0
+KEPT_CACHE_KIB: Final = 64
+"""Small, because a connection is kept for each of hundreds of partners."""
 _SCHEMA: Final = f"""BEGIN;
 CREATE TABLE step (revision INTEGER PRIMARY KEY, upload TEXT, checksum INTEGER);
 CREATE TABLE current_code (series INTEGER, prefix TEXT, first_upload INTEGER, stated TEXT, checksum INTEGER,
@@ -51,28 +55,71 @@ def create_database(path: Path) -> None:
     except OSError as error:
         kind = StoreFull if error.errno == errno.ENOSPC else StoreError
         raise kind(f"cannot create the rate schedule: {error.strerror}", where=str(path)) from None
-    with _connect(path) as db:
+    with _translating_errors(path), closing(_connect(path)) as db:
         db.executescript(_SCHEMA)
 
 
 @contextmanager
 def open_database(path: Path) -> Iterator[sqlite3.Connection]:
     """Yield a connection; an unfinished transaction is rolled back. Raises StoreError in place of SQLite's errors."""
-    with _connect(path) as db:
-        (version,) = db.execute("PRAGMA user_version").fetchone()
-        if not version:
-            raise damaged(path)
-        if version != FORMAT_VERSION:
-            raise StoreVersion("unsupported rate schedule format", str(path), expected=FORMAT_VERSION, actual=version)
+    with _translating_errors(path), closing(_connect(path)) as db:
+        _check_format(db, path)
         yield db
 
 
-@contextmanager
-def _connect(path: Path) -> Iterator[sqlite3.Connection]:
-    address = f"{path.absolute().as_uri()}?mode=rw"
+class KeptConnection:
+    """Reads one file repeatedly. Opening it takes ten times as long as finding the rate of a call.
+
+    Any thread can use it. The connection is closed with this object.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path, self._lock = path, threading.Lock()
+        self._db: sqlite3.Connection | None = None
+        self._file_state: tuple[int, ...] = ()
+        self._close: Callable[[], object] = lambda: None
+
+    @contextmanager
+    def reading(self) -> Iterator[sqlite3.Connection]:
+        """Yield the connection; a new one if the file was changed or replaced. Raises as ``open_database`` does."""
+        with self._lock, _translating_errors(self._path):
+            file_state = _state_of(self._path)
+            if self._db is None or file_state != self._file_state:
+                self._close()
+                self._db, db = None, _connect(self._path)
+                self._close = weakref.finalize(self, db.close)
+                _check_format(db, self._path)
+                db.execute(f"PRAGMA cache_size = -{KEPT_CACHE_KIB}")
+                self._db, self._file_state = db, file_state
+            yield self._db
+
+
+def _state_of(path: Path) -> tuple[int, ...]:
     try:
-        with closing(sqlite3.connect(address, uri=True, timeout=LOCK_WAIT_S, isolation_level=None)) as db:
-            yield db
+        status = path.stat()
+    except OSError:
+        # Opening it gives the error.
+        return ()
+    return status.st_ino, status.st_size, status.st_ctime_ns
+
+
+def _check_format(db: sqlite3.Connection, path: Path) -> None:
+    (version,) = db.execute("PRAGMA user_version").fetchone()
+    if not version:
+        raise damaged(path)
+    if version != FORMAT_VERSION:
+        raise StoreVersion("unsupported rate schedule format", str(path), expected=FORMAT_VERSION, actual=version)
+
+
+def _connect(path: Path) -> sqlite3.Connection:
+    address = f"{path.absolute().as_uri()}?mode=rw"
+    return sqlite3.connect(address, uri=True, timeout=LOCK_WAIT_S, isolation_level=None, check_same_thread=False)
+
+
+@contextmanager
+def _translating_errors(path: Path) -> Iterator[None]:
+    try:
+        yield
     except sqlite3.Error as error:
         # Python itself reports text that is not UTF-8, without a code.
         code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledgerd.rating.decks.price_conditions import OriginSheets
-from ledgerd.rating.schedule.database import create_database, damaged, open_database
+from ledgerd.rating.schedule.database import KeptConnection, create_database, damaged, open_database
 from ledgerd.rating.schedule.rates import destination_name
 from ledgerd.rating.schedule.tariff_rates import BATCH_PREFIXES
 
@@ -110,6 +110,8 @@ class Series(NamedTuple):
 
     path: Path
     number: int
+    kept: KeptConnection | None = None
+    """If it is set, ``read`` does not open the file."""
 
     def read(self, prefixes: Collection[str], uploads: Collection[int]) -> dict[str, list[CodeVersion]]:
         """Return what some uploads, and perhaps others, state about some prefixes."""
@@ -125,8 +127,8 @@ class Series(NamedTuple):
             ) WHERE first_upload <= :last"""
         wanted = msgspec.json.encode(sorted(set(prefixes))).decode()
         values = {"prefixes": wanted, "series": self.number, "first": min(uploads), "last": max(uploads)}
-        with open_database(self.path) as db:
-            (result,) = db.execute(query, values).fetchone()
+        with open_database(self.path) if self.kept is None else self.kept.reading() as db:
+            ((result,),) = db.execute(query, values).fetchall()
         versions: dict[str, list[CodeVersion]] = {}
         for prefix, first_upload, last_upload, stated, checksum in msgspec.json.decode(result):
             if checksum != checksum_of(f"{prefix}{stated}"):

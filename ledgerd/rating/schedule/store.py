@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.rating.decks.rate_table import RateTerms
-from ledgerd.rating.schedule.database import create_database, damaged, open_database
+from ledgerd.rating.schedule.database import KeptConnection, create_database, damaged, open_database
 from ledgerd.rating.schedule.deck_files import STAGED, DeckFile, Series, checksum_of
 from ledgerd.rating.schedule.rates import Mode, RatingAnswer, Tariff, Upload
 from ledgerd.rating.schedule.stored_rates import StoredDeck, StoredRates
@@ -41,20 +41,20 @@ class Schedule:
         """Return the tariffs that have rates."""
         return sorted({upload.tariff for upload in self.uploads if upload.undone_ms is None})
 
-    def rates(self, tariff: Tariff) -> StoredRates:
-        """Return the rates of a tariff; there may be none."""
+    def rates(self, tariff: Tariff, kept: KeptConnection | None = None) -> StoredRates:
+        """Return the rates of a tariff; there may be none. kept: to this schedule's file."""
         uploads = [upload for upload in self.uploads if upload.tariff == tariff and upload.undone_ms is None]
-        return StoredRates([StoredDeck(upload, self.series_of(upload), upload.number) for upload in uploads])
+        return StoredRates([StoredDeck(upload, self.series_of(upload, kept), upload.number) for upload in uploads])
 
     def answer_for(self, tariff: Tariff) -> RatingAnswer | None:
         """Return the latest answer to which number a tariff rates ported calls by."""
         answers = (upload.answer for upload in self.rates(tariff).uploads.values() if upload.answer)
         return max(reversed(list(answers)), key=lambda answer: answer.time_ms, default=None)
 
-    def series_of(self, upload: Upload) -> Series:
+    def series_of(self, upload: Upload, kept: KeptConnection | None = None) -> Series:
         """Return the series in which an upload is, or would be, stored."""
         alike = (other for other in self.uploads if (other.tariff, other.mode) == (upload.tariff, upload.mode))
-        return Series(self.path, next(alike, upload).number)
+        return Series(self.path, next(alike, upload).number, kept)
 
     def draft_upload(self, tariff: Tariff, mode: Mode, file: DeckFile, terms: RateTerms) -> Upload:
         """Describe a deck as the next upload."""

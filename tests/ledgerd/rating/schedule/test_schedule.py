@@ -17,6 +17,7 @@ from ledgerd.rating.decks.rate_table import RateTerms
 from ledgerd.rating.decks.sql_rating import price_calls
 from ledgerd.rating.periods import format_day
 from ledgerd.rating.schedule.changes import compare_rates
+from ledgerd.rating.schedule.database import KeptConnection
 from ledgerd.rating.schedule.deck_modes import choose_mode
 from ledgerd.rating.schedule.deck_worker import stage_deck
 from ledgerd.rating.schedule.rates import Tariff
@@ -226,3 +227,23 @@ def test_the_worker_returns_a_deck_or_its_refusal_and_keeps_to_its_memory(store,
     monkeypatch.setattr("ledgerd.runtime.limited_worker.MEMORY_BYTES_MAX", 10**7)
     with pytest.raises(InputError, match="within 10 MB"):
         stage_deck(job_for(store, gzip.compress(text.encode())))
+
+
+def test_a_kept_connection_notices_new_decks_damage_and_a_replaced_file(store):
+    kept = KeptConnection(store.path)
+
+    def price(rates):
+        return rates.pricer(["331"]).price("331", 0, DAYS[0] * DAY_MS, 60_000)[0]
+
+    store.apply([draft(store, f"{HEADER}\n33,0.01,1/1")])
+    assert price(store.read().rates(TARIFF, kept)) == 100
+    store.apply([draft(store, f"{HEADER}\n33,0.02,1/1")])
+    rates, intact = store.read().rates(TARIFF, kept), store.path.read_bytes()
+    assert price(rates) == 200
+
+    for damage in (lambda: store.path.write_bytes(intact[:100]), store.path.unlink):
+        damage()
+        with pytest.raises(StoreDamaged):
+            price(rates)
+        store.path.write_bytes(intact)
+        assert price(rates) == 200
