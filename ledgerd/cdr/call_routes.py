@@ -226,7 +226,13 @@ def stored_route(route: CallRoute | None, call: SourceCall | None, private: Sequ
     """Return a record's route as it is stored, given its private fields. call: None if its CDR has no LRN."""
     if route is None:
         return ""
-    lrn_at = None if call is None else locate_lrn(call, called=private[1], cdr=private[-1])
+    return route_with_lrn(route, None if call is None else locate_lrn(call, called=private[1], cdr=private[-1]))
+
+
+def route_with_lrn(route: CallRoute | None, lrn_at: int | None) -> str:
+    """Return a record's route as it is stored, given the result of ``locate_lrn``."""
+    if route is None:
+        return ""
     return encode_routes((route if lrn_at == route.lrn_at else replace(route, lrn_at=lrn_at),))
 
 

@@ -21,9 +21,10 @@ from ledgerd.agent.building.transit_calls import route_by_present_trunks, split_
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.account_tags import commitments_in_accounts
 from ledgerd.cdr.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, stored_route
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, route_with_lrn
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.ported_numbers import locate_lrn
 from ledgerd.cdr.sensitive_calls import round_times
 from ledgerd.vault.entries import encode_new_entries
 from ledgerd.vault.keyed_hashes import KeyedHashes
@@ -69,6 +70,14 @@ class _Side(msgspec.Struct, gc=False):
     parties: tuple[str, str] = ("", "")
     is_like_previous: bool = False
     """The previous side is of the same call, and has the same figures apart from the energy."""
+
+
+class _Private(msgspec.Struct, gc=False):
+    """What the vault stores of a side, besides its route."""
+
+    values: list[bytes]
+    content: bytes
+    lrn_at: int | None
 
 
 class _Draft(msgspec.Struct, gc=False):
@@ -136,14 +145,15 @@ class RecordDrafter:
             known_as = commitments_in_accounts(known_as, [call.partner for call in calls])
         drafts = self._make_records(sides)
         keys = record_keys_of_calls(self._member_id, zip(known_as, [each.record.leg for each in drafts], strict=True))
-        values = [encoded_private_fields(side.source, profile.region, side.parties) for side in sides]
+        private = self._read_private(sides)
+        values = [own.values for own in private]
         entries, commitments = encode_new_entries(
             self._names,
             values=values,
             record_keys=keys,
             setups_ms=[draft.record.setup_ms for draft in drafts],
-            documents=[_content_of(side.bare) for side in sides],
-            routes=[stored_route(side.route, side.source, own) for side, own in zip(sides, values, strict=True)],
+            documents=[own.content for own in private],
+            routes=[route_with_lrn(side.route, own.lrn_at) for side, own in zip(sides, private, strict=True)],
         )
         records = [
             msgspec.structs.replace(draft.record, party_commitment=commitment, call_commitment=name)
@@ -156,6 +166,18 @@ class RecordDrafter:
             BuiltRecord(encode(record), entry, draft.warning or national_number_warning(own, profile), draft.flags)
             for record, draft, entry, own in zip(records, drafts, entries, values, strict=True)
         ]
+
+    def _read_private(self, sides: Sequence[_Side]) -> list[_Private]:
+        """Return what the vault stores of each side. Sides of one call with the same numbers share it."""
+        private, previous = list[_Private](), None
+        for side in sides:
+            if previous is not None and side.bare is previous.bare and side.parties == previous.parties:
+                private.append(private[-1])
+                continue
+            values, previous = encoded_private_fields(side.source, self._profile.region, side.parties), side
+            lrn_at = locate_lrn(side.source, called=values[1], cdr=values[-1])
+            private.append(_Private(values, _content_of(side.bare), lrn_at))
+        return private
 
     def _make_records(self, sides: Sequence[_Side]) -> list[_Draft]:
         drafts = list[_Draft]()

@@ -20,7 +20,7 @@ from ledgerd.agent.building.build_results import BuiltRecord, PreparedRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import BuilderCopy
 from ledgerd.agent.building.record_drafter import CallToBuild
-from ledgerd.agent.routing.examination import Examination, ReadCall, examine, judge_calls
+from ledgerd.agent.routing.examination import Examination, ReadCall, Verdict, examine_calls, judge_calls
 from ledgerd.agent.routing.fingerprints import FingerprintKeys, make_fingerprints
 from ledgerd.agent.routing.held_calls import PreparedSide
 from ledgerd.agent.routing.quotes import without_rates
@@ -90,13 +90,6 @@ def decode_prepared_call(data: bytes, trunks_version: bytes) -> PreparedCall | N
     return prepared if prepared.trunks_version == trunks_version else None
 
 
-class _ExaminedCall(NamedTuple):
-    frame: Frame
-    reading: bytes
-    read: ReadCall
-    examination: Examination
-
-
 class Preparer:
     """Prepares calls by one plan."""
 
@@ -106,36 +99,27 @@ class Preparer:
 
     def prepare(self, task: PreparationTask) -> list[bytes]:
         """Return the result for each document, for ``Frame.with_reading``; empty for those left to the router."""
-        examined = {index: call for index, frame in enumerate(task.frames) if (call := self._examine(frame, task))}
-        reads = [call.read for call in examined.values()]
-        fingerprints = make_fingerprints(
-            self.plan.fingerprint_keys, [read.call for read in reads], [read.trunks for read in reads]
+        plan, frames = self.plan, task.frames
+        parsed = list(map(self._whole_call, frames))
+        readings = [
+            b"" if call is None else frame.reading or encode_call(call, frame.document)
+            for frame, call in zip(frames, parsed, strict=True)
+        ]
+        calls = [call for call, reading in zip(parsed, readings, strict=True) if call and reading]
+        examined = list(
+            examine_calls(calls, plan.table, task.now_ms, region=plan.region, usual_format=task.usual_formats.get)
         )
-        calls, by_chain = dict[int, PreparedCall](), defaultdict[str, list[tuple[PreparedSide, _ExaminedCall]]](list)
-        for (index, call), fingerprint in zip(examined.items(), fingerprints, strict=True):
-            sides = self._expected_sides(call.read, task.now_ms)
-            calls[index] = PreparedCall(
-                trunks_version=self.plan.trunks_version,
-                reading=call.reading,
-                examination=call.examination,
-                fingerprint=fingerprint,
-                deliveries=_encode(call.read.route.deliveries),
-                sides=sides,
+        reads = [read for read, _ in examined]
+        fingerprints = make_fingerprints(plan.fingerprint_keys, calls, [read.trunks for read in reads])
+        all_sides = self._expected_sides(reads, task.now_ms)
+        self._build(calls, all_sides, task.now_ms - CLOCK_MARGIN_MS)
+        prepared = (
+            PreparedCall(plan.trunks_version, reading, examination, fingerprint, _encode(read.route.deliveries), sides)
+            for reading, (read, examination), fingerprint, sides in zip(
+                filter(None, readings), examined, fingerprints, all_sides, strict=True
             )
-            for side in sides:
-                by_chain[side.chain].append((side, call))
-        for chain in by_chain.keys() & self._builders.keys():
-            self._build(chain, by_chain[chain], task.now_ms - CLOCK_MARGIN_MS)
-        return [_encode_call(calls.get(index)) for index in range(len(task.frames))]
-
-    def _examine(self, frame: Frame, task: PreparationTask) -> _ExaminedCall | None:
-        call = self._whole_call(frame)
-        if call is None or not (reading := frame.reading or encode_call(call, frame.document)):
-            return None
-        read, examination = examine(
-            call, self.plan.table, task.now_ms, region=self.plan.region, usual_format=task.usual_formats.get
         )
-        return _ExaminedCall(frame, reading, read, examination)
+        return [reading and _encode_call(next(prepared)) for reading in readings]
 
     def _whole_call(self, frame: Frame) -> SourceCall | None:
         """Return the call in a document, unless the router has to reject it or join it with others."""
@@ -148,24 +132,33 @@ class Preparer:
             return None
         return call if isinstance(call, SourceCall) and not self.plan.times.call_wait_ms(call) else None
 
-    def _expected_sides(self, read: ReadCall, now_ms: int) -> list[PreparedSide]:
-        """Return what the router will decide, unless the call is a repeat. The records are not built yet."""
-        if talk_seconds(read.call) and any(called.is_in_doubt for _, _, called in read.sides()):
-            return []
-        (verdict,) = judge_calls([read], without_rates, self.plan.table, now_ms)
-        return [PreparedSide(each.chain, make_slip(read.call, each, verdict.sides)) for each in read.route.deliveries]
+    def _expected_sides(self, reads: Sequence[ReadCall], now_ms: int) -> list[list[PreparedSide]]:
+        """Return what the router will decide for each call, unless it is a repeat. The records are not built yet."""
+        verdicts = judge_calls(reads, without_rates, self.plan.table, now_ms)
+        return list(map(_sides_by, reads, verdicts))
 
-    def _build(self, chain: str, sides: Sequence[tuple[PreparedSide, _ExaminedCall]], now_ms: int) -> None:
-        builder = self._builders[chain]
-        calls = [CallToBuild(examined.read.call, examined.read.call, side.slip) for side, examined in sides]
-        for (side, _), record in zip(sides, builder.build_records(calls, now_ms), strict=True):
-            # An agent looks for emergency calls only among the documents that come without a record.
-            if isinstance(record, BuiltRecord) and not record.refusal and not is_urgent_record(record.data):
-                side.record = PreparedRecord(builder.version, now_ms, record)
+    def _build(self, calls: Sequence[SourceCall], all_sides: Sequence[Sequence[PreparedSide]], now_ms: int) -> None:
+        by_chain = defaultdict[str, list[tuple[PreparedSide, SourceCall]]](list)
+        for call, sides in zip(calls, all_sides, strict=True):
+            for side in sides:
+                by_chain[side.chain].append((side, call))
+        for chain in by_chain.keys() & self._builders.keys():
+            builder, own = self._builders[chain], by_chain[chain]
+            records = builder.build_records([CallToBuild(call, call, side.slip) for side, call in own], now_ms)
+            for (side, _), record in zip(own, records, strict=True):
+                # An agent looks for emergency calls only among the documents that come without a record.
+                if isinstance(record, BuiltRecord) and not record.refusal and not is_urgent_record(record.data):
+                    side.record = PreparedRecord(builder.version, now_ms, record)
 
 
-def _encode_call(call: PreparedCall | None) -> bytes:
+def _sides_by(read: ReadCall, verdict: Verdict) -> list[PreparedSide]:
+    if talk_seconds(read.call) and any(called.is_in_doubt for _, _, called in read.sides()):
+        return []
+    return [PreparedSide(each.chain, make_slip(read.call, each, verdict.sides)) for each in read.route.deliveries]
+
+
+def _encode_call(call: PreparedCall) -> bytes:
     try:
-        return b"" if call is None else PREPARED + _encode(call)
+        return PREPARED + _encode(call)
     except UnicodeEncodeError:
         return b""

@@ -8,9 +8,11 @@ Source: docs/operate/service.md, "Where a call goes".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
+
+import msgspec
 
 from ledger.codec import encode
 from ledger.errors import LedgerError
@@ -18,7 +20,7 @@ from ledgerd.agent.building.call_assembly import AssembledCall, JoinTimeouts, as
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.agent.building.routed_sides import BatchReceipt
 from ledgerd.agent.dead_letters.queue import DeadLetter
-from ledgerd.agent.routing.examination import ReadCall, Verdict, examine, judge_calls
+from ledgerd.agent.routing.examination import Examination, ReadCall, Verdict, examine_calls, judge_calls
 from ledgerd.agent.routing.held_calls import DAMAGED, Documents, RoutedCall
 from ledgerd.agent.routing.manifests import RowCount, RowFate, RowSource, count_rows
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT
@@ -42,6 +44,15 @@ CALLS_DUE: Final = 1_000
 _EXPORT_MARK: Final = EXPORT_ID_FIELD.encode()
 _AS_PREPARED: Final = Verdict({}, [])
 """For a call without an open side, whose numbers are already in a worker's routing slips."""
+
+
+class NewCall(msgspec.Struct, gc=False):
+    """A whole call that has just been read or joined."""
+
+    routed: RoutedCall
+    call: SourceCall
+    prepared: PreparedCall | None = None
+    """From a worker with the same trunks."""
 
 
 @dataclass(slots=True)
@@ -88,24 +99,33 @@ class SortedCalls:
         fates = ((source, row if isinstance(row, str) else row.row_fate(carrier)) for source, row in self.rows)
         return count_rows(fates, self.damaged_rows)
 
-    def add_new(self, routed: RoutedCall, call: SourceCall, prepared: PreparedCall | None = None) -> None:
-        """Find the route of a new call. ``finish`` acts on it. prepared: from a worker with the same trunks."""
-        evidence = self.numbers.evidence
-        if prepared is not None and (examination := prepared.examination).agrees_with(evidence):
-            read = examination.to_read_call(call, self.table, self.now_ms)
-            routed.fingerprint = prepared.fingerprint
-            routed.prepared = prepared.sides if prepared.expects(read.route) else ()
-            self.examined_by_workers += 1
-        else:
-            read, examination = examine(
-                call, self.table, self.now_ms, region=self.numbers.region, usual_format=evidence.usual_format
-            )
-        for trunk, number_format in examination.shown_formats:
-            evidence.add(trunk, number_format)
-        self.routes.update(read.route.routes)
-        self.trunks += read.trunks
-        self.ambiguous += read.route.matched.is_ambiguous
-        self._read.append((routed, read))
+    def add_new(self, calls: Sequence[NewCall]) -> None:
+        """Find the routes of new calls. ``finish`` acts on them."""
+        evidence, examined = self.numbers.evidence, self._examine([new.call for new in calls if new.prepared is None])
+        for new in calls:
+            routed, prepared = new.routed, new.prepared
+            if prepared is None:
+                read, examination = next(examined)
+            else:
+                examination = prepared.examination
+                read = examination.to_read_call(new.call, self.table, self.now_ms)
+            if not examination.agrees_with(evidence):
+                # The calls before it have changed what is known of its trunk's number format.
+                ((read, examination),) = self._examine([new.call])
+            elif prepared is not None:
+                routed.fingerprint = prepared.fingerprint
+                routed.prepared = prepared.sides if prepared.expects(read.route) else ()
+                self.examined_by_workers += 1
+            for trunk, number_format in examination.shown_formats:
+                evidence.add(trunk, number_format)
+            self.trunks += read.trunks
+            self.ambiguous += read.route.matched.is_ambiguous
+            self.routes.update(read.route.routes)
+            self._read.append((routed, read))
+
+    def _examine(self, calls: Sequence[SourceCall]) -> Iterator[tuple[ReadCall, Examination]]:
+        region, usual_format = self.numbers.region, self.numbers.evidence.usual_format
+        return examine_calls(calls, self.table, self.now_ms, region=region, usual_format=usual_format)
 
     def add_held(self, routed: RoutedCall, call: SourceCall) -> None:
         """Find the present route of a held call. ``finish`` acts on it."""
@@ -202,22 +222,31 @@ class CallSorter:
             reason = f"{damage.error.sentence()}: {damage.records} records"
             result.dead.append(DeadLetter(damage.data, 0, "spool", reason))
             result.damaged_rows += damage.records
-        result.rows += [(_source_of(frame), self._sort_row(frame, result, trunks_version)) for frame in batch.frames]
+        frames, calls = batch.frames, list[NewCall]()
+        results = [decode_prepared_call(frame.prepared, trunks_version) if frame.prepared else None for frame in frames]
+        sources = list(map(self._read_row, frames, results))
+        fates = list[RoutedCall | RowFate]()
+        for frame, source, prepared in zip(frames, sources, results, strict=True):
+            if isinstance(source, SourceCall) and (prepared is not None or not self._times.call_wait_ms(source)):
+                routed = RoutedCall([(frame.kind, frame.document)], frame.time_ms, source.end_ms)
+                calls.append(NewCall(routed, source, prepared))
+                fates.append(routed)
+            else:
+                fates.append(self._set_aside(frame, source, result))
+        result.add_new(calls)
+        result.rows += zip(map(_source_of, frames), fates, strict=True)
 
-    def _sort_row(self, frame: Frame, result: SortedCalls, trunks_version: bytes) -> RoutedCall | RowFate:
-        kind, document = frame.kind, frame.document
-        prepared = decode_prepared_call(frame.prepared, trunks_version) if frame.prepared else None
+    def _read_row(self, frame: Frame, prepared: PreparedCall | None) -> Source | str:
         reading = frame.reading if prepared is None else prepared.reading
-        source = decode_call(reading, document) if reading else self.parse(kind, document)
+        return decode_call(reading, frame.document) if reading else self.parse(frame.kind, frame.document)
+
+    def _set_aside(self, frame: Frame, source: Source | str, result: SortedCalls) -> RowFate:
+        """Reject a row that is unreadable, or keep one that waits for others of its call."""
         if isinstance(source, str):
-            result.dead.append(DeadLetter(document, kind, "building", source))
+            result.dead.append(DeadLetter(frame.document, frame.kind, "building", source))
             return "rejected"
-        if isinstance(source, SourceCall) and (prepared is not None or not self._times.call_wait_ms(source)):
-            routed = RoutedCall([(kind, document)], frame.time_ms, source.end_ms)
-            result.add_new(routed, source, prepared)
-            return routed
         key, due_ms = encode(list(merge_key(source))), frame.time_ms + self._wait_ms(source)
-        result.parts.append(NewDocument(key, document_role(source), kind, frame.time_ms, due_ms, document))
+        result.parts.append(NewDocument(key, document_role(source), frame.kind, frame.time_ms, due_ms, frame.document))
         return "incomplete"
 
     def sort_held(self, calls: Iterable[RoutedCall], result: SortedCalls) -> None:
@@ -232,7 +261,7 @@ class CallSorter:
 
     def _sort_joined(self, due_ms: int, result: SortedCalls) -> None:
         due = self._parts.due_calls(due_ms, CALLS_DUE)
-        result.has_more_due = len(due) >= CALLS_DUE
+        result.has_more_due, joined = len(due) >= CALLS_DUE, list[NewCall]()
         for parts in due:
             sources = []
             for part in parts:
@@ -248,7 +277,9 @@ class CallSorter:
             for call, bare, own in assembled.calls:
                 documents = [(part.kind, part.document) for part in own]
                 numbers = [part.number for part in own]
-                result.add_new(RoutedCall(documents, own[0].taken_ms, call.end_ms, bare=bare, parts=numbers), call)
+                routed = RoutedCall(documents, own[0].taken_ms, call.end_ms, bare=bare, parts=numbers)
+                joined.append(NewCall(routed, call))
+        result.add_new(joined)
 
     def join(self, documents: Documents) -> SourceCall | str:
         """Return the call in the documents of a held call, or why there is none."""

@@ -8,8 +8,9 @@ Source: docs/adr/0061.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
+from itertools import chain, islice
 from typing import Final, NamedTuple
 from zlib import crc32
 
@@ -58,6 +59,21 @@ class _NewRecord(msgspec.Struct, gc=False):
     route: CallRoute
     private: Sequence[bytes]
     agreement: int
+    tokens: tuple[int, int, int, int] = (0, 0, 0, 0)
+    """What its partner reference contains, as ``decrypt_references`` returns it."""
+
+
+class _Called(msgspec.Struct, gc=False):
+    """What follows from the called number and the times of a leg. The other leg of its call usually has the same."""
+
+    callee: bytes
+    setup_ms: int
+    talk_ms: int
+    digits: str = ""
+    shown_digits: int | None = None
+    block: int | None = None
+    """As in ``LegFacts``. Like the digits, it is known only if the number has a plus."""
+    transit_key: int | None = None
 
 
 class DescribedBatches(NamedTuple):
@@ -77,6 +93,7 @@ class NewRecordReader:
             self._links[link.member_id].append(link)
         self._first_ms = min(starts.values()) // DAY_MS * DAY_MS
         self._agreement_in = lru_cache(maxsize=4_096)(self._find_agreement)
+        self._currency_of = lru_cache(maxsize=4_096)(maker.currency_of)
 
     def describe(
         self, linking: PartnerReferences, records: Mapping[bytes, BuiltRecord], signed: Sequence[SignedTransaction]
@@ -85,28 +102,28 @@ class NewRecordReader:
 
         linking: with which the records were built. records: by their keys.
         """
-        described = DescribedBatches({}, [])
+        batches, by_transaction = list[Batch](), list[list[_NewRecord]]()
         for transaction in signed:
-            batch = described.by_transaction[transaction.tx_id] = Batch([], [])
-            if (by_account := self._sort_records(transaction, records, batch.left_out)) is None:
+            batches.append(Batch([], []))
+            if (own := self._read_records(transaction, records, batches[-1].left_out)) is None:
                 return None
-            for (partner, day), own in by_account.items():
-                link = secret_for_references(self._links[partner], partner, day)
-                if link is None or link != secret_for_references(
-                    linking.links_by_partner.get(partner, ()), partner, day
-                ):
-                    return None
-                calls = self._describe_account(key_of_day(link, day), linking.call_secret, own)
-                batch.legs += [leg for leg, _ in calls]
-                described.calls.extend(calls)
-        return described
+            by_transaction.append(own)
+        new = list(chain.from_iterable(by_transaction))
+        if not self._decrypt_references(linking, new):
+            return None
+        call_ids = derive_call_ids(linking.call_secret, [(one.private[_CALL_ID], one.record.setup_ms) for one in new])
+        calls = list(map(self._describe_leg, new, _called_of_each(new), call_ids))
+        legs = (leg for leg, _ in calls)
+        for batch, own in zip(batches, by_transaction, strict=True):
+            batch.legs = _by_account(islice(legs, len(own)))
+        return DescribedBatches({each.tx_id: batch for each, batch in zip(signed, batches, strict=True)}, calls)
 
-    def _sort_records(
+    def _read_records(
         self, transaction: SignedTransaction, records: Mapping[bytes, BuiltRecord], left_out: list[LeftOut]
-    ) -> dict[tuple[str, int], list[_NewRecord]] | None:
-        """Return a transaction's records by partner and day, and add those without an account to ``left_out``."""
+    ) -> list[_NewRecord] | None:
+        """Return a transaction's records that belong to an account, and add the others to ``left_out``."""
         built, tx_id = [records[key] for key in transaction.keys], transaction.tx_id.hex()
-        by_account = defaultdict[tuple[str, int], list[_NewRecord]](list)
+        new = []
         for index, (made, record) in enumerate(zip(built, read_records([one.data for one in built]), strict=True)):
             if record.setup_ms < self._first_ms:
                 continue
@@ -116,57 +133,61 @@ class NewRecordReader:
                 if route is None or entry.fields is None or not record.link.startswith(account_tag(route.partner)):
                     return None
                 if agreement := self._agreement_in(route.partner, record.setup_ms // QUARTER_HOUR_MS):
-                    new = _NewRecord(
-                        record, entry.record_key, f"{tx_id}/{index}", route, entry.fields.values, agreement
-                    )
-                    by_account[route.partner, record.setup_ms // DAY_MS].append(new)
+                    place = f"{tx_id}/{index}"
+                    new.append(_NewRecord(record, entry.record_key, place, route, entry.fields.values, agreement))
                     continue
             left_out.append(LeftOut(record.setup_ms, talk_ms(record), isinstance(record, StreamRecord)))
-        return by_account
+        return new
+
+    def _decrypt_references(self, linking: PartnerReferences, records: Sequence[_NewRecord]) -> bool:
+        """Set the tokens of records; return False if some were made with another key than their account has."""
+        by_account = defaultdict[tuple[str, int], list[_NewRecord]](list)
+        for new in records:
+            by_account[new.route.partner, new.record.setup_ms // DAY_MS].append(new)
+        for (partner, day), own in by_account.items():
+            link = secret_for_references(self._links[partner], partner, day)
+            if link is None or link != secret_for_references(linking.links_by_partner.get(partner, ()), partner, day):
+                return False
+            names = [new.key + new.record.setup_ms.to_bytes(8) for new in own]
+            all_tokens = decrypt_references(key_of_day(link, day), names, [new.record.link for new in own])
+            for new, tokens in zip(own, all_tokens, strict=True):
+                new.tokens = tokens
+        return True
 
     def _find_agreement(self, partner: str, quarter_hour: int) -> int:
         link = secret_at(self._links[partner], self._starts, partner, quarter_hour * QUARTER_HOUR_MS)
         return 0 if link is None else link.number
 
-    def _describe_account(
-        self, day_key: bytes, call_secret: bytes, records: Sequence[_NewRecord]
-    ) -> list[tuple[Leg, NumberToRate]]:
-        names = [new.key + new.record.setup_ms.to_bytes(8) for new in records]
-        tokens = decrypt_references(day_key, names, [new.record.link for new in records])
-        call_ids = derive_call_ids(call_secret, [(new.private[_CALL_ID], new.record.setup_ms) for new in records])
-        calls = []
-        for new, (call_token, _, number_token, origin), call_id in zip(records, tokens, call_ids, strict=True):
-            record, route, digits_max = new.record, new.route, self._maker.digits_of(new.route.partner, new.agreement)
-            callee = (
-                new.private[_CALLEE] if route.renumbering is None else route.renumbering.apply(new.private[_CALLEE])
-            )
-            number, block = _number_to_rate(callee, digits_max)
-            if route.lrn_at is not None and self._maker.has_rates(route.partner):
-                number.lrn = read_lrn_at(new.private[_RAW], route.lrn_at).removeprefix("+")[:digits_max]
-            direction, trunk = _direction_and_trunk(route.source, route.trunk_direction, route.trunk, record.leg)
-            mos_milli, quality_scale = mos_of(record.quality)
-            leg = Leg(
-                partner=route.partner,
-                agreement=new.agreement,
-                place=new.place,
-                call_id=call_id,
-                start_ms=record.setup_ms,
-                answer_ms=record.answer_ms or None,
-                talk_ms=talk_ms(record),
-                call_key=call_token >> 1 or None,
-                number_key=number_token >> 1 or None,
-                minutes=() if block is None else self._minutes_near(route.partner, record.setup_ms, callee),
-                transit_key=_transit_key(record, block),
-                direction=direction,
-                trunk=trunk,
-                product=route.product or None,
-                origin=origin,
-                currency=self._maker.currency_of(route.partner, new.agreement, direction),
-                quality_scale=quality_scale,
-                facts=_facts_of(record, route, block, mos_milli, quality_scale),
-            )
-            calls.append((leg, number))
-        return calls
+    def _describe_leg(self, new: _NewRecord, called: _Called, call_id: int | None) -> tuple[Leg, NumberToRate]:
+        """Return a record's leg, and the digits that may decide its rate."""
+        record, route, (call_token, _, number_token, origin) = new.record, new.route, new.tokens
+        digits_max, has_number = self._maker.digits_of(route.partner, new.agreement), called.block is not None
+        number = NumberToRate(called.digits[:digits_max], called.shown_digits)
+        if route.lrn_at is not None and self._maker.has_rates(route.partner):
+            number.lrn = read_lrn_at(new.private[_RAW], route.lrn_at).removeprefix("+")[:digits_max]
+        direction, trunk = _direction_and_trunk(route.source, route.trunk_direction, route.trunk, record.leg)
+        mos_milli, quality_scale = mos_of(record.quality)
+        leg = Leg(
+            partner=route.partner,
+            agreement=new.agreement,
+            place=new.place,
+            call_id=call_id,
+            start_ms=record.setup_ms,
+            answer_ms=record.answer_ms or None,
+            talk_ms=called.talk_ms,
+            call_key=call_token >> 1 or None,
+            number_key=number_token >> 1 or None,
+            minutes=self._minutes_near(route.partner, record.setup_ms, called.callee) if has_number else (),
+            transit_key=called.transit_key if has_number else short_token(record.call_commitment),
+            direction=direction,
+            trunk=trunk,
+            product=route.product or None,
+            origin=origin,
+            currency=self._currency_of(route.partner, new.agreement, direction),
+            quality_scale=quality_scale,
+            facts=_facts_of(record, route, called.block, mos_milli, quality_scale),
+        )
+        return leg, number
 
     def _minutes_near(self, partner: str, setup_ms: int, callee: bytes) -> Sequence[int]:
         """Return ``Leg.minutes``; none if a duplicate would begin in the same minute."""
@@ -184,13 +205,33 @@ class NewRecordReader:
         return None if link is None else key_of_day(link, day)
 
 
-def _number_to_rate(callee: bytes, digits_max: int) -> tuple[NumberToRate, int | None]:
-    """Return the digits that may decide the rate, and ``LegFacts.block``; neither unless the number has a plus."""
+def _by_account(legs: Iterable[Leg]) -> list[Leg]:
+    """Return legs in the order in which they are rebuilt: by partner and day."""
+    groups = defaultdict[tuple[str, int], list[Leg]](list)
+    for leg in legs:
+        groups[leg.partner, leg.start_ms // DAY_MS].append(leg)
+    return list(chain.from_iterable(groups.values()))
+
+
+def _called_of_each(records: Sequence[_NewRecord]) -> list[_Called]:
+    found, called = list[_Called](), _Called(b"", -1, 0)
+    for new in records:
+        callee, setup_ms, duration_ms = new.private[_CALLEE], new.record.setup_ms, talk_ms(new.record)
+        if new.route.renumbering is not None:
+            callee = new.route.renumbering.apply(callee)
+        if setup_ms != called.setup_ms or duration_ms != called.talk_ms or callee != called.callee:
+            called = _read_called(callee, setup_ms, duration_ms)
+        found.append(called)
+    return found
+
+
+def _read_called(callee: bytes, setup_ms: int, duration_ms: int) -> _Called:
     if not callee.startswith(b"+"):
-        return NumberToRate("", None), None
+        return _Called(callee, setup_ms, duration_ms)
     digits = callee[1:].decode("utf-8", "surrogatepass")
     shown = shown_digits(digits)
-    return NumberToRate(digits[:digits_max], shown), crc32(callee[1 : 1 + shown])
+    block = crc32(callee[1 : 1 + shown])
+    return _Called(callee, setup_ms, duration_ms, digits, shown, block, transit_key_of(setup_ms, duration_ms, block))
 
 
 @lru_cache(maxsize=4_096)
@@ -206,12 +247,6 @@ def _direction_and_trunk(source: str, trunk_direction: str | None, trunk: str, l
         trunk_direction=trunk_direction,
     )
     return called.direction_and_trunk(leg, "")
-
-
-def _transit_key(record: CallRecord, block: int | None) -> int | None:
-    if block is None:
-        return short_token(record.call_commitment)
-    return transit_key_of(record.setup_ms, talk_ms(record), block)
 
 
 def _facts_of(record: CallRecord, route: CallRoute, block: int | None, mos_milli: int, quality_scale: str) -> LegFacts:

@@ -23,7 +23,14 @@ from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.trunks_file import declare_trunk
-from ledgerd.carrier_service.intake.import_messages import Batch, ImportJob, ImportReport, ImportRequest, NewTrunks
+from ledgerd.carrier_service.intake.import_messages import (
+    Batch,
+    ImportJob,
+    ImportReport,
+    ImportRequest,
+    NewTrunks,
+    ReadDocument,
+)
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.rereading.imported_rows import ImportedRows
 from ledgerd.carrier_service.service import SERVICE, CarrierService
@@ -120,15 +127,18 @@ async def _check_reread(service: CarrierService, batch: Batch, request: ImportRe
 async def _store(service: CarrierService, batch: Batch) -> None:
     while service.router.backlog - service.router.unjoined_document_count > BACKLOG_MAX:  # noqa: ASYNC110 - no event
         await asyncio.sleep(PAUSE_S)
-    documents = [
-        FoundDocument(data, FieldError(fault) if fault else None, line, decode_call(reading, data) if reading else None)
-        for data, line, fault, reading in batch.documents
-    ]
+    documents = list(map(_as_found, batch.documents))
     # After a crash between these two steps, the same settings still import the rows.
     await service.read_router(lambda router: ImportedRows(router.vault).save(list(filter(None, batch.rows)), now_ms()))
     async with service.paused_router() as router:
         await router.intake.keep(router.adapters.by_kind[batch.kind], documents, are_filtered=True)
         router.hurry()
+
+
+def _as_found(document: ReadDocument) -> FoundDocument:
+    data, line, fault, reading = document
+    call = decode_call(reading, data) if reading else None
+    return FoundDocument(data, FieldError(fault) if fault else None, line, call, reading)
 
 
 IMPORT_ROUTE: Final = Route(

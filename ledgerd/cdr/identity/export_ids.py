@@ -22,7 +22,9 @@ _LAYOUTS: Final = (1 << 15) - 1
 # Letters, so that no search for a telephone number can match them.
 _TO_LETTERS: Final = str.maketrans("0123456789", "ghijklmnop")
 _TO_DIGITS: Final = str.maketrans("ghijklmnop", "0123456789")
-_MEMBER: Final = re.compile(f',"{EXPORT_ID_FIELD}":"([a-p]{{12}})"')
+_MEMBER_START: Final = f',"{EXPORT_ID_FIELD}":"'
+"""It is found much faster as a text than with a pattern."""
+_MEMBER: Final = re.compile(f'{_MEMBER_START}([a-p]{{12}})"')
 _MEMBERS: Final = re.compile(rf'{_MEMBER.pattern}(?:,"{DETAILS_FIELD}":\{{(?:"(?:[^"\\]|\\.)*+"|[^"}}])*+\}})?')
 
 
@@ -35,10 +37,11 @@ def make_export_id(column_names: Sequence[str], file_digest: bytes) -> str:
 
 def export_number(raw: str) -> int | None:
     """Return the number of the file that a row is from; None if its document names none."""
-    member = _MEMBER.search(raw)
+    member = _MEMBER.search(raw, start) if (start := raw.find(_MEMBER_START)) >= 0 else None
     return int(member[1].translate(_TO_DIGITS), 16) if member else None
 
 
 def without_export_id(raw: str) -> str:
     """Return a row's document in the form that is equal in every file that has the row."""
-    return _MEMBERS.sub("", raw) if EXPORT_ID_FIELD in raw else raw
+    start = raw.find(_MEMBER_START)
+    return raw if start < 0 else raw[:start] + _MEMBERS.sub("", raw[start:])

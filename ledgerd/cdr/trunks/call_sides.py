@@ -32,7 +32,6 @@ _FAR_END_PORT: Final = ("variables", "sip_network_port")
 class _Signalled(msgspec.Struct, gc=False):
     """What matching a call's trunks and reading its numbers ask for several times."""
 
-    fields: Mapping[str, object]
     own_leg: str
     """The CDR's ``leg_direction``."""
     received_uri: str = ""
@@ -55,6 +54,7 @@ class CallSides(msgspec.Struct, gc=False):
     setup_ms: int = 0
     """Decides between the partners that have had a trunk."""
     _signalled: _Signalled | None = None
+    _fields: Mapping[str, object] | None = None
 
     @classmethod
     def of_call(cls, call: SourceCall) -> CallSides:
@@ -77,8 +77,15 @@ class CallSides(msgspec.Struct, gc=False):
 
     def as_written(self) -> CallSides:
         """Return an export's call with the number in its row, instead of that number as the file's profile reads it."""
-        written = dial_string(self.field((_AS_WRITTEN,)) or "") if _AS_WRITTEN in self.raw else ""
+        fields = self.parse()
+        written = dial_string(_field_in(fields, (_AS_WRITTEN,)) or "") if _AS_WRITTEN in fields else ""
         return replace(self, callee=written, is_recorded=False, _signalled=None) if written else self
+
+    def parse(self) -> Mapping[str, object]:
+        """Return the fields of the CDR, and keep them for all further questions."""
+        if self._fields is None:
+            self._fields = parse_cdr(self.raw)
+        return self._fields
 
     def address(self, side: str) -> str:
         """Return the IP address at a side; empty if it is unknown."""
@@ -93,7 +100,7 @@ class CallSides(msgspec.Struct, gc=False):
 
     def field(self, path: Sequence[str]) -> str | None:
         """Return the value of a CDR field, which may be nested; None if there is no such field."""
-        return _field_in((self._signalled or self._read()).fields, path)
+        return _field_in(self.parse(), path)
 
     @property
     def received_uri(self) -> str:
@@ -111,8 +118,8 @@ class CallSides(msgspec.Struct, gc=False):
         return (self._signalled or self._read()).dial_target
 
     def _read(self) -> _Signalled:
-        fields = parse_cdr(self.raw)
-        read = self._signalled = _Signalled(fields, leg_direction(fields))
+        fields = self.parse()
+        read = self._signalled = _Signalled(leg_direction(fields))
         if "dialled" in fields:
             read.received_uri = _field_in(fields, ("dialled",)) or ""
         if self.sent:

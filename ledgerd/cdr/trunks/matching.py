@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, far_end_direction
-from ledgerd.cdr.trunks.call_sides import CallSides, is_outgoing_leg, parse_cdr
+from ledgerd.cdr.trunks.call_sides import CallSides, is_outgoing_leg
 from ledgerd.cdr.trunks.declarations import TrunkRule
 from ledgerd.cdr.trunks.number_formats import VALID, read_as, remove_prefix
 from ledgerd.cdr.trunks.specificity import most_specific
@@ -176,7 +176,7 @@ class TrunkMatcher:
         matches = self._match_side(sides, INCOMING) + self._match_side(sides, OUTGOING)
         for index in self._assigned_fields:
             if _has_fields(sides, rule := self.rules[index]):
-                side = far_end_direction(parse_cdr(sides.raw), rule.fields[0].path[-1]) or rule.direction
+                side = far_end_direction(sides.parse(), rule.fields[0].path[-1]) or rule.direction
                 matches.append((index, side))
         return matches
 
