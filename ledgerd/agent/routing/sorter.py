@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -42,6 +43,7 @@ from ledgerd.cdr.trunks.call_numbers import NumberReader
 CALLS_DUE: Final = 1_000
 """The most calls whose parts are joined in one step."""
 _EXPORT_MARK: Final = EXPORT_ID_FIELD.encode()
+_row_source: Final = lru_cache(maxsize=64)(RowSource)
 _AS_PREPARED: Final = Verdict({}, [])
 """For a call without an open side, whose numbers are already in a worker's routing slips."""
 
@@ -323,4 +325,4 @@ class CallSorter:
 
 def _source_of(frame: Frame) -> RowSource:
     is_exported = _EXPORT_MARK in frame.document
-    return RowSource(frame.kind, (is_exported and export_number(frame.document.decode("utf-8", "replace"))) or 0)
+    return _row_source(frame.kind, (is_exported and export_number(frame.document.decode("utf-8", "replace"))) or 0)

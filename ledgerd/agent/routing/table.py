@@ -124,7 +124,7 @@ def make_slip(
     call: SourceCall, delivery: Delivery, sides: Mapping[tuple[str, str], SideOfCall], *, is_repeat: bool = False
 ) -> RoutingSlip:
     """Return the routing slip of a delivery. sides: by ``CallRoute.side``."""
-    seconds, routes, called, callers = talk_seconds(call), list[CallRoute](), list[str](), list[str]()
+    seconds, routes, called, callers = talk_seconds(call), [], [], []
     for route in delivery.routes:
         caller, number, delay_ms, gain_milli = sides.get(route.side, _UNREAD_SIDE)
         routes.append(replace(route, post_dial_ms=delay_ms, is_failover=call.is_attempt, mos_gain_milli=gain_milli))

@@ -154,7 +154,7 @@ class TrunkMatcher:
         return candidates
 
     def _match_side(self, sides: CallSides, side: str) -> list[_Match]:
-        called, matching, setup_ms = None, list[_Candidate](), sides.setup_ms
+        called, matching, setup_ms = None, [], sides.setup_ms
         for each in self._candidates_for(sides.address(side), side):
             if not each.since_ms <= setup_ms < each.until_ms or (each.port and sides.port(side) != each.port):
                 continue

@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import accumulate, chain
-from typing import Final, NamedTuple
+from typing import Final
 
 from ledger.errors import StoreDamaged
 from ledgerd.vault.encoding.record_blocks import RecordRow, delete_rows, write_rows
@@ -35,11 +35,7 @@ PIECES_MAX: Final = 16
 
 RowPosition = tuple[int | None, int | None]
 """The position of a record on the ledger: a row of the table ``tx``, and an index. Both are None if it has none."""
-
-
-class _Numbered(NamedTuple):
-    number: int
-    entry: EncodedEntry
+_Numbered = tuple[int, EncodedEntry]
 
 
 class SegmentWriter:
@@ -53,8 +49,8 @@ class SegmentWriter:
         db = self._files.db
         numbers = take_record_numbers(db, len(entries))
         by_month, segments = defaultdict[str, list[_Numbered]](list), dict[int, int]()
-        for numbered in map(_Numbered, numbers, entries):
-            by_month[month_of(numbered.entry.setup_ms)].append(numbered)
+        for number, entry in zip(numbers, entries, strict=True):
+            by_month[month_of(entry.setup_ms)].append((number, entry))
         for period, own in by_month.items():
             segments |= self._add_to_month(period, own)
         routes = store_route_lists(db, [entry.routes for entry in entries])
