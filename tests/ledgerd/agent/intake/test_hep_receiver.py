@@ -327,13 +327,37 @@ def test_packet_of_opensips_with_chunks_of_its_own_and_compressed() -> None:
     assert packet.source.host() == "192.0.2.1"
 
 
-@given(st.lists(st.tuples(st.integers(0, 20), st.binary(max_size=20)), max_size=6), st.binary(max_size=40))
-def test_packet_that_is_none_is_refused(chunks: list[tuple[int, bytes]], rest: bytes) -> None:
-    """And nothing else: anybody can send one."""
+CHUNKS = st.lists(st.tuples(st.integers(0, 20), st.binary(max_size=20)), max_size=6)
+
+
+@given(CHUNKS, st.binary(max_size=40))
+def test_any_packet_is_read_or_refused_with_an_encoding_error(chunks: list[tuple[int, bytes]], rest: bytes) -> None:
+    """No other exception is raised: anybody can send a packet."""
     body = b"".join(chunk(kind, value) for kind, value in chunks)
     for data in (b"HEP3\0\0" + body, b"HEP3\0\0" + body + rest, b"\2" + rest, rest):
         with contextlib.suppress(EncodingError):
             parse_packet(data).source.host()
+
+
+@given(CHUNKS, st.binary(max_size=40), st.data())
+def test_truncated_or_foreign_packet_is_refused(
+    chunks: list[tuple[int, bytes]], payload: bytes, data: st.DataObject
+) -> None:
+    unused = b"".join(chunk(100 + kind, value) for kind, value in chunks)
+    last = chunk(15, payload)
+    hep_3 = b"HEP3" + struct.pack(">H", 6 + len(unused) + len(last)) + unused + last
+    hep_2 = struct.pack(">BBBBHH4s4s", 2, 16, 2, 17, 5060, 5070, b"\xc0\0\2\1", b"\xc0\0\2\2") + bytes(12) + payload
+    assert parse_packet(hep_3).payload == parse_packet(hep_2).payload == payload
+    refused = (
+        hep_3[: -data.draw(st.integers(1, len(last) - 1))],
+        hep_3 + struct.pack(">HHH", 0, 15, data.draw(st.integers(0, 5))),  # shorter than its own header
+        hep_2[: data.draw(st.integers(0, 23))],  # before the end of its time
+        bytes([data.draw(st.integers(3, 255))]) + hep_2[1:],  # another version
+        hep_2[:2] + bytes([data.draw(st.integers(11, 255))]) + hep_2[3:],  # another address family
+    )
+    for packet in refused:
+        with pytest.raises(EncodingError, match="invalid HEP packet"):
+            parse_packet(packet)
 
 
 def test_stream_of_hep_2_is_split_by_the_length_of_its_messages() -> None:
