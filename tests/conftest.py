@@ -21,7 +21,13 @@ if TYPE_CHECKING:
     from xdist.scheduler import Scheduling
 
 
-pytest_plugins = ["tests.plugins.caches", "tests.plugins.tiers", "tests.plugins.cpu_time", "tests.plugins.skips"]
+pytest_plugins = [
+    "tests.plugins.caches",
+    "tests.plugins.tiers",
+    "tests.plugins.cpu_time",
+    "tests.plugins.skips",
+    "tests.plugins.readers",
+]
 
 # A machine with other work to do is no reason to fail: properties are held, times are not measured here.
 # The examples are seeded; --hypothesis-profile=random draws others in each run.

@@ -240,6 +240,8 @@ def main() -> None:
         import_module(name)
     # It needs this module, so it cannot be imported above.
     run_script = import_module("harness.warm_script").run_script
+    # Not above either: earlier releases import this module, and lack what that one imports.
+    use_copies_as_readers = import_module("harness.warm_readers").use_copies
     # At each start, typer derives all commands of a program from their annotations.
     typer.main.get_command = cache(typer.main.get_command)
     for program in programs.values():
@@ -251,7 +253,9 @@ def main() -> None:
     # So that copies share its memory.
     gc.freeze()
     name, *arguments = serve(socket.socket(fileno=int(sys.argv[1])))
-    if name not in programs:
+    if name in programs:
+        use_copies_as_readers()
+    else:
         name, *arguments = run_script([name, *arguments])
     trusts_others = "--ca-file" in arguments or trusted() != trusted_by_all
     if trusts_others and CLOCK not in os.environ:

@@ -47,6 +47,7 @@ def write_sheet(path, rows, *, has_far_cell):
 
 
 @pytest.mark.slow
+@pytest.mark.cold_readers
 @pytest.mark.parametrize("kind", READERS)
 def test_a_far_cell_costs_only_the_worker_its_memory(kind, tmp_path, monkeypatch):
     rows, read = READERS[kind]

@@ -218,6 +218,7 @@ def test_a_changed_digit_on_disk_is_not_billed(store):
 
 
 @pytest.mark.slow
+@pytest.mark.cold_readers
 def test_the_worker_returns_a_deck_or_its_refusal_and_keeps_to_its_memory(store, monkeypatch):
     text = HEADER + codes(1_000, 3_000)
     assert stage_deck(job_for(store, text)).file.rates == 2_000
