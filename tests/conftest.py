@@ -27,6 +27,7 @@ pytest_plugins = [
     "tests.plugins.cpu_time",
     "tests.plugins.skips",
     "tests.plugins.readers",
+    "tests.plugins.decks",
 ]
 
 # A machine with other work to do is no reason to fail: properties are held, times are not measured here.
