@@ -28,6 +28,7 @@ pytest_plugins = [
     "tests.plugins.skips",
     "tests.plugins.readers",
     "tests.plugins.decks",
+    "tests.plugins.disk",
 ]
 
 # A machine with other work to do is no reason to fail: properties are held, times are not measured here.
