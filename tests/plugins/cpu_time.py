@@ -1,4 +1,4 @@
-"""Records the CPU time of each test, and lists the slow unit tests that lack the ``slow`` mark. No test fails on time.
+"""Records the CPU time of each test, and lists the slow unit tests that lack the ``slow`` mark. It fails no test.
 
 A test's time includes the processes that it starts. Fixtures that several tests share are counted separately.
 """
