@@ -193,6 +193,39 @@ def declare_trunk(carrier: Carrier, name: str, trunk: TrunkDeclaration, *, may_r
         _write_changes(carrier, document, {TRUNKS: tables | {name: msgspec.to_builtins(trunk)}})
 
 
+def find_invalid_trunks(carrier: Carrier, new: Mapping[str, TrunkDeclaration]) -> dict[str, ConfigError]:
+    """Return the new trunks that are invalid, or that tie with a stored or an earlier one. Raises ConfigError."""
+    return _find_invalid(carrier, _read_document(carrier), new)
+
+
+def _find_invalid(
+    carrier: Carrier, document: Mapping[str, Any], new: Mapping[str, TrunkDeclaration]
+) -> dict[str, ConfigError]:
+    declared, errors = _declared_in(carrier, document), dict[str, ConfigError]()
+    tables = {partner: table_of(trunks) for partner, trunks in _assigned_in(carrier, document).items()}
+    partners = list(parse_partners(tables, declared))
+    for name, trunk in new.items():
+        if name in declared:
+            errors[name] = ConfigError("a trunk with this name already exists", where=Setting("name"), actual=name)
+            continue
+        try:
+            _check_no_tie(rules := rules_of_declaration(name, trunk), partners)
+        except ConfigError as error:
+            errors[name] = error
+        else:
+            partners.append(Partner(trunk.partner, tuple(rules)))
+    return errors
+
+
+def declare_trunks(carrier: Carrier, new: Mapping[str, TrunkDeclaration]) -> None:
+    """Store new trunks, all or none. Raises ConfigError, StoreError."""
+    with locked(carrier.path):
+        document = _read_document(carrier)
+        if errors := _find_invalid(carrier, document, new):
+            raise next(iter(errors.values()))
+        _write_changes(carrier, document, {TRUNKS: {**document.get(TRUNKS, {}), **msgspec.to_builtins(new)}})
+
+
 def transfer_trunk(carrier: Carrier, transfer: Transfer) -> dict[str, TrunkDeclaration]:
     """Pass a trunk to another partner from some time on; return the trunks that this changes or adds.
 

@@ -52,6 +52,7 @@ from ledgerd.carrier_service.moves.waiting_readers import wait_for_moving_calls
 from ledgerd.carrier_service.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
 from ledgerd.carrier_service.partner_routes import PARTNER_ROUTES, post_handover
 from ledgerd.carrier_service.partner_settings import PARTNER_SETTINGS_ROUTES
+from ledgerd.carrier_service.partner_sheets.routes import PARTNER_SHEET_ROUTE
 from ledgerd.carrier_service.rate_review.routes import RATE_REVIEW_ROUTES
 from ledgerd.carrier_service.reconcile import Scope, reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
@@ -287,6 +288,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *REJECTED_CALL_ROUTES,
     *PARTNER_ROUTES,
     *PARTNER_SETTINGS_ROUTES,
+    PARTNER_SHEET_ROUTE,
     *RATE_REVIEW_ROUTES,
     *TRAFFIC_ROUTES,
     *EXCHANGE_ROUTES,

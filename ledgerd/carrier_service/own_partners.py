@@ -120,24 +120,39 @@ def add_partner(
     with draft_first_rates(carrier, partner, terms, request) as drafts:
         own_terms, priced = _draft_account(carrier.name, partner, terms, drafts)
         check_answered(priced)
-        with locked(carrier.invitations_path):
-            _check_is_new(carrier, partner)
-            chain = ensure_own_chain(carrier).view_of(partner)
-            keys = LinkKeys(chain.settlement, read_secret(chain.member_secret))
-            with _opening_account(chain, actor) as schedule:
-                stored = store_drafts(schedule.store, priced, actor)
-                if trunks:
-                    write_trunks(carrier, partner, trunks, keep=True)
-                steps = schedule.count_stored()
-                store_terms(
-                    schedule.journal, keys, partner, own_terms, actor=actor, payment_days=payment_days, rate_steps=steps
-                )
-                remember_answers(carrier, stored)
+        with _new_account(carrier, partner, Listing(), actor) as (chain, schedule):
+            stored = store_drafts(schedule.store, priced, actor)
+            if trunks:
+                write_trunks(carrier, partner, trunks, keep=True)
+            _store_first_terms(chain, schedule, own_terms, payment_days, actor)
+            remember_answers(carrier, stored)
     return describe_saved(chain, stored, own_terms.first_day, terms.billing_timezone)
 
 
+def add_partner_without_rates(
+    carrier: Carrier, partner: str, terms: OwnTerms, *, title: str, payment_days: int, actor: str
+) -> None:
+    """Create a partner's account. Its calls have no price until a deck is uploaded. Raises LedgerError."""
+    with _new_account(carrier, partner, Listing(title), actor) as (chain, schedule):
+        _store_first_terms(chain, schedule, terms, payment_days, actor)
+
+
 @contextmanager
-def _opening_account(view: Chain, actor: str) -> Iterator[OwnSchedule]:
+def _new_account(carrier: Carrier, partner: str, listing: Listing, actor: str) -> Iterator[tuple[Chain, OwnSchedule]]:
+    with locked(carrier.invitations_path):
+        check_new_partner(carrier, partner)
+        view = ensure_own_chain(carrier).view_of(partner)
+        with _opening_account(view, listing, actor) as schedule:
+            yield view, schedule
+
+
+def _store_first_terms(view: Chain, schedule: OwnSchedule, terms: OwnTerms, payment_days: int, actor: str) -> None:
+    keys, steps = LinkKeys(view.settlement, read_secret(view.member_secret)), schedule.count_stored()
+    store_terms(schedule.journal, keys, view.partner, terms, actor=actor, payment_days=payment_days, rate_steps=steps)
+
+
+@contextmanager
+def _opening_account(view: Chain, listing: Listing, actor: str) -> Iterator[OwnSchedule]:
     """Yield the empty rates of a new or a removed account, which is listed once the ``with`` block has succeeded."""
     secret, own, partner = read_secret(view.member_secret), view.carrier.name, view.partner
     folder = view.settlement / ACCOUNTS_DIRECTORY / partner
@@ -145,7 +160,7 @@ def _opening_account(view: Chain, actor: str) -> Iterator[OwnSchedule]:
         schedule = OwnSchedule(OwnJournal(folder, secret), own, partner)
         schedule.undo_all(actor)
         yield schedule
-        schedule.journal.append(JournalEntry(now_ms(), listing=Listing(), actor=actor))
+        schedule.journal.append(JournalEntry(now_ms(), listing=listing, actor=actor))
         return
     journal = OwnJournal(folder, secret)
     if journal.find_lost_steps():
@@ -157,6 +172,8 @@ def _opening_account(view: Chain, actor: str) -> Iterator[OwnSchedule]:
         schedule.journal.create(partner)
         schedule.store.create()
         yield schedule
+        if listing != Listing():
+            schedule.journal.append(JournalEntry(now_ms(), listing=listing, actor=actor))
         sync_directory(staged)
         staged.rename(folder)
         sync_directory(folder.parent)
@@ -173,8 +190,7 @@ def draft_first_rates(
     carrier: Carrier, partner: str, terms: ProposedTerms, request: RateRequest
 ) -> AbstractContextManager[list[DraftRates]]:
     """Read the decks of a new partner without storing anything. Raises LedgerError."""
-    _check_name(carrier, partner)
-    _check_is_new(carrier, partner)
+    check_new_partner(carrier, partner)
     check_proposal(terms, has_deck=any(request.decks))
     terms, given = _with_defaults(terms), request.answers
     rate_zone = str(parse_zone(terms.timezone, Setting("timezone"))) if terms.timezone else terms.billing_timezone
@@ -194,11 +210,15 @@ def draft_first_rates(
     return read_drafts(carrier, account, request._replace(first_day=terms.first_day, answers=answers))
 
 
+def default_first_day() -> str:
+    """Return the day from which an account covers every call that a chain still accepts."""
+    return format_day((now_ms() - RECORD_WINDOW_MS) // DAY_MS - 1)
+
+
 def _with_defaults(terms: ProposedTerms) -> ProposedTerms:
     if terms.timezone:
         parse_zone(terms.timezone, Setting("timezone"))
-    # By default, the account covers every call that a chain still accepts.
-    first_day = terms.first_day or format_day((now_ms() - RECORD_WINDOW_MS) // DAY_MS - 1)
+    first_day = terms.first_day or default_first_day()
     return msgspec.structs.replace(terms, first_day=first_day, billing_timezone=parse_billing_zone(terms))
 
 
@@ -231,6 +251,12 @@ def require_own_chain(carrier: Carrier, partner: str) -> Chain:
         what = "no partner with this name has an account based on your records alone"
         raise ConfigError(what, where=Setting("partner", option="NAME"), actual=partner)
     return chain
+
+
+def check_new_partner(carrier: Carrier, partner: str) -> None:
+    """Raise ConfigError unless a partner can be added under this name."""
+    _check_name(carrier, partner)
+    _check_is_new(carrier, partner)
 
 
 def _check_name(carrier: Carrier, partner: str) -> None:

@@ -34,6 +34,7 @@ from ledgerd.http.routes import Content, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
 
+TITLE_CHARACTERS_MAX: Final = 60
 _CURRENCY_FIELDS: Final = ("currency", "their_currency")
 
 
@@ -54,7 +55,7 @@ class PartnerSettings(msgspec.Struct, frozen=True):
 class PartnerChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The settings to change. A new currency applies to all rates and calls, whose amounts are not converted."""
 
-    title: Annotated[str, msgspec.Meta(max_length=60)] | None = None
+    title: Annotated[str, msgspec.Meta(max_length=TITLE_CHARACTERS_MAX)] | None = None
     is_archived: bool | None = None
     currency: str | None = None
     their_currency: str | None = None
@@ -85,7 +86,7 @@ class _Partner:
         async with self._service.handover_lock:
             listing = before = self._account.journal.listing
             if change.title is not None:
-                listing = replace(listing, title=_parse_title(change.title))
+                listing = replace(listing, title=parse_title(change.title))
             if change.is_archived is not None:
                 listing = replace(listing, standing="archived" if change.is_archived else "active")
             await asyncio.to_thread(self._set_currencies, change, actor)
@@ -151,7 +152,7 @@ class _Partner:
         with journal.changing():
             before, asked = self._read_currencies(), (change.currency, change.their_currency)
             given = zip(_CURRENCY_FIELDS, asked, before, strict=True)
-            currencies = [present if new is None else _parse_currency(new, field) for field, new, present in given]
+            currencies = [present if new is None else parse_currency(new, field) for field, new, present in given]
             if currencies == before:
                 return
             if journal.has_closed_period:
@@ -183,14 +184,16 @@ class _Partner:
         record_activity(self._service.carrier, "books", text, self._name)
 
 
-def _parse_title(text: str) -> str:
+def parse_title(text: str) -> str:
+    """Return a partner's display name. Raises ConfigError."""
     title = " ".join(text.split())
     if not title.isprintable():
         raise ConfigError("the name contains control characters", where=Setting("title"))
     return title
 
 
-def _parse_currency(text: str, field: str) -> str:
+def parse_currency(text: str, field: str) -> str:
+    """Return a currency code in capitals. Raises ConfigError."""
     if not re.fullmatch("[A-Za-z]{3}", text.strip()):
         raise ConfigError("invalid currency", where=Setting(field), expected="three letters, e.g. EUR", actual=text)
     return text.strip().upper()

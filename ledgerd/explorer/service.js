@@ -10,10 +10,12 @@ import { mountClosing } from "./money/closing.js";
 import { mountPayments } from "./money/payments.js";
 import { mountNumberRates } from "./rates/number_rates.js";
 import { mountPartnerRates } from "./rates/partner_rates.js";
+import { mountSellingDeck } from "./rates/selling_deck.js";
 import { mountAddPartner } from "./settlement/add_partner.js";
 import { mountErasure } from "./settlement/erasure.js";
 import { mountInvitations } from "./settlement/invitations.js";
 import { mountPartnerSettings } from "./settlement/partner_settings.js";
+import { mountPartnerSheet } from "./settlement/partner_sheet.js";
 import { mountPartners } from "./settlement/partners.js";
 import { mountReconciliation } from "./settlement/reconciliation.js";
 import { mountTrunks } from "./settlement/trunks.js";
@@ -23,7 +25,7 @@ import { mountExchangeRates } from "./traffic/exchange_rates.js";
 import { mountTraffic } from "./traffic/traffic.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["traffic", "Traffic"], ["transit", "Traffic"], ["exchange-rates", "Exchange rates"], ["energy", "Energy"], ["add-partner", "Add partner"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["import", "Import"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Partner settings"]]);
+const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["traffic", "Traffic"], ["transit", "Traffic"], ["exchange-rates", "Exchange rates"], ["energy", "Energy"], ["add-partner", "Add partner"], ["add-partners", "Add partners from a spreadsheet"], ["selling-deck", "One deck for many customers"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["import", "Import"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Partner settings"]]);
 
 /** @param {string} selector @returns {any} */
 const element = (selector) => document.querySelector(selector);
@@ -58,7 +60,7 @@ async function show() {
     if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit, unshared });
     else if (title === "Payments") await mountPayments(page, { partner: partner ?? "", mayEdit }, signal);
     else if (title === "Statement of account") await mountAccount(page, { query: parseHash(location.hash).query, mayEdit }, signal);
-    else if (title === "Close the period") mountClosing(page, { own: status.member, partners, mayEdit, gap: status.tasks.find((task) => task.kind === "restore")?.text }, signal);
+    else if (title === "Close the period") mountClosing(page, { own: status.member, partners, chains: status.chains, mayEdit, gap: status.tasks.find((task) => task.kind === "restore")?.text }, signal);
     else if (title === "Invite or join") mountInvitations(page, mayEdit, signal);
     else if (title === "Reconciliation") await mountReconciliation(page, status, signal);
     else if (title === "Traffic") await mountTraffic(page, parseHash(location.hash).query, signal);
@@ -68,6 +70,8 @@ async function show() {
     else if (partner && title === "Partner settings") await mountPartnerSettings(page, { partner, mayEdit });
     else if (title === "Rates") mountNumberRates(page, status);
     else if (title === "Add partner") mountAddPartner(page);
+    else if (title === "Add partners from a spreadsheet") mountPartnerSheet(page, mayEdit);
+    else if (title === "One deck for many customers") await mountSellingDeck(page, status, mayEdit);
     else if (title === "Import") mountImport(page, { own: status.member, partners, mayEdit });
     else if (title === "Team") await mountTeam(page, session);
     else if (title === "Erasure") mountErasure(page, signal);

@@ -28,7 +28,7 @@ class OwnAccount:
         """Raise StoreError unless the steps and the rates are those that were entered. This changes no file."""
         self.journal.verify()
         self.journal.read_entry(1)
-        if self.journal.rate_steps:
+        if self.journal.has_schedule:
             self.schedule.read()
 
     @property

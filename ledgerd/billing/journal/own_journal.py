@@ -89,6 +89,8 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     handover: Handover | None = None
     rate_steps: int = 0
     """If not 0, how many steps of the rate schedule count from now on."""
+    has_empty_schedule: bool = False
+    """The account was added without rates."""
     move: Move | None = None
     listing: Listing | None = None
     actor: str = ""
@@ -323,8 +325,13 @@ class OwnJournal:
 
     @property
     def rate_steps(self) -> int:
-        """How many steps of the rate schedule count; 0 for an account of release 1.2.0 that is not migrated yet."""
+        """How many steps of the rate schedule count."""
         return next((each.rate_steps for each in reversed(self.entries()) if each.rate_steps), 0)
+
+    @property
+    def has_schedule(self) -> bool:
+        """False for an account of release 1.2.0 that is not migrated yet."""
+        return any(each.rate_steps or each.has_empty_schedule for each in self.entries())
 
     @property
     def move(self) -> Move | None:

@@ -34,7 +34,7 @@ class OwnSchedule:
 
     def read(self) -> Schedule:
         """Return the rates that count. The first call migrates an account of release 1.2.0."""
-        if not (counted := self.journal.rate_steps):
+        if not (counted := self.journal.rate_steps) and not self.journal.has_schedule:
             self._migrate()
             counted = self.journal.rate_steps
         schedule = self._schedule
@@ -47,7 +47,7 @@ class OwnSchedule:
 
     def later_steps(self, schedule: Schedule) -> list[tuple[int, Upload]]:
         """Return the steps since the account was added or migrated, each with the block from which it counts."""
-        entries = [entry for entry in self.journal.entries() if entry.rate_steps]
+        entries = [entry for entry in self.journal.entries() if entry.rate_steps or entry.has_empty_schedule]
         return [
             (entry.height, step)
             for previous, entry in pairwise(entries)
@@ -93,7 +93,7 @@ class OwnSchedule:
 
     def _migrate(self) -> None:
         with self.journal.changing():
-            if not self.journal.rate_steps:
+            if not self.journal.has_schedule:
                 copy_decks_to_schedule(self.journal, self.store, self.own, self.partner)
                 self.journal.append(JournalEntry(now_ms(), rate_steps=len(self.store.read().steps)))
 

@@ -35,9 +35,9 @@ def store_terms(
     *,
     actor: str,
     payment_days: int | None = None,
-    rate_steps: int = 0,
+    rate_steps: int | None = None,
 ) -> None:
-    """Apply terms from their first day on. Raises LedgerError."""
+    """Apply terms from their first day on. rate_steps: all that count, if that changes. Raises LedgerError."""
     with journal.changing():
         earlier = journal.terms
         # The last version that has begun applies, so the terms are stated again for each later day that has one.
@@ -52,7 +52,8 @@ def store_terms(
             height=journal.next_height(),
             terms=versions,
             payment_days=payment_days,
-            rate_steps=rate_steps,
+            rate_steps=rate_steps or 0,
+            has_empty_schedule=rate_steps == 0,
             actor=clean_actor(actor),
         )
         journal.append(step)

@@ -7,6 +7,7 @@ import * as f from "../lib/format.js";
 import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
 import { capitalised, listing, paymentsText, statementPath, tag } from "../settlement/parts.js";
 import { periodName } from "../settlement/settlement_api.js";
+import { allStatementsForm } from "./all_statements.js";
 import { buttons, grid, note } from "./book_forms.js";
 import { missingBanners } from "./positions.js";
 
@@ -15,14 +16,14 @@ const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awai
 /**
  * Show the closing of a period in `page`.
  * @param {HTMLElement} page
- * @param {{own: string, partners: string[], mayEdit: boolean, gap?: string}} carrier `gap` says what a restore may have lost
+ * @param {{own: string, partners: string[], chains: any[], mayEdit: boolean, gap?: string}} carrier `gap` says what a restore may have lost
  * @param {AbortSignal} signal
  */
-export function mountClosing(page, { own, partners, mayEdit, gap }, signal) {
+export function mountClosing(page, { own, partners, chains, mayEdit, gap }, signal) {
   if (gap && mayEdit) {
     const confirm = (_, form) => runForm(form, async () => {
       await fetchJson("v1/books/confirmation", { body: {}, signal });
-      mountClosing(page, { own, partners, mayEdit }, signal);
+      mountClosing(page, { own, partners, chains, mayEdit }, signal);
     });
     setContent(page, pageHeading("Close the period"), confirmationForm(gap, confirm));
     return;
@@ -56,7 +57,7 @@ export function mountClosing(page, { own, partners, mayEdit, gap }, signal) {
   const endOfLastMonth = f.utcDay(new Date().setUTCDate(0));
   setContent(page, pageHeading("Close the period"), !mayEdit ? readOnlyNote() : signingForm("All partners", check,
     grid(field("Periods that end on or before", textInput("last_day", { type: "date", value: endOfLastMonth, required: true }))),
-    buttons(h("button", null, "Check all partners"))), result);
+    buttons(h("button", null, "Check all partners"))), result, allStatementsForm(chains, signal));
 }
 
 const confirmationForm = (gap, confirm) => signingForm("Confirm the restored books", confirm,

@@ -25,7 +25,7 @@ export function mountNumberRates(page, { chains }) {
         field("Day (UTC)", h("input", { type: "date", name: "day", value: f.utcDay(Date.now()) }))),
       h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Look up"))),
     results,
-    section("Change a partner's rates", null, longListing("Partners", [["Partner", "long"], ["Rates change by"]], partners, "No partners yet.")));
+    section("Change a partner's rates", h("a", { href: "#/selling-deck" }, "One deck for many customers"), longListing("Partners", [["Partner", "long"], ["Rates change by"]], partners, "No partners yet.")));
 }
 
 function resultView({ rates, missing_chains: missing }) {

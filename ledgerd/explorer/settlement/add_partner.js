@@ -22,7 +22,7 @@ export function mountAddPartner(page) {
   const area = h("div");
   const form = partnerForm(area, showResult);
   form.addEventListener("input", () => setContent(area));
-  setContent(page, pageHeading("Add partner"), form, area);
+  setContent(page, pageHeading("Add partner"), h("p", null, h("a", { href: "#/add-partners" }, "Add many partners from a spreadsheet")), form, area);
 }
 
 function partnerForm(area, done) {

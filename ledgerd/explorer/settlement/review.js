@@ -1,19 +1,18 @@
 // The page on which a statement is reviewed and signed: its lines beside ours, disputes, gaps, and the amount to pay.
 
-import { queryString, readStored, serviceUrl, store, viewUrl } from "../lib/api.js";
+import { queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { downloadButton, emptyCell, field, fullId, pageHeading } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
 import { headlineAmount, isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
+import { storeAddress, storedAddress } from "./addresses.js";
 import { disputesTable } from "./disputes.js";
 import { readOnlyNote, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { amountText, capitalised, doubtBanners, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath } from "./parts.js";
 import { operatorCommand, remedyLink } from "./reconciliation.js";
 import { gapList } from "./statements.js";
-
-const NAME_STORAGE_KEY = "ledgerd-name-";
 
 export const showReview = settlementPage("Statements", async (page, { partner, period, query, session }, signal) => {
   let isDraft = query.draft === "true";
@@ -196,11 +195,10 @@ function approvalForm(review, own, onSigned) {
 }
 
 function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles }) {
-  const stored = (member) => readStored("localStorage", NAME_STORAGE_KEY + member);
-  const nameField = (label, member) => field(label, h("textarea", { rows: 3, maxlength: 1000, oninput: ({ target }) => store("localStorage", NAME_STORAGE_KEY + member, target.value.trim()) }, stored(member)));
+  const nameField = (label, member) => field(label, h("textarea", { rows: 3, maxlength: 1000, oninput: ({ target }) => storeAddress(member, target.value.trim()) }, storedAddress(member)));
   const draft = state === "draft" ? "true" : "";
   const button = (label, ending, path) => downloadButton(label, `statement-${partner}-${period}.${ending}`, () => requestFile(path()));
-  const proofPath = () => `/statements/${partner}/${period}/proof${queryString({ ours: stored(""), theirs: stored(partner) })}`;
+  const proofPath = () => `/statements/${partner}/${period}/proof${queryString({ ours: storedAddress(""), theirs: storedAddress(partner) })}`;
   const cdrButton = (label, direction) => downloadButton(label, `cdrs-${partner}-${period}-${direction}.csv`,
     () => requestFile(`/statements/${partner}/${period}/cdrs${queryString({ draft, direction })}`));
   return section("Documents", null,
@@ -208,7 +206,7 @@ function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles
       downloadButton("Offline verification page", "verify-statement.html", () => requestFile("/statement-verifier"))),
     h("p", { class: "note" }, `The ZIP file lists every call. With the page, ${partner} can check your signature and each price, without installing anything. ` +
         "This does not prove that the calls took place.")] : null,
-    h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: stored(""), theirs: stored(partner) })}`), " · ",
+    h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: storedAddress(""), theirs: storedAddress(partner) })}`), " · ",
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
       button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
     h("p", { class: "note" }, "The PDF, the workbook and the CSV file contain the lines above. The amount column in the CSV file adds " +

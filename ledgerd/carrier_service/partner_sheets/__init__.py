@@ -1,0 +1,1 @@
+"""Sets up many partners, with their terms and trunks, from one spreadsheet."""
