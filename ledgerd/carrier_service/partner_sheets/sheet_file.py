@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 from ledger.errors import InputError
 from ledgerd.runtime.limited_worker import read_within_limits
 from ledgerd.tables.column_names import normalize_column_name
+from ledgerd.tables.csv_rows import DELIMITERS
 from ledgerd.tables.files import extract_tables
-from ledgerd.tables.headers import DELIMITERS
 from ledgerd.tables.workbooks import unescape_formula
 
 ROWS_MAX: Final = 1_000
