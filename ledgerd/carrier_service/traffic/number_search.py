@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -15,6 +15,8 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.chain_vaults import ChainVault, open_vault
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.numbers import normalize_party
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.number_formats import POSSIBLE, dial_string, find_readings, normalize_format, remove_prefix
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.traffic.call_list import TrafficCall, find_calls
 from ledgerd.traffic.report import Omission
@@ -36,14 +38,27 @@ async def search_number(
     region = service.platform.region
     if not (party := normalize_party(number.strip(), region)):
         raise FieldError("a number is required", where=Setting("number"))
+    parties = {party, *possible_numbers(number.strip(), region, service.trunks.declared.values())}
     vaults = {name: vault for name, vault in service.router.earlier.vaults.by_chain.items() if vault.exists}
-    records, omissions = await asyncio.to_thread(_find_records, vaults, party, region, selection)
+    records, omissions = await asyncio.to_thread(_find_records, vaults, parties, region, selection)
     calls = await service.traffic.read(partial(find_calls, selection=selection, records=records, offset=offset))
     return await asyncio.to_thread(_with_parties, calls, records, vaults), omissions
 
 
+def possible_numbers(written: str, region: str, trunks: Iterable[TrunkDeclaration]) -> set[str]:
+    """Return the international numbers that a switch may have written in this way, in any format of its trunks."""
+    dialled, regions, spellings = dial_string(written), {region}, set[str]()
+    for trunk in trunks:
+        number_format = normalize_format(trunk.number_format) or ""
+        regions.add(number_format.partition(":")[2])
+        if trunk.tech_prefix and (rest := remove_prefix(dialled, trunk.tech_prefix, number_format)):
+            spellings.add(rest)
+    readings = (reading for spelling in {dialled, *spellings} for reading in find_readings(spelling, regions))
+    return {reading.number for reading in readings if reading.fit >= POSSIBLE}
+
+
 def _find_records(
-    vaults: Mapping[str, ChainVault], party: str, region: str, selection: Selection
+    vaults: Mapping[str, ChainVault], parties: Collection[str], region: str, selection: Selection
 ) -> tuple[_Records, list[Omission]]:
     first_day, last_day = selection.days
     # A call that began on the last day may be stored under the next month.
@@ -52,7 +67,10 @@ def _find_records(
     for chain, location in vaults.items():
         try:
             with open_vault(location, read_secret(location.secret_file)) as vault:
-                numbered = calls_of_party(vault, party, region, months)
+                found = {
+                    each.number: each for party in parties for each in calls_of_party(vault, party, region, months)
+                }
+                numbered = [found[number] for number in sorted(found, reverse=True)]
                 rows = vault.find_by_number(numbered[:RECORDS_MAX])
         except StoreError as error:
             omissions.append(Omission("chain", f"The chain {chain} was not searched: {error.sentence()}"))

@@ -25,7 +25,8 @@ const pack = (...fields) => Uint8Array.from(fields.flatMap(([size, value]) => Ar
  * @param {Map<string, Blob>} files By name.
  */
 export async function writeZip(files) {
-  const [parts, directory] = [[], []];
+  const parts = [];
+  const directory = [];
   let offset = 0;
   for (const [name, blob] of files) {
     const [encodedName, checksum] = [new TextEncoder().encode(name), crc32(new Uint8Array(await blob.arrayBuffer()))];

@@ -17,12 +17,13 @@ export function allStatementsForm(chains, signal) {
   const result = h("div", { role: "status" });
   const download = (choice, form) => runForm(form, async () => {
     const accounts = chains.flatMap((chain) => chain.partners.map((partner) => ({ chain, partner })));
-    const [files, omissions] = [new Map(), []];
+    const files = new Map();
+    const omissions = [];
     for (const [done, account] of accounts.entries()) {
       setContent(result, h("p", { class: "note" }, `Reading account ${done + 1} of ${accounts.length}. Keep this page open.`));
       try {
         omissions.push(...await addStatements(files, account, choice, signal));
-      } catch (error) {
+      } catch (/** @type {any} */ error) {
         signal.throwIfAborted();
         omissions.push(`${account.partner}: ${error.message}`);
       }

@@ -53,7 +53,9 @@ async function checkOneCurrency(partners) {
 
 /** Store a deck for each partner. Only the first one's warnings were shown, so the others' are refusals. */
 async function applyToAll(page, partners, body) {
-  const [progress, refused] = [h("p", { class: "note", role: "status" }), []];
+  const progress = h("p", { class: "note", role: "status" });
+  /** @type {any[][]} */
+  const refused = [];
   setContent(page, pageHeading("One deck for many customers"), progress);
   for (const [done, partner] of partners.entries()) {
     progress.textContent = `Applying the deck to customer ${done + 1} of ${partners.length}. Keep this page open.`;

@@ -222,3 +222,13 @@ def test_the_manuals_commands(carrier, tmp_path, monkeypatch):
     attempts = sum(map(len, group_attempts(carrier.calls, ["supplier"], prefix="447").values()))
     assert re.search(rf"total +{attempts} ", table)
     assert (tmp_path / "january.xlsx").read_bytes().startswith(b"PK")
+
+
+def test_a_number_is_found_as_the_switch_wrote_it(carrier):
+    by_trunks = {(call.customer.trunk, call.supplier.trunk): call for call in carrier.calls if call.talk_ms}
+    for call in list(by_trunks.values())[:6]:
+        cdr, day = call.cdrs()[-1], str(day_of(call))
+        for written in {call.called, *(cdr[field].removeprefix("sip:").partition("@")[0] for field in ("to", "ruri"))}:
+            search = {"number": written, "first_day": day, "last_day": day}
+            attempts = carrier.alpha.request("POST", "/v1/traffic/search", search)["calls"]
+            assert call.call_id in {each["call_id"] for each in attempts}, written
