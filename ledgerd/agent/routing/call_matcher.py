@@ -149,6 +149,9 @@ class CallMatcher:
                 held[index] = claims.rows_of(index, suspect, self._documents_of(index), has_other_side=has_other_side)
                 taken += suspect.sides if suspect.rank is not None else ()
         self._savers.append(partial(claims.save, held=held, lapsed=claims.outranked_by(taken)))
+        # The later parts of these calls may already be recorded.
+        slots = {self._doubts[index].earlier.number_slot for index in held}
+        self._savers.append(partial(self._delivered.reviews.mark, slots=slots))
 
     def _is_separate(self, index: int) -> bool:
         return self._delivered.is_separate(self._documents_of(index)[0])
@@ -156,8 +159,15 @@ class CallMatcher:
     def _judge_as_a_whole(self, writer: int, indexes: Sequence[int]) -> None:
         """Add the doubts that only the CDRs of a source together give rise to."""
         judge = SourceJudge(self._delivered, self.nearby, self._search, writer)
-        if not (judge.has_rivals and judge.admit(len(indexes))):
+        if not judge.has_rivals:
             return
+        if judge.admit(len(indexes)):
+            self._add_doubts_of(judge, indexes)
+        if judge.has_skipped:
+            slots = {self._cdrs[index].number_slot for index in indexes}
+            self._savers.append(partial(self._delivered.reviews.mark, slots=slots, is_unsearched=True))
+
+    def _add_doubts_of(self, judge: SourceJudge, indexes: Sequence[int]) -> None:
         partners = {index: own for index in indexes if any(own := self._unmatched_partners(index))}
         leaders = self._leaders_among([index for index in indexes if index in partners or index in self._matches])
         matches = [

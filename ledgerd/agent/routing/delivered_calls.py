@@ -21,6 +21,8 @@ from ledgerd.agent.routing.doubts.doubtful_cdrs import DoubtfulCdrs
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopies
 from ledgerd.agent.routing.fingerprints import CALLER_BITS, FingerprintKeys
 from ledgerd.agent.routing.known_overlaps import KnownOverlaps
+from ledgerd.agent.routing.overlaps.recorded_calls import RecordedCalls
+from ledgerd.agent.routing.overlaps.review_state import ReviewState
 from ledgerd.agent.routing.sightings import (
     CALLED_SHIFT,
     CALLER_SHIFT,
@@ -31,6 +33,7 @@ from ledgerd.agent.routing.sightings import (
     encode_passage,
     pack_sighting,
     pack_source,
+    read_platforms,
     unpack_sighting,
 )
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
@@ -110,6 +113,7 @@ class DeliveredCalls:
     def __init__(self, vault: Vault) -> None:
         self._vault, self.overlaps = vault, KnownOverlaps(vault)
         self.doubts, self.copies = DoubtfulCdrs(vault), RecordedCopies(vault)
+        self.recorded, self.reviews = RecordedCalls(vault), ReviewState(vault)
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
         with vault.transaction() as db:
             for statement in _SCHEMA:
@@ -126,7 +130,7 @@ class DeliveredCalls:
             OR talk_ms > 0 AND (identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} IN (SELECT value FROM json_each(?)))"""  # noqa: S608 - constants
         sightings: dict[CdrName, Sighting] = {}
         with self._vault.read_connection() as db:
-            platforms = _read_platforms(db)
+            platforms = read_platforms(db)
             _add_rows(sightings, platforms, db.execute(by_key, (str(sorted(keys)),)))
             for slot, wanted in similar.items():
                 hashes = (str([*each]) for each in wanted)
@@ -174,6 +178,11 @@ class DeliveredCalls:
         with self._vault.read_connection() as db:
             return db.execute(query, (first_slot, last_slot, other_than)).fetchall()
 
+    def has_several_writers(self) -> bool:
+        """Return whether the calls are from more than one ``Fingerprint.writer``."""
+        with self._vault.read_connection() as db:
+            return bool(db.execute("SELECT min(source) < max(source) FROM source_slot").fetchone()[0])
+
     def layouts_with_shared_call_ids(self) -> set[tuple[int, int]]:
         """Return the pairs of layouts that have given a call the same Call-ID."""
         with self._vault.read_connection() as db:
@@ -191,7 +200,7 @@ class DeliveredCalls:
         numbers = msgspec.json.decode(db.execute(query, (distinct,)).fetchone()[0])
         tags = {sighting.cdr.platform for sighting in sightings} - {0}
         db.executemany("INSERT OR IGNORE INTO platform (tag) VALUES (?)", [(tag,) for tag in tags])
-        rows, platforms, has_long_identity = [], _read_platforms(db), _have_platforms_sent_copies(db, sightings)
+        rows, platforms, has_long_identity = [], read_platforms(db), _have_platforms_sent_copies(db, sightings)
         pairs_by_ids = dict[tuple[int, ...], list[tuple[int, int]]]()
         for sighting in sightings:
             if (pairs := pairs_by_ids.get(ids := tuple(map(id, sighting.passages)))) is None:
@@ -212,6 +221,7 @@ class DeliveredCalls:
         by_slot = {(cdr.key >> NUMBER_SLOT_SHIFT, cdr.source, cdr.platform): cdr for cdr in cdrs}
         slots = {(cdr.number_slot, cdr.writer) for cdr in by_slot.values()}
         db.executemany("INSERT OR IGNORE INTO source_slot VALUES (?, ?)", slots)
+        self.reviews.mark(db, (slot for slot, _ in slots))
         db.executemany("INSERT OR IGNORE INTO shared_call_ids VALUES (?, ?)", layouts)
 
     def mark_separate(self, documents: Iterable[bytes], now_ms: int) -> None:
@@ -237,7 +247,7 @@ class DeliveredCalls:
         # Under another name, so that their copies lose them, and the same rows can be stored again.
         undo = f"UPDATE OR REPLACE delivered_call SET origin = ?, content = content + (1 << 32) WHERE {is_own}"  # noqa: S608 - constants
         with self._vault.transaction() as db:
-            released, platforms = set(db.execute(own, (pack_source(source),))), _read_platforms(db)
+            released, platforms = set(db.execute(own, (pack_source(source),))), read_platforms(db)
             suppressed = {
                 copy.name: copy.cdr.source
                 for copy in (unpack_sighting(row, platforms) for row in db.execute(copies))
@@ -246,6 +256,7 @@ class DeliveredCalls:
             db.execute(undo, (pack_source(UNDONE), pack_source(source)))
             db.execute("DELETE FROM source_slot WHERE source = ?", (source,))
             self.overlaps.forget(db, source)
+            self.reviews.forget(db, source)
             self.doubts.release(db, source, released)
             self.copies.release(db, released)
         return Counter(suppressed.values())
@@ -281,6 +292,7 @@ class DeliveredCalls:
             db.execute("DELETE FROM withdrawn_side WHERE setup_ms < ?", (before_ms,))
             db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))
             self.overlaps.prune(db, before_ms >> NUMBER_SLOT_BITS)
+            self.reviews.prune(db, before_ms)
             self.doubts.prune(db, first_key_at(before_ms))
             self.copies.prune(db, first_key_at(before_ms))
 
@@ -295,11 +307,6 @@ def _have_platforms_sent_copies(db: sqlite3.Connection, sightings: Iterable[Sigh
         db.execute("INSERT OR IGNORE INTO shared_call_ids VALUES (?, ?)", (PLATFORM, PLATFORM))
     query = "SELECT 1 FROM shared_call_ids WHERE layout = ? AND other = ?"
     return db.execute(query, (PLATFORM, PLATFORM)).fetchone() is not None
-
-
-def _read_platforms(db: sqlite3.Connection) -> list[int]:
-    """Return the tags of the platforms by their numbers, which begin with 1."""
-    return [0, *(tag for (tag,) in db.execute("SELECT tag FROM platform ORDER BY number"))]
 
 
 def _add_rows(sightings: dict[CdrName, Sighting], platforms: Sequence[int], rows: Iterable[Any]) -> None:

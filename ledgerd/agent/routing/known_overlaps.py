@@ -15,7 +15,6 @@ from ledgerd.cdr.identity.chance_matches import MatchTally
 from ledgerd.cdr.identity.export_ids import FILE_BITS
 from ledgerd.cdr.identity.fingerprint import PRESETS
 from ledgerd.cdr.identity.overlap_evidence import Tally
-from ledgerd.cdr.identity.twins import PairTally, TallyName
 from ledgerd.vault.vault import Vault
 
 MATCHING: Final = 0
@@ -23,9 +22,7 @@ MATCHING: Final = 0
 BUDGET_ROWS: Final = 20_000_000
 """How many stored rows a source's searches may read at once. One takes about a tenth of a microsecond."""
 ROWS_PER_CDR: Final = 200
-"""What each CDR of a platform adds to the budget."""
-ROWS_PER_FILE_ROW: Final = 2_500
-"""More, because a step of an import has thousands of rows, and those of a step without a search are recorded."""
+"""What each new CDR adds to the budget."""
 _WRITERS_MAX: Final = 64
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS source_overlap (
     writer INTEGER, other INTEGER, shift_ms INTEGER, likeness INTEGER,
@@ -75,13 +72,13 @@ class LookBack(NamedTuple):
 
 @dataclass(slots=True)
 class Budget:
-    """Limits the average cost of a search that reads many stored rows."""
+    """Limits the average cost of a search that reads many stored rows. What it skips is left to the review."""
 
     rows: int = BUDGET_ROWS
 
-    def earn(self, count: int, *, is_file: bool) -> None:
+    def earn(self, count: int) -> None:
         """Add the share of some new CDRs."""
-        self.rows = min(self.rows + count * (ROWS_PER_FILE_ROW if is_file else ROWS_PER_CDR), BUDGET_ROWS)
+        self.rows = min(self.rows + count * ROWS_PER_CDR, BUDGET_ROWS)
 
 
 @dataclass(slots=True)
@@ -92,7 +89,6 @@ class Suspicions:
     """By likeness, evidence that is not sufficient yet. A step of live traffic may have only one call."""
     match_tallies: dict[int, MatchTally] = field(default_factory=dict)
     """By the other writer."""
-    pair_tallies: dict[TallyName, PairTally] = field(default_factory=dict)
     date_probes: Counter[int] = field(default_factory=Counter)
     """By period, how many CDRs have been looked for on other dates."""
     shift_budget: Budget = field(default_factory=Budget)
@@ -136,9 +132,10 @@ class KnownOverlaps:
         db.executemany("INSERT OR IGNORE INTO source_overlap VALUES (?, ?, ?, ?, ?)", rows)
         for writer, other, shift_ms, likeness, _ in rows:
             if writer == shown_by and likeness != MATCHING:
-                self._begin_look_back(db, writer, Alignment(other, shift_ms), slot)
+                self.begin_look_back(db, writer, Alignment(other, shift_ms), slot)
 
-    def _begin_look_back(self, db: sqlite3.Connection, writer: int, alignment: Alignment, slot: int) -> None:
+    def begin_look_back(self, db: sqlite3.Connection, writer: int, alignment: Alignment, slot: int) -> None:
+        """Have a writer's recorded calls compared from a slot outwards, in the open transaction of ``db``."""
         self.may_have_look_backs = True
         for direction, first in ((-1, slot), (1, slot + 1)):
             self.save_look_back(db, LookBack(writer, *alignment, direction, first))
@@ -172,11 +169,12 @@ class KnownOverlaps:
         """Remember that a source reported the calls of a slot twice, in the open transaction of ``db``."""
         db.execute("INSERT OR IGNORE INTO twin_slot VALUES (?, ?)", (writer, slot))
         if is_new:
-            self._begin_look_back(db, writer, Alignment(ITSELF, 0), slot)
+            self.begin_look_back(db, writer, Alignment(ITSELF, 0), slot)
 
     def forget(self, db: sqlite3.Connection, writer: int) -> None:
         """Forget a source whose import was undone, in the open transaction of ``db``."""
-        db.execute("DELETE FROM source_overlap WHERE writer = ?", (writer,))
+        for table in ("source_overlap", "twin_slot", "look_back"):
+            db.execute(f"DELETE FROM {table} WHERE writer = ?", (writer,))  # noqa: S608 - constants
 
     def prune(self, db: sqlite3.Connection, before_slot: int) -> None:
         """Forget old exports, in the open transaction of ``db``. Other sources may still be sending."""

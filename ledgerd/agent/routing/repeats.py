@@ -15,7 +15,6 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
 from itertools import repeat
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -35,9 +34,6 @@ from ledgerd.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.cdr.identity.fingerprint import PLATFORM, Fingerprint
 from ledgerd.cdr.identity.same_call import Doubt
 from ledgerd.cdr.platforms.leg_direction import INCOMING
-
-UPGRADE_MS: Final = DAY_MS
-"""How long before an upgrade a call may have ended if its platform reports it only afterwards."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,8 +106,8 @@ class RepeatFinder:
         vaults, wanted = self._earlier.vaults, dict[int, frozenset[str]]()
         for index in self.vaults.searched.difference(self.vaults.recorded):
             (routed, read), cdr = self._calls[index], self._fingerprints[index]
-            # Platforms send the calls that were in progress or queued during the upgrade. These are new.
-            is_late = cdr.source != PLATFORM or read.call.end_ms < vaults.began_ms - UPGRADE_MS
+            # Platforms send the calls that were in progress during the upgrade. These are new.
+            is_late = cdr.source != PLATFORM or read.call.end_ms < vaults.began_ms
             if is_late and cdr.is_answered and not (routed.sent or self._matcher.nearby.with_call_id(index)):
                 wanted[index] = vaults.chains_before_beginning(read.call)
         self._earlier.read_in_full(frozenset[str]().union(*wanted.values()))

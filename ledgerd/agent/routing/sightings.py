@@ -1,10 +1,11 @@
-"""A CDR that the router has seen, with what became of its sides, and the row in which it is stored. No I/O.
+"""A CDR that the router has seen, with what became of its sides, and the row in which it is stored.
 
 Source: docs/operate/duplicates.md.
 """
 
 from __future__ import annotations
 
+import sqlite3
 import struct
 from collections.abc import Sequence
 from functools import lru_cache
@@ -39,6 +40,7 @@ _KNOWN_SOURCE_FLAG: Final = 32
 """Not set by release 1.3."""
 _PLATFORM_SHIFT: Final = 6
 """Above the flags is the number of the platform in this vault. That of the first one needs no further byte."""
+PLATFORM_NUMBER_SHIFT: Final = KEY_SLOT_BITS + _PLATFORM_SHIFT
 _SPLIT_OUTCOME_FLAG: Final = 1 << IDENTITY_BITS
 """With _KNOWN_SOURCE_FLAG, replaces the flag for an export: the upper byte of ``outcome`` is ``more_identity``."""
 SOURCE_BYTES: Final = 6
@@ -92,6 +94,11 @@ def _file_hash(source: int) -> int:
 def pack_source(source: int) -> bytes:
     """Return the beginning of the column ``origin``."""
     return source.to_bytes(SOURCE_BYTES, signed=True)
+
+
+def read_platforms(db: sqlite3.Connection) -> list[int]:
+    """Return the tags of the platforms by their numbers, which begin with 1."""
+    return [0, *(tag for (tag,) in db.execute("SELECT tag FROM platform ORDER BY number"))]
 
 
 def pack_sighting(sighting: Sighting, platforms: Sequence[int], *, has_long_identity: bool) -> Columns:

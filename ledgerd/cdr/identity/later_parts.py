@@ -9,12 +9,16 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from ledger.util.time_units import MINUTE_MS
+from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.cdr.identity.fingerprint import Fingerprint
-from ledgerd.cdr.identity.look_alikes import Call, Counterpart, Row, shared_sides
+from ledgerd.cdr.identity.look_alikes import Call, Counterpart, RecordedCall, Row, shared_sides
 from ledgerd.cdr.identity.parts import TIMER_STEP_MS
 from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS, START_TOLERANCE_MS
 
+WHOLE_CALL_MS_MAX: Final = 24 * HOUR_MS
+_END_TOLERANCE_MS: Final = START_TOLERANCE_MS + EXPORT_DURATION_TOLERANCE_MS
+_PART_MS_MIN: Final = 10_000
+"""No switch cuts calls more often."""
 _PHASE_MS: Final = START_TOLERANCE_MS
 _PHASES: Final = MINUTE_MS // _PHASE_MS
 _NEAR: Final = (-1, 0, 1)
@@ -69,12 +73,57 @@ def find_later_parts(
                 break
 
 
+def find_recorded_parts(
+    calls: Sequence[RecordedCall], wholes: Sequence[RecordedCall]
+) -> Iterator[tuple[RecordedCall, RecordedCall]]:
+    """Yield the calls that follow each other without a gap until a whole call ends, each with that call.
+
+    wholes: those whose beginning the source of ``calls`` has reported, so that the timer need not be known.
+    """
+    by_end = defaultdict[int, list[RecordedCall]](list)
+    for call in calls:
+        if may_be_part(call.cdr):
+            by_end[(call.cdr.setup_ms + call.cdr.talk_ms) // _END_TOLERANCE_MS].append(call)
+
+    def ending_at(end_ms: int, whole: RecordedCall) -> list[RecordedCall]:
+        near = (call for step in _NEAR for call in by_end.get(end_ms // _END_TOLERANCE_MS + step, ()))
+        return [
+            call
+            for call in near
+            if abs(call.cdr.setup_ms + call.cdr.talk_ms - end_ms) <= _END_TOLERANCE_MS and _may_continue(call, whole)
+        ]
+
+    for whole in wholes:
+        # The parts of a file with one time may be counted from the setup.
+        for start_ms in {whole.cdr.setup_ms, whole.cdr.answer_ms}:
+            for last in ending_at(start_ms + whole.cdr.talk_ms, whole):
+                # No part is longer than the first.
+                parts = [last] if last.cdr.talk_ms <= last.cdr.setup_ms - start_ms + _END_TOLERANCE_MS else []
+                timer_ms_min = max(last.cdr.talk_ms - _END_TOLERANCE_MS, _PART_MS_MIN)
+                for part in parts:
+                    yield part, whole
+                    parts.extend(
+                        call
+                        for call in ending_at(part.cdr.setup_ms, whole)
+                        if call.cdr.talk_ms >= timer_ms_min and call not in parts
+                        if _is_at_cut(call.cdr.setup_ms - start_ms, call.cdr.talk_ms)
+                    )
+
+
+def _may_continue(call: RecordedCall, whole: RecordedCall) -> bool:
+    """Return whether a call begins during another, with its partners and, as far as the hashes show, its number."""
+    cdr, other = call.cdr, whole.cdr
+    has_other_number = cdr.number_slot == other.number_slot and cdr.called != other.called
+    is_later = cdr.setup_ms >= other.setup_ms + _PART_MS_MIN and cdr.writer != other.writer
+    return is_later and not has_other_number and call.shares_partner(whole)
+
+
 def _fits_between_cuts(cdr: Fingerprint, whole: Fingerprint) -> bool:
     """Return whether a CDR begins where a timer may cut a call, and ends at a later cut or with the call."""
     # The parts of a file with one time may be counted from the setup.
     elapsed_ms = [cdr.setup_ms - start_ms for start_ms in (whole.setup_ms, whole.answer_ms)]
     rests_ms = [whole.talk_ms - each - cdr.talk_ms for each in elapsed_ms]
-    is_last = min(map(abs, rests_ms)) <= START_TOLERANCE_MS + EXPORT_DURATION_TOLERANCE_MS
+    is_last = min(map(abs, rests_ms)) <= _END_TOLERANCE_MS
     # With an unusual timer, the times show less, so both callers must be known.
     for step_ms in (TIMER_STEP_MS, MINUTE_MS) if cdr.caller and whole.caller else (TIMER_STEP_MS,):
         ends_at_cut = is_last or (max(rests_ms) > 0 and _is_at_cut(cdr.talk_ms, step_ms))

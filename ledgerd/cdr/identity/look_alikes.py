@@ -53,6 +53,18 @@ class Call(NamedTuple):
     """The source of the new CDRs has already reported this call."""
 
 
+class RecordedCall(NamedTuple):
+    """An answered CDR, with the partners that it was delivered to."""
+
+    cdr: Fingerprint
+    partners: Partners
+
+    def shares_partner(self, other: RecordedCall) -> bool:
+        """Return whether two calls have the same partner at a side, and differ at neither."""
+        both = [(own, theirs) for own, theirs in zip(self.partners, other.partners, strict=True) if own and theirs]
+        return bool(both) and all(own == theirs for own, theirs in both)
+
+
 class Counterpart(NamedTuple):
     """The earlier call that a row is paired with."""
 

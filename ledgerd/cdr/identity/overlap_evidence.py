@@ -62,7 +62,9 @@ class Tally:
                 continue
             free = [call.cdr for call in alike if calls.is_free(row, call)]
             if same := [
-                cdr for cdr in free if coincide(row.cdr, cdr, self.likeness) and not self._is_scheduled(row, cdr)
+                cdr
+                for cdr in free
+                if coincide(row.cdr, cdr, self.likeness) and not is_scheduled(row.cdr, cdr, self.shift_ms)
             ]:
                 self.witnesses += 1
                 # The longer duration may be rounded to a billing increment.
@@ -72,11 +74,6 @@ class Tally:
                 self.misses += bool(free)
             self.rows += bool(free) or row.cdr.number_slot in covered
 
-    def _is_scheduled(self, row: Row, cdr: Fingerprint) -> bool:
-        """Return whether Call-IDs show that a row is the same job as a call of another day, but not that call."""
-        are_comparable = bool(cdr.call_id_form) and row.cdr.call_id_form == cdr.call_id_form
-        return abs(self.shift_ms) >= _OTHER_DAY_MS and are_comparable and row.cdr.call_id != cdr.call_id
-
     def _weigh(self, row: Row, cdr: Fingerprint, calls: LookAlikes) -> int:
         numbers = [number for number in (CALLED, CALLER) if self.likeness & number]
         if self.likeness & DURATION and any(calls.sole(row, number) for number in numbers):
@@ -85,6 +82,12 @@ class Tally:
         weight = FULL_WEIGHT if numbers and not self.shift_ms else FULL_WEIGHT // 2
         # Times without seconds coincide by chance for a quarter of the look-alikes.
         return weight // 3 if row.cdr.has_whole_minutes or cdr.has_whole_minutes else weight
+
+
+def is_scheduled(cdr: Fingerprint, other: Fingerprint, shift_ms: int) -> bool:
+    """Return whether Call-IDs show that a CDR is the same job as a call of another day, but not that call."""
+    are_comparable = bool(other.call_id_form) and cdr.call_id_form == other.call_id_form
+    return abs(shift_ms) >= _OTHER_DAY_MS and are_comparable and cdr.call_id != other.call_id
 
 
 def is_large_share(count: int, rows: int) -> bool:

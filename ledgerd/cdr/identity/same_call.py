@@ -66,7 +66,11 @@ class Doubt(NamedTuple):
     def reason(self) -> str:
         """Return why the CDR is not recorded."""
         times = f"{DOUBT_DETAILS}{_describe(self.new)}, and the recorded call {_describe(self.earlier)}."
-        return f"{DOUBT} of a call that was recorded with {self.verdict.value}{times}"
+        # So small an offset need not be a clock's: after a failover, an export has the setup of the last attempt.
+        is_near = self.verdict is Verdict.OTHER_CLOCK and apart_ms(self.new, self.earlier) <= NEAR_MS
+        return (
+            f"{DOUBT} of a call that was recorded with {(Verdict.OTHER_TIME if is_near else self.verdict).value}{times}"
+        )
 
 
 def _describe(cdr: Fingerprint) -> str:

@@ -8,6 +8,7 @@ import pytest
 
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.agent.routing.known_overlaps import ITSELF, KnownOverlaps, LookBack
+from ledgerd.agent.routing.overlaps.twin_finder import TwinFinder
 from ledgerd.billing.legs.duplicates import find_repeats
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
@@ -48,6 +49,17 @@ def test_no_period_closes_while_recorded_calls_are_still_being_compared(alpha, m
         with pytest.raises(RefusedError):
             alpha.close_day()
     assert alpha.close_day() == amounts_of(calls)
+
+
+def test_no_period_closes_with_twins_that_only_the_review_finds(alpha, monkeypatch):
+    monkeypatch.setattr(TwinFinder, "is_suspected", Mock(return_value=False))
+    calls = make_calls(4)
+    alpha.post_cdrs(call.cdr() | {"call_id": f"{server}-{call.serial}@a"} for call in calls for server in "ab")
+    alpha.wait_until_idle()
+    with pytest.raises(RefusedError):
+        alpha.close_day()
+    (recorded,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
+    assert recorded["cdrs"] == len(calls)
 
 
 def test_copies_that_were_recorded_before_the_evidence_are_listed_until_they_are_dismissed(alpha):

@@ -9,6 +9,8 @@ import sqlite3
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from ledgerd.agent.routing.sightings import CdrName, name_of
+from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.vault import Vault
 
@@ -31,6 +33,11 @@ class RecordedCopy(NamedTuple):
     """That of the call which it may repeat."""
     found_ms: int = 0
 
+    @classmethod
+    def of(cls, cdr: Fingerprint, partner: str, other: Fingerprint) -> RecordedCopy:
+        """Return a side of a CDR that may repeat another."""
+        return cls(*name_of(cdr), partner, cdr.setup_ms, -(-cdr.talk_ms // 1000), other.setup_ms)
+
 
 class RecordedCopies:
     """The recorded copies in the router's vault. Methods block, and raise StoreError."""
@@ -45,6 +52,12 @@ class RecordedCopies:
         query = f"SELECT {', '.join(RecordedCopy._fields)} FROM recorded_copy WHERE is_open ORDER BY setup_ms, partner"  # noqa: S608 - constants
         with self._vault.read_connection() as db:
             return list(map(RecordedCopy._make, db.execute(query)))
+
+    def names_among(self, keys: Iterable[int]) -> set[CdrName]:
+        """Return the CDRs with one of some keys that are or were listed."""
+        query = "SELECT key, content FROM recorded_copy WHERE key IN (SELECT value FROM json_each(?))"
+        with self._vault.read_connection() as db:
+            return set(db.execute(query, (str([*keys]),)))
 
     def dismiss(self, until_ms: int) -> int:
         """Stop listing those that were found up to a time; return how many calls they are."""

@@ -16,13 +16,14 @@ from ledger.cdr import Leg
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.doubtful_cdrs import BY_SOURCE, Claims
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
-from ledgerd.agent.routing.known_overlaps import ITSELF, Alignment, LookBack
+from ledgerd.agent.routing.known_overlaps import ITSELF, MATCHING, Alignment, LookBack
 from ledgerd.agent.routing.sightings import CdrName, Sighting, name_of
 from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS
-from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, layout_of
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, layout_of, source_of
 from ledgerd.cdr.identity.look_alikes import CALLED, DURATION, LIKENESSES, Call, Counterpart, LookAlikes, Row
 from ledgerd.cdr.identity.overlap_evidence import is_large_share
-from ledgerd.cdr.identity.twins import pair_twins
+from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS
+from ledgerd.cdr.identity.twins import assume_numbers_at_edges, pair_twins
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.vault.vault import Vault
 
@@ -61,28 +62,50 @@ class Hindsight:
                 self._overlaps.save_look_back(db, look_back, is_finished=is_finished)
         self._overlaps.may_have_look_backs = bool(self._overlaps.look_backs())
 
+    def asked_about(self, keys: Collection[int]) -> set[CdrName]:
+        """Return the CDRs with one of some keys that were doubtful on arrival, or were listed afterwards."""
+        doubtful = {(side.key, side.content) for side in self._delivered.doubts.with_keys(keys)}
+        return doubtful | self._delivered.copies.names_among(keys)
+
+    def find_twins(self, writer: int, slots: Collection[int], leg: Leg) -> list[RecordedCopy]:
+        """Return the calls of a writer's source in some slots that follow a twin."""
+        _, recorded = self._read(writer, {slot + step for slot in slots for step in (-1, 0)}, leg)
+        own = dict(enumerate(call for call in recorded if call.cdr.source == source_of(writer)))
+        rows = [_as_row(at, call) for at, call in own.items() if call.cdr.number_slot in slots and not call.is_reported]
+        pairs = {at: twin for at, (_, twin) in pair_twins(rows, LookAlikes(own.values(), set()), own).items()}
+        gaps_ms = (abs(own[at].cdr.setup_ms - twin.cdr.setup_ms) for at, twin in pairs.items())
+        rows = assume_numbers_at_edges(rows, own.values(), max(gaps_ms, default=0) + START_TOLERANCE_MS)
+        if any(len(row.numbers) > 1 for row in rows):
+            pairs = {at: twin for at, (_, twin) in pair_twins(rows, LookAlikes(own.values(), set()), own).items()}
+        return _as_copies(rows, own, pairs)
+
     def _find_copies(self, look_back: LookBack, slots: Collection[int], leg: Leg) -> list[RecordedCopy]:
         writer, other, shift_ms = look_back[:3]
+        if other == ITSELF:
+            return self.find_twins(writer, slots, leg)
         shift = shift_ms >> NUMBER_SLOT_BITS
         around = {slot + step for slot in slots for step in (*_AROUND, *(shift + step for step in (*_AROUND, 2)))}
-        keys = self._delivered.keys_in_slots(slots if other == ITSELF else around, _ANSWERED, ())
-        sightings = self._delivered.find(set(keys), {})
-        calls = dict(_describe(sightings, Claims(self._delivered.doubts, writer, (), ()), writer, leg))
-        # A person has already judged the CDRs that were doubtful.
-        judged = {(side.key, side.content) for side in self._delivered.doubts.with_keys(keys)}
-        recorded = [call for each, call in calls.items() if each.passages and each.name not in judged]
-        recorded = [call for call in recorded if call.cdr.writer == writer and call.cdr.talk_ms > 0]
-        own = dict(enumerate(sorted(recorded, key=lambda call: call.cdr.setup_ms)))
+        calls, recorded = self._read(writer, around, leg)
+        own = dict(enumerate(call for call in recorded if call.cdr.writer == writer))
         rows = [_as_row(position, call) for position, call in own.items() if call.cdr.number_slot in slots]
-        if other == ITSELF:
-            look_alikes = LookAlikes(own.values(), set())
-            rows = [row for row in rows if look_alikes.is_free(row, own[row.position])]
-            return _as_copies(rows, own, {at: twin for at, (_, twin) in pair_twins(rows, look_alikes, own).items()})
         own_names = {call.names for call in own.values()}
-        rivals = (call for call in calls.values() if layout_of(call.cdr.writer) == other and call.cdr.writer != writer)
+        rivals = (call for call in calls if layout_of(call.cdr.writer) == other and call.cdr.writer != writer)
         look_alikes = LookAlikes((call for call in rivals if call.names not in own_names), set())
-        likenesses = self._overlaps.read(writer).get(Alignment(other, shift_ms), ())
+        # An overlap that the review has found is known only by its durations.
+        likenesses = self._overlaps.read(writer).get(Alignment(other, shift_ms), set()) - {MATCHING} or {DURATION}
         return _as_copies(rows, own, _pair_with_calls(rows, look_alikes, likenesses, shift_ms))
+
+    def _read(self, writer: int, slots: Collection[int], leg: Leg) -> tuple[list[Call], list[Call]]:
+        """Return the answered CDRs of some slots and, by setup, the recorded ones that nobody was asked about."""
+        keys = self._delivered.keys_in_slots(slots, _ANSWERED, ())
+        sightings, asked = self._delivered.find(set(keys), {}), self.asked_about(keys)
+        calls = dict(_describe(sightings, Claims(self._delivered.doubts, writer, (), ()), writer, leg))
+        recorded = [call for each, call in calls.items() if each.passages and each.name not in asked]
+        return [*calls.values()], sorted((each for each in recorded if each.cdr.talk_ms > 0), key=_setup_of)
+
+
+def _setup_of(call: Call) -> int:
+    return call.cdr.setup_ms
 
 
 def _describe(
@@ -145,9 +168,8 @@ def _where_frequent(rows: Sequence[Row], pairs: Mapping[int, Counterpart]) -> di
 
 def _as_copies(rows: Sequence[Row], own: Mapping[int, Call], pairs: Mapping[int, Counterpart]) -> list[RecordedCopy]:
     return [
-        RecordedCopy(*name_of(cdr), row.partners[side], cdr.setup_ms, -(-cdr.talk_ms // 1000), pair.cdr.setup_ms)
+        RecordedCopy.of(own[row.position].cdr, row.partners[side], pair.cdr)
         for row in rows
         if (pair := pairs.get(row.position)) is not None
-        for cdr in [own[row.position].cdr]
         for side, _ in pair.sides
     ]

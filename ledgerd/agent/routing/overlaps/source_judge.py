@@ -75,7 +75,11 @@ class SourceRows(NamedTuple):
 
 
 class SourceJudge:
-    """Judges the CDRs of one ``Fingerprint.writer`` in a step. Methods block, and raise StoreError."""
+    """Judges the CDRs of one ``Fingerprint.writer`` in a step. Methods block, and raise StoreError.
+
+    Attributes:
+        has_skipped: whether the budget has left the search at other times to the review.
+    """
 
     def __init__(self, delivered: DeliveredCalls, nearby: NearbyCalls, search: CallSearch, writer: int) -> None:
         self._delivered, self._nearby, self._search, self._writer = delivered, nearby, search, writer
@@ -92,6 +96,7 @@ class SourceJudge:
         """The calls and the answered rows under each alignment that is more than a proposal."""
         self._described: dict[Sighting, Call] = {}
         self._doubts: dict[int, Suspect] = {}
+        self.has_skipped = False
 
     @property
     def has_rivals(self) -> bool:
@@ -106,10 +111,11 @@ class SourceJudge:
         self._known = self._delivered.overlaps.read(self._writer)
         self._suspicions = self._delivered.overlaps.suspicions_of(self._writer)
         for budget in (self._suspicions.shift_budget, self._suspicions.long_call_budget):
-            budget.earn(count, is_file=source_of(self._writer) != PLATFORM)
+            budget.earn(count)
         has_file = any(source_of(writer) != PLATFORM for writer in (self._writer, *self._covered))
         is_known = any(alignment.other in self._covered for alignment in self._known)
-        return has_file or is_known or self._suspicions.shift_budget.rows > 0
+        self.has_skipped = self._suspicions.shift_budget.rows <= 0
+        return has_file or is_known or not self.has_skipped
 
     def _is_rival(self, writer: int) -> bool:
         if source_of(self._writer) == PLATFORM and writer in {PLATFORM, UNKNOWN_SOURCE}:
@@ -132,6 +138,7 @@ class SourceJudge:
         self._hold_parts(covered, suspicions.long_call_budget)
         for alignment in (each for each in tried if each.shift_ms):
             self._compare(alignment)
+        self.has_skipped = suspicions.shift_budget.rows <= 0
         hits = self._search.find_at_other_times(self._open_answered(), covered, suspicions.shift_budget)
         for alignment in self._proposals(hits, tried):
             self._compare(alignment)

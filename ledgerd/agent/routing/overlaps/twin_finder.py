@@ -1,6 +1,7 @@
 """Finds the CDRs of a step that repeat a call of their own source under another Call-ID.
 
-A source without twins pays for one count of its step's numbers, and a query for a sample of them.
+A source without twins pays for one count of its step's numbers, and a query for a sample of them. The review
+finds the twins that this misses.
 
 Source: docs/operate/duplicates.md, "Two servers".
 """
@@ -13,20 +14,25 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from itertools import combinations
 from typing import Final
 
+from ledger.cdr import Leg
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.doubtful_cdrs import Suspect
 from ledgerd.agent.routing.nearby_calls import NearbyCalls
 from ledgerd.agent.routing.overlaps.call_search import CallSearch, spread
 from ledgerd.agent.routing.sightings import Sighting
-from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS
-from ledgerd.cdr.identity.fingerprint import CALL_ID_BITS, Fingerprint
-from ledgerd.cdr.identity.look_alikes import CALLED, CALLER, EVERYTHING, Call, LookAlikes, Partners, Row
-from ledgerd.cdr.identity.twins import ALL_PARTNERS, GROUP_MAX, count_pairs, may_be_twins, pair_twins
+from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX, SHIFT_SLOTS
+from ledgerd.cdr.identity.fingerprint import CALL_ID_BITS, Fingerprint, first_key_at
+from ledgerd.cdr.identity.look_alikes import CALLED, CALLER, EVERYTHING, Call, LookAlikes, Partners, RecordedCall, Row
+from ledgerd.cdr.identity.same_call import NEAR_MS
+from ledgerd.cdr.identity.twin_evidence import count_pairs, shows_two_servers
+from ledgerd.cdr.identity.twins import GROUP_MAX, may_be_twins, pair_twins
 
 _PROBED_SLOTS: Final = 3
 """Of about a minute each. Searching all that a step touches would cost as much as the rest of the matching."""
 _PROBES: Final = 32
-_SAMPLE_ROWS: Final = 100
+_EARLIER_CALLS: Final = 500
+_FRESH_SLOTS: Final = 16
+"""Evidence is not counted again within so many slots of the last."""
 
 
 class TwinFinder:
@@ -43,13 +49,12 @@ class TwinFinder:
         self._delivered, self._nearby, self._search, self._cdrs = delivered, nearby, search, cdrs
         first = next(iter(cdrs.values()))
         self._writer, self._slot = first.writer, first.number_slot
-        self._tallies = delivered.overlaps.suspicions_of(self._writer).pair_tallies
         self.is_known = delivered.overlaps.has_twins(self._writer, self._slot - SHIFT_SLOTS, self._slot + SHIFT_SLOTS)
         self._is_shown = False
 
     def is_suspected(self, partners_of: Callable[[int], Partners], describe: Callable[[Sighting], Call]) -> bool:
         """Return whether the step's CDRs are worth examining."""
-        if self.is_known or self._tallies:
+        if self.is_known:
             return True
         answered = {index: cdr for index, cdr in self._cdrs.items() if cdr.talk_ms > 0 and cdr.called}
         key_slots = {cdr.key >> CALL_ID_BITS for cdr in spread([*answered.values()], _PROBED_SLOTS)}
@@ -92,25 +97,22 @@ class TwinFinder:
             describe: returns a stored CDR; ``is_reported`` if it has a twin already.
             judged: the rows that were doubtful before, and so are no evidence.
         """
-        excluded = set(judged)
-        answered = ((index, call) for index, call in own.items() if call.cdr.talk_ms > 0 and index not in excluded)
-        new = [Row(index, call.cdr, call.partners) for index, call in answered]
-        partners = {partner for partner, _ in self._tallies} - {ALL_PARTNERS}
-        suspected = [row for row in new if not partners.isdisjoint(row.partners)]
-        sample = {row.position: row for part in (suspected, new) for row in spread(part, _SAMPLE_ROWS)}
-        count_pairs(*self._look_alikes([*sample.values()], own, describe), self._tallies)
-        tallies = self._tallies.values()
-        is_decided = self.is_known or any(tally.shows_two_servers for tally in tallies)
-        if not is_decided and len(sample) < len(new) and any(tally.is_promising for tally in tallies):
-            count_pairs(*self._look_alikes(new, own, describe), self._tallies)
-        for name, tally in list(self._tallies.items()):
-            self._is_shown |= tally.shows_two_servers
-            if tally.shows_two_servers or tally.is_refuted:
-                del self._tallies[name]
+        if not self._delivered.overlaps.has_twins(self._writer, self._slot - _FRESH_SLOTS, self._slot + _FRESH_SLOTS):
+            excluded = set(judged)
+            new = [RecordedCall(*call[:2]) for at, call in own.items() if call.cdr.talk_ms > 0 and at not in excluded]
+            self._is_shown = bool(new) and shows_two_servers(count_pairs([*self._read_earlier(new), *new]).items())
         if not (self._is_shown or self.is_known):
             return {}
         twins = pair_twins(*self._look_alikes(rows, own, describe), own)
         return {position: Suspect(verdict, *twin) for position, (verdict, twin) in twins.items()}
+
+    def _read_earlier(self, new: Sequence[RecordedCall]) -> list[RecordedCall]:
+        """Return the writer's latest stored calls around and before some new ones."""
+        times_ms = [call.cdr.setup_ms for call in new]
+        keys = range(first_key_at(min(times_ms) - SHIFT_MS_MAX), first_key_at(max(times_ms) + NEAR_MS))
+        return self._delivered.recorded.read(
+            keys, Leg.ORIGINATING, writer=self._writer, limit=_EARLIER_CALLS + len(new)
+        )
 
     def _look_alikes(
         self, rows: Sequence[Row], own: dict[int, Call], describe: Callable[[Sighting], Call]

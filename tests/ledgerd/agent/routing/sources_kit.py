@@ -149,6 +149,12 @@ class Carrier(Installation):
             assert not any(await self.router.intake.keep(self.router.adapters.by_kind[kind], found))
         await self.settle()
 
+    async def review(self):
+        """Do what precedes a signature, and return the sides that are then listed."""
+        self.router.review.request(now_ms() + DAY_MS)
+        await self.settle()
+        return self.recorded_copies()
+
     def sides(self):
         return Counter(self.records.values())
 

@@ -32,12 +32,15 @@ def draw_bursts(draw):
             called=f"+44207946{number:04}",
             customer=draw.choice(["ash", "alpha"]),
         )
+        # Twins of three different durations would show two servers.
+        twin = call._replace(talk_ms=call.talk_ms and 47_000)
         twins = [
-            call._replace(call_id=f"{later}-{call.call_id}", setup_ms=call.setup_ms + later * draw.choice([7, 900]))
+            twin._replace(call_id=f"{later}-{call.call_id}", setup_ms=call.setup_ms + later * draw.choice([7, 900]))
             for later in (1, 2)
         ]
         second_pass = call._replace(customer="birch", supplier=draw.choice(["dune", "elm"]))
-        bursts.append([call, *draw.choice([[], [], twins[:1], twins, [second_pass] * (call.customer == "ash")])])
+        further = draw.choice([[], [], twins[:1], twins, [second_pass] * (call.customer == "ash")])
+        bursts.append([twin if twins[0] in further else call, *further])
     return bursts
 
 

@@ -106,6 +106,14 @@ async def test_a_wrong_zone_is_one_question_and_stays_known_after_a_restart(tmp_
         assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [CLOCK] * 40)
 
 
+async def test_an_export_with_the_setup_of_the_last_attempt_is_not_taken_for_a_wrong_clock(tmp_path):
+    calls = [call._replace(ring_ms=call.ring_ms + 9_000) for call in draw_calls(30) if call.talk_ms]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        await alpha.load(*changed(calls, later(8_000)), without=NO_ID + NO_ANSWER)
+        assert (alpha.sides(), set(alpha.doubts())) == (sides_of(calls), {"another start time"})
+
+
 async def test_held_rows_are_recorded_after_a_decision(tmp_path):
     calls = draw_calls(20)
     async with Carrier(tmp_path) as alpha:
@@ -256,7 +264,7 @@ async def test_conferences_redials_and_forwarded_calls_are_no_twins(tmp_path):
     calls += [call._replace(call_id=f"{number}-{call.call_id}") for number, call in enumerate(further)]
     async with Carrier(tmp_path) as alpha:
         await alpha.send(*calls)
-        assert (alpha.sides(), alpha.doubts(), alpha.recorded_copies()) == (sides_of(calls), [], {})
+        assert (alpha.sides(), alpha.doubts(), await alpha.review()) == (sides_of(calls), [], {})
 
 
 @pytest.mark.parametrize("platform", ["kamailio", "opensips"])
@@ -283,13 +291,17 @@ async def test_the_look_back_covers_days_in_pieces_and_continues_after_a_restart
         assert (alpha.recorded_copies(), alpha.router.earlier.delivered.overlaps.look_backs()) == (sides_of(copies), [])
 
 
-async def test_a_cdr_for_each_side_and_a_few_real_twins_ask_nothing(tmp_path):
+async def test_a_cdr_for_each_side_and_two_real_twins_ask_nothing(tmp_path):
     calls = draw_calls(80)
-    calls += changed(calls[::8], later(7), lambda call: call._replace(call_id=f"twin-{call.call_id}"))
+    calls += changed(
+        [call for call in calls if call.talk_ms][:2],
+        later(7),
+        lambda call: call._replace(call_id=f"twin-{call.call_id}"),
+    )
     async with Carrier(tmp_path) as alpha:
         legs = ((call._replace(supplier="alpha"), other_leg(call)._replace(customer="alpha")) for call in calls)
         await alpha.send(*(leg for both in legs for leg in both))
-        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls), [])
+        assert (alpha.sides(), alpha.doubts(), await alpha.review()) == (sides_of(calls), [], {})
 
 
 @pytest.mark.parametrize("without", [NO_ID, NO_ID + NO_SETUP])
@@ -334,7 +346,7 @@ async def test_scheduled_calls_with_other_call_ids_on_another_day_ask_nothing(tm
     async with Carrier(tmp_path) as alpha:
         await alpha.load(*earlier)
         await alpha.load(*calls)
-        assert (alpha.sides(), alpha.doubts()) == (sides_of(earlier + calls), [])
+        assert (alpha.sides(), alpha.doubts(), await alpha.review()) == (sides_of(earlier + calls), [], {})
 
 
 @pytest.mark.parametrize("is_first_live", [False, True])
@@ -404,6 +416,7 @@ async def test_scheduled_calls_in_successive_sources_ask_nothing(tmp_path, inter
         await alpha.load(*days[1], without=NO_ID)
         await alpha.send(*days[2])
         assert (alpha.sides(), alpha.doubts()) == (sides_of([call for day in days for call in day]), [])
+        assert not await alpha.review()
 
 
 async def test_a_single_source_starts_no_search(tmp_path):

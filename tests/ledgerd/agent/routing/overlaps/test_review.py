@@ -1,0 +1,149 @@
+"""After the review, each call is recorded once, or its further records are listed; clean traffic lists nothing."""
+
+import os
+from random import Random
+
+import pytest
+
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledgerd.agent.routing.known_overlaps import Budget
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS
+from tests.ledgerd.agent.routing.overlaps.test_source_judge import (
+    CALL,
+    NO_CALLER,
+    NO_ID,
+    NO_SETUP,
+    changed,
+    draw_calls,
+    in_minutes,
+    later,
+    other_leg,
+)
+from tests.ledgerd.agent.routing.sources_kit import NOON_MS, Carrier, sides_of
+
+SEEDS = range(int(os.environ.get("LEDGERD_REVIEWS", "1")))
+
+
+def draw_answered(count, span_ms=2 * HOUR_MS, seed=1, **fixed):
+    draw = Random(seed)
+    calls = draw_calls(count, span_ms, seed, **fixed)
+    return [call._replace(talk_ms=3_000 + int(draw.expovariate(1 / 150_000))) for call in calls]
+
+
+async def restart(alpha):
+    await alpha.__aexit__()
+    await alpha.__aenter__()
+
+
+@pytest.fixture
+def no_budget(monkeypatch):
+    monkeypatch.setattr(Budget, "earn", lambda budget, _count: setattr(budget, "rows", 0))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("span_ms", [2 * HOUR_MS, 20 * DAY_MS])
+@pytest.mark.parametrize("platform", ["kamailio", "opensips"])
+async def test_five_twins_among_separate_calls_are_found_across_restarts(tmp_path, seed, span_ms, platform):
+    calls = changed(draw_answered(120, span_ms, seed), later(-span_ms))
+    async with Carrier(tmp_path) as alpha:
+        for first in range(0, len(calls), 24):
+            await alpha.send(*calls[first : first + 24])
+            await alpha.send(other_leg(calls[first + 5]), platform=platform)
+            await alpha.review()
+            if first == 24:
+                await restart(alpha)
+        listed = await alpha.review()
+        assert alpha.sides() - listed == sides_of(calls)
+
+
+@pytest.mark.parametrize("at_edges", [1, 4])
+async def test_twins_on_either_side_of_a_change_of_hashes_are_found(tmp_path, at_edges):
+    calls = draw_answered(40)
+    for at in range(0, 10 * at_edges, 10):
+        calls[at] = calls[at]._replace(setup_ms=(calls[at].setup_ms >> NUMBER_SLOT_BITS << NUMBER_SLOT_BITS) - 5)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        for twin in changed(calls[::10], other_leg, later(15)):
+            await alpha.send(twin)
+        listed = await alpha.review()
+        assert alpha.sides() - listed == sides_of(calls)
+
+
+async def test_twins_in_billed_minutes_are_found(tmp_path):
+    calls = draw_answered(60)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        for twin in changed(calls[::12], other_leg, later(15), in_minutes):
+            await alpha.send(twin)
+        listed = await alpha.review()
+        assert alpha.sides() - listed == sides_of(calls)
+
+
+async def test_a_call_centre_that_two_servers_report_is_asked_about(tmp_path):
+    calls = draw_answered(200, 4 * MINUTE_MS, caller=CALL.caller, called=CALL.called)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls, *changed(calls, other_leg, later(15)))
+        assert len(alpha.doubts()) >= len(calls)
+
+
+@pytest.mark.usefixtures("no_budget")
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(
+    ("shift_ms", "is_export_first"), [(437_000, False), (-3 * HOUR_MS, True), (-9 * DAY_MS - 5_437_000, False)]
+)
+async def test_an_overlap_that_the_budget_skipped_is_found_after_a_restart(tmp_path, seed, shift_ms, is_export_first):
+    calls = draw_answered(200, seed=seed)
+    live, rows = calls[:120], changed(calls[100:], later(shift_ms))
+    async with Carrier(tmp_path) as alpha:
+        steps = [lambda: alpha.send(*live), lambda: alpha.load(*rows, without=NO_ID)]
+        for step in steps[::-1] if is_export_first else steps:
+            await step()
+        assert alpha.sides() == sides_of(live + rows)
+        await restart(alpha)
+        assert await alpha.review() == sides_of(calls[100:120])
+
+
+@pytest.mark.usefixtures("no_budget")
+@pytest.mark.parametrize("timer_ms", [45_000, 170_000, 1_800_000])
+async def test_unmarked_parts_are_found_whatever_their_timer(tmp_path, timer_ms):
+    whole, answer_ms = CALL._replace(talk_ms=3 * timer_ms + 20_000), CALL.setup_ms + CALL.ring_ms
+    parts = [
+        CALL._replace(setup_ms=answer_ms + at_ms, ring_ms=0, talk_ms=min(timer_ms, whole.talk_ms - at_ms))
+        for at_ms in range(0, whole.talk_ms, timer_ms)
+    ]
+    others = draw_answered(20, whole.talk_ms)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(whole)
+        await alpha.load(*parts[1:], *others, without=NO_ID + NO_SETUP + NO_CALLER)
+        await alpha.review()
+        await alpha.load(parts[0], without=NO_ID + NO_SETUP + NO_CALLER)
+        await alpha.decide("discard")
+        listed = await alpha.review()
+        assert not alpha.sides() - listed - sides_of([whole, *others])
+        # Without its number, a call that ends with the whole one looks like a last part.
+        assert (listed - sides_of(parts)).total() <= sides_of(others[:1]).total()
+
+
+@pytest.mark.usefixtures("no_budget")
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("fixed", [{}, {"caller": CALL.caller}, {"caller": CALL.caller, "called": CALL.called}])
+async def test_separate_calls_list_nothing(tmp_path, seed, fixed):
+    calls = draw_answered(900, 30 * MINUTE_MS, seed, **fixed)
+    earlier = changed(draw_answered(300, 30 * MINUTE_MS, seed + 1_000, **fixed), later(-9 * DAY_MS))
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls[::2])
+        await alpha.send(*calls[1::2], *earlier, platform="opensips")
+        assert (await alpha.review(), alpha.doubts()) == ({}, [])
+
+
+async def test_calls_that_arrive_during_the_review_of_their_span_are_reviewed_again(tmp_path):
+    async with Carrier(tmp_path) as alpha:
+        reviews = alpha.router.earlier.delivered.reviews
+        await alpha.send(CALL)
+        spans = reviews.unreviewed(NOON_MS + DAY_MS)
+        await alpha.send(other_leg(CALL))
+        with alpha.router.vault.transaction() as db:
+            reviews.finish(db, spans)
+        assert reviews.unreviewed(NOON_MS + DAY_MS)
+        await alpha.review()
+        assert not reviews.unreviewed(NOON_MS + DAY_MS)
