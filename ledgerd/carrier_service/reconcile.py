@@ -93,7 +93,9 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     if router.recent.has_call_before(until_ms, time_ms):
         missing = [calls._replace(is_passing=False) for calls in missing]
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
-    doubts = [*find_moving(moves, missing, time_ms), *unjoined, *await service.read_router(_find_recorded_copies)]
+    doubts = [*find_moving(moves, missing, time_ms), *unjoined]
+    doubts += await _review_calls(service, until_ms) if is_period else []
+    doubts += await service.read_router(_find_recorded_copies)
     doubts += await service.read_router(partial(_find_missing_sides, from_ms, until_ms))
     if is_period:
         # Only for a period of an account: on the start page, a day that really had no calls would stay a task.
@@ -151,6 +153,21 @@ async def _find_uncorrected(service: CarrierService, partner: str, from_ms: int,
         Missing("waiting", partner, move.call.setup_ms, move.call.setup_ms + 1, Size(1, move.billed_seconds))
         for move in unexpected
     ]
+
+
+async def _review_calls(service: CarrierService, until_ms: int) -> list[Missing]:
+    """Have the calls before a time reviewed for copies; return an item if that is not finished."""
+
+    def review(router: Router) -> bool:
+        vaults = router.earlier.vaults
+        # A chain that does not run must not stop the statements of all others.
+        is_remembering = any(vault.opened for chain, vault in vaults.by_chain.items() if chain in vaults.unread)
+        return not is_remembering and router.review.complete(until_ms, router.table.leg)
+
+    if await service.read_router(review):
+        return []
+    service.router.hurry()
+    return [Missing("waiting", "", 0, until_ms, Size(1))]
 
 
 def _find_recorded_copies(router: Router) -> list[Missing]:

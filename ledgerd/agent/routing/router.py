@@ -34,7 +34,7 @@ from ledgerd.agent.routing.manifests import Manifest, ManifestLog
 from ledgerd.agent.routing.missing_sides.single_legs import SingleLegs
 from ledgerd.agent.routing.missing_sides.unheld_sides import UnheldSides
 from ledgerd.agent.routing.open_moves import OpenMoves
-from ledgerd.agent.routing.overlaps.hindsight import Hindsight
+from ledgerd.agent.routing.overlaps.review import SETTLED_MS, Review
 from ledgerd.agent.routing.quotes import PriceCalls, without_rates
 from ledgerd.agent.routing.recent_deliveries import RecentDeliveries
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
@@ -107,6 +107,7 @@ class Router(SpoolService):
         copies: keeps open tasks and decisions outside the vault too.
         manifests: what became of the rows of each batch.
         unjoined: the calls that wait for further documents.
+        review: finds the copies among the recorded calls.
         recent: the calls that may still be on their way to an account.
         sorter: reads documents as calls.
         numbers: reads the numbers of calls, and learns the formats of their trunks.
@@ -165,7 +166,7 @@ class Router(SpoolService):
             with self.vault.transaction() as db:
                 self._note_gap(db)
         self._forgotten = ForgottenCalls(self.vault, vaults, delivered, recovery, self.erased_cdrs)
-        self._hindsight = Hindsight(self.vault, delivered)
+        self.review = Review(self.vault, delivered)
         self.earlier = EarlierCalls(
             delivered=delivered,
             interrupted=InterruptedSteps(self.vault),
@@ -330,12 +331,12 @@ class Router(SpoolService):
         if is_busy:
             await asyncio.gather(*(self._deliver(name, chains[name], result) for name in result.deliveries))
             await self._in_thread(partial(self._commit, result, end, examined))
-        # A look-back reads the remembered calls, so it waits for those that were forgotten.
-        if is_looking_back := self.earlier.delivered.overlaps.may_have_look_backs and not self.earlier.vaults.unread:
-            await self._in_thread(partial(self._hindsight.take_step, self.table.leg))
+        # The review reads the remembered calls, so it waits for those that were forgotten.
+        if is_reviewing := self.review.has_work and not self.earlier.vaults.unread:
+            await self._in_thread(partial(self.review.take_step, self.table.leg))
             await self._in_thread(self.copies.save)
             self._is_behind = True
-        return is_busy or is_remembering or is_looking_back
+        return is_busy or is_remembering or is_reviewing
 
     def _remember(self, time_ms: int) -> bool:
         """Remember some forgotten calls; once a chain is read, release the calls that were held for it."""
@@ -465,6 +466,9 @@ class Router(SpoolService):
             await asyncio.sleep(UPKEEP_S)
             try:
                 await self.delete_expired()
+                await self._in_thread(partial(self.review.request, self._settings.now_ms() - SETTLED_MS))
+                if self.review.has_work:
+                    self.hurry()
             except StoreError as error:
                 self._log.error("retention: deletion failed", error=error.sentence())
 
