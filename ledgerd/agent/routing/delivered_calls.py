@@ -18,11 +18,11 @@ import msgspec
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.doubts.doubtful_cdrs import DoubtfulCdrs
+from ledgerd.agent.routing.doubts.recorded_calls import RecordedCalls
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopies
+from ledgerd.agent.routing.doubts.review_state import ReviewState
 from ledgerd.agent.routing.fingerprints import CALLER_BITS, FingerprintKeys
 from ledgerd.agent.routing.known_overlaps import KnownOverlaps
-from ledgerd.agent.routing.overlaps.recorded_calls import RecordedCalls
-from ledgerd.agent.routing.overlaps.review_state import ReviewState
 from ledgerd.agent.routing.sightings import (
     CALLED_SHIFT,
     CALLER_SHIFT,

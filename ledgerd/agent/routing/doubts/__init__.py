@@ -1,1 +1,1 @@
-"""Decides which recorded call each possible duplicate stands for, and remembers it until a person has decided."""
+"""Remembers the possible duplicates until a person has decided, and the recorded calls that await their review."""

@@ -17,9 +17,9 @@ from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
+from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SLOTS_PER_SPAN, SPAN_BITS, Unreviewed
 from ledgerd.agent.routing.known_overlaps import Alignment
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
-from ledgerd.agent.routing.overlaps.review_state import KEYS_PER_SPAN, SLOTS_PER_SPAN, SPAN_BITS, Unreviewed
 from ledgerd.agent.routing.sightings import name_of
 from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX, SHIFT_SLOTS
 from ledgerd.cdr.identity.fingerprint import (
