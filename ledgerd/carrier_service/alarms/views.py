@@ -29,6 +29,8 @@ class TrafficAlarm(msgspec.Struct, frozen=True, kw_only=True):
     """Empty if it is not about one partner."""
     title: str
     text: str
+    fraud_signs: list[str]
+    """What points to fraud; empty if the alarm only reports a change."""
     amount: str
     """The money at stake, in its main currency; empty if the calls have no price."""
     currency: str
@@ -58,6 +60,7 @@ def describe_alarm(alarm: Alarm, carrier: Carrier) -> TrafficAlarm:
         partner=finding.partner,
         title=_as_line(finding.title),
         text=_as_line(text),
+        fraud_signs=list(finding.signs),
         amount=finding.stake.amount,
         currency=finding.stake.currency,
         filters=filters,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
-from functools import cache, partial
+from functools import cache
 from typing import Final
 
 import msgspec
@@ -19,7 +19,7 @@ from ledger.storage.durable_files import replace_file, store_error_of
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.calls.alarms import Alarm as CallAlarm
-from ledgerd.calls.fraud.countries import country_code_of, region_country_code
+from ledgerd.calls.fraud.countries import country_code_of
 from ledgerd.carrier_service.alarms.views import describe_alarm
 from ledgerd.carrier_service.money import MoneyKeeper
 from ledgerd.carrier_service.service import CarrierService
@@ -29,7 +29,7 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.traffic.alarm_source import LegCalls
 from ledgerd.traffic.alarms.alarm_log import Alarm, update_alarms
 from ledgerd.traffic.alarms.credit import CREDIT_KINDS, CREDIT_LOW, find_low_credit, read_allowances, sum_owed
-from ledgerd.traffic.alarms.detectors import Detectors, Lesson
+from ledgerd.traffic.alarms.detectors import Detectors
 from ledgerd.traffic.alarms.findings import Calls, Finding
 from ledgerd.traffic.alarms.fraud_patterns import TITLES, describe_pattern
 from ledgerd.traffic.exchange_rates import ExchangeRates
@@ -54,7 +54,7 @@ class AlarmWatch:
 
     def __init__(self, service: CarrierService, money: MoneyKeeper) -> None:
         self._service, self._money, self._log = service, money, get_log("service")
-        self.detectors = Detectors(region_country_code(service.platform.region))
+        self.detectors = Detectors()
         self.alarms = self._saved = self._load()
         self.failures: dict[str, str] = {}
         self._saving, self._caught_up_ms = asyncio.Lock(), steady_ms()
@@ -108,13 +108,11 @@ class AlarmWatch:
         if (lesson := detectors.lesson) is None:
             return
 
-        def run(learn: Callable[[Calls, Lesson], None], source: LegCalls) -> None:
-            learn(Calls(source, traffic.read_rates().factor, now_ms()), lesson)
+        def learn(source: LegCalls) -> None:
+            detectors.learn_baselines(Calls(source, traffic.read_rates().factor, now_ms()), lesson)
 
-        # Spending is checked as soon as possible, because feeding the fraud detector can take a minute.
-        for learn in (detectors.learn_baselines, *([detectors.learn_patterns] if lesson.has_patterns else [])):
-            await traffic.learn(Span(*lesson.period), partial(run, learn))
-            traffic.updated.set()
+        await traffic.learn(Span(*lesson.period), learn)
+        traffic.updated.set()
 
     async def dismiss(self, alarm_id: str, actor: str) -> None:
         """Remove an alarm from the tasks, until it spreads or grows. Raises StoreError."""
@@ -212,6 +210,6 @@ def _is_open_credit_alarm(alarm: Alarm) -> bool:
 
 def _describe_call_alarm(calls: Calls, chain: str, incident: str, alarm: CallAlarm) -> Finding:
     """Return a node's alarm without its telephone numbers."""
-    finding = describe_pattern(calls, alarm.kind, alarm.why, customer="", country=country_code_of(alarm.callee))
+    finding = describe_pattern(calls, alarm.kind, alarm.why, country_code_of(alarm.callee))
     text = f"{finding.text} The numbers are listed at /chains/{chain}/v1/calls/alarms."
     return replace(finding, text=text, incident=incident)

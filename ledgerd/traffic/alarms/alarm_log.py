@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.traffic.alarms.credit import CREDIT_KINDS
 from ledgerd.traffic.alarms.findings import Finding
+from ledgerd.traffic.alarms.fraud_signs import FRAUD_KINDS
 from ledgerd.traffic.alarms.losses import BELOW_COST
 from ledgerd.traffic.alarms.silence import SILENT_TRUNK
 from ledgerd.traffic.alarms.spending import UNUSUAL_SPENDING
@@ -47,6 +48,8 @@ class Alarm(msgspec.Struct, frozen=True, kw_only=True):
     sent_units: int
     has_ended: bool = False
     dismissed_by: str = ""
+    checked_until_ms: int = 0
+    """The latest instant whose calls showed the cause. It is before ``seen_ms`` if they arrived late."""
 
     @property
     def needs_action(self) -> bool:
@@ -67,7 +70,8 @@ def update_alarms(
     """
     groups = defaultdict[_Key, list[Finding]](list)
     for finding in findings:
-        groups[_key_of(finding)].append(finding)
+        if not any(_has_reported(alarm, finding) for alarm in alarms):
+            groups[_key_of(finding)].append(finding)
     updated = []
     for alarm in alarms:
         kind, quiet_ms = alarm.finding.kind, now_ms - alarm.seen_ms
@@ -85,6 +89,17 @@ def _key_of(finding: Finding) -> _Key:
     return finding.kind, finding.partner, finding.incident
 
 
+def _has_reported(alarm: Alarm, finding: Finding) -> bool:
+    """Return whether a finding would repeat an alarm that has ended, or one that says more."""
+    known = alarm.finding
+    if known.partner != finding.partner or (finding.subject and finding.subject not in alarm.subjects):
+        return False
+    until_ms = alarm.checked_until_ms or alarm.seen_ms
+    if finding.kind in FRAUD_KINDS and known.kind == UNUSUAL_SPENDING and known.signs:
+        return until_ms >= finding.since_ms
+    return alarm.has_ended and _key_of(known) == _key_of(finding) and 0 < finding.known_from_ms <= until_ms
+
+
 def _raise(group: Sequence[Finding], now_ms: int) -> Alarm:
     return Alarm(
         id=sha256(msgspec.json.encode([_key_of(group[0]), now_ms])).hexdigest()[:16],
@@ -94,6 +109,7 @@ def _raise(group: Sequence[Finding], now_ms: int) -> Alarm:
         seen_ms=now_ms,
         sent_ms=now_ms,
         sent_units=group[0].stake.units,
+        checked_until_ms=max(finding.as_of_ms or now_ms for finding in group),
     )
 
 
@@ -102,11 +118,14 @@ def _continue(alarm: Alarm, group: Sequence[Finding], now_ms: int) -> Alarm:
     worst, is_spending = group[0], alarm.finding.kind == UNUSUAL_SPENDING
     unreported = [finding for finding in group if finding.subject and finding.subject not in alarm.subjects]
     # A fraud must not wait behind an earlier alarm, but a failing supplier must not send one for each destination.
-    has_spread = unreported and (is_spending or now_ms - alarm.sent_ms >= REPEAT_PAUSE_MS)
+    # Late calls are checked only once, so they cannot wait either.
+    is_urgent = is_spending or any(finding.as_of_ms for finding in unreported)
+    has_spread = unreported and (is_urgent or now_ms - alarm.sent_ms >= REPEAT_PAUSE_MS)
     has_grown = is_spending and worst.stake.units >= ESCALATION_FACTOR * alarm.sent_units
+    until_ms = max(alarm.checked_until_ms, *(finding.as_of_ms or now_ms for finding in group))
     if has_spread or has_grown:
-        again = _raise(group, now_ms)
+        again = replace(_raise(group, now_ms), checked_until_ms=until_ms)
         news, subjects = worst if has_grown else unreported[0], alarm.subjects | again.subjects
         return replace(again, id=alarm.id, raised_ms=alarm.raised_ms, finding=news, subjects=subjects)
     is_shown = worst.kind in CREDIT_KINDS or worst.stake.units > alarm.finding.stake.units
-    return replace(alarm, seen_ms=now_ms, finding=worst if is_shown else alarm.finding)
+    return replace(alarm, seen_ms=now_ms, checked_until_ms=until_ms, finding=worst if is_shown else alarm.finding)

@@ -8,14 +8,22 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledgerd.calls.fraud.false_answers import FALSE_ANSWERS
+from ledgerd.calls.fraud.robocalls import COLD_CALLS
 from ledgerd.traffic.alarms.findings import CURRENT_MS, Calls, Finding
-from ledgerd.traffic.alarms.fraud_patterns import TITLES, FraudFeed
+from ledgerd.traffic.alarms.fraud_patterns import find_cold_calls
+from ledgerd.traffic.alarms.fraud_signs import FRAUD_KINDS
 from ledgerd.traffic.alarms.history import Period
+from ledgerd.traffic.alarms.late_calls import LateCalls, count_hours
 from ledgerd.traffic.alarms.losses import BELOW_COST, find_losses
-from ledgerd.traffic.alarms.route_quality import ASR_DROP, MOS_DROP, RouteQualityDetector
+from ledgerd.traffic.alarms.route_answers import WINDOWS_MS, AnswerDetector
+from ledgerd.traffic.alarms.route_quality import MOS_DROP, RouteQualityDetector, comparable_sql
 from ledgerd.traffic.alarms.silence import SILENT_TRUNK, SilenceDetector, TrunkHistory
-from ledgerd.traffic.alarms.spending import UNUSUAL_SPENDING, SpendingDetector, read_spending
+from ledgerd.traffic.alarms.spending import UNUSUAL_SPENDING, SpendingDetector
+from ledgerd.traffic.alarms.symptoms import ASR_DROP
 
 RELEARN_MS: Final = 12 * HOUR_MS
 LATE_SHARE: Final = 0.0001
@@ -29,8 +37,8 @@ SKEW_MS: Final = 30_000
 """By a switch's clock, new calls may end in the future, where the first check does not see them."""
 RECHECK_MS: Final = 5 * MINUTE_MS
 """How often unchanged calls are checked again, so that alarms end as their calls grow old."""
-PATTERN_KINDS: Final = frozenset(TITLES)
-ROUTE_KINDS: Final = frozenset({BELOW_COST, ASR_DROP, MOS_DROP, SILENT_TRUNK})
+CUSTOMER_KINDS: Final = FRAUD_KINDS | {UNUSUAL_SPENDING}
+ROUTE_KINDS: Final = frozenset({BELOW_COST, ASR_DROP, FALSE_ANSWERS, COLD_CALLS, MOS_DROP, SILENT_TRUNK})
 
 
 class Lesson(NamedTuple):
@@ -39,8 +47,6 @@ class Lesson(NamedTuple):
     period: Period
     counts: tuple[int, int]
     """Of the period's legs. They change when calls are imported or get their first price."""
-    has_patterns: bool
-    """Whether the fraud detector has to start again. Otherwise it keeps learning from the calls that it is fed."""
 
 
 class _Baselines(NamedTuple):
@@ -48,7 +54,16 @@ class _Baselines(NamedTuple):
     lesson: Lesson
     spending: SpendingDetector
     quality: RouteQualityDetector
+    answers: AnswerDetector
     trunks: TrunkHistory
+
+    def find_on_routes(self, calls: Calls) -> list[Finding]:
+        comparable = comparable_sql(calls, max(WINDOWS_MS))
+        return [
+            *self.answers.find(calls, comparable),
+            *self.quality.find(calls, comparable),
+            *find_cold_calls(calls, self.trunks),
+        ]
 
 
 class Detectors:
@@ -60,15 +75,12 @@ class Detectors:
         lesson: what the last check found to be due.
     """
 
-    def __init__(self, home: str) -> None:
-        """home: the carrier's country code, or empty."""
+    def __init__(self) -> None:
         self.unchecked = set[str]()
         self.is_idle = False
         self.lesson: Lesson | None = None
-        self._home, self._silence = home, SilenceDetector()
+        self._silence, self._late = SilenceDetector(), LateCalls()
         self._baselines: _Baselines | None = None
-        self._fraud: FraudFeed | None = None
-        self._lacks_patterns = True
         self._counted: tuple[Hashable, tuple[int, int]] = (None, (0, 0))
         self._routes_checked_ms = self._all_checked_ms = 0
 
@@ -78,74 +90,85 @@ class Detectors:
         is_complete: False while calls are missing from the table, which would look like failing routes.
         """
         calls.load_recent()
-        ((day_calls, current_calls),) = calls.query(
-            f"""SELECT count(*), count(*) FILTER (start_ms >= {calls.now_ms - CURRENT_MS}) FROM call
-            WHERE {Period(calls.now_ms - DAY_MS, calls.now_ms + DAY_MS).condition}"""
+        hours = count_hours(calls)
+        self._late.note(hours, calls.now_ms)
+        day_calls, current_calls = (
+            sum(own.calls for end_ms, own in hours.items() if end_ms > calls.now_ms - window_ms)
+            for window_ms in (DAY_MS, CURRENT_MS)
         )
-        self.is_idle = not day_calls
+        self.is_idle = not day_calls and not self._late.is_waiting
         if self.is_idle:
             self.unchecked, self.lesson = set(), None
-            return [], PATTERN_KINDS | ROUTE_KINDS | {UNUSUAL_SPENDING} if is_complete else frozenset()
+            return [], CUSTOMER_KINDS | ROUTE_KINDS if is_complete else frozenset()
         usual, findings, kinds = self.review(calls), list[Finding](), frozenset[str]()
         pause_s = current_calls // CURRENT_CALLS_PER_ROUTES_PAUSE_S
         if usual is not None:
-            recent, kinds = read_spending(calls), frozenset({UNUSUAL_SPENDING})
-            findings += usual.spending.find(calls, recent)
-            if (fraud := self._fraud) is not None:
-                findings += fraud.find(calls, recent, usual.spending, usual.trunks, reported=tuple(findings))
-                kinds |= PATTERN_KINDS
+            findings += usual.spending.find(calls)
+            kinds = CUSTOMER_KINDS
             pause_s = max(pause_s, usual.lesson.counts[0] // LEGS_PER_ROUTES_PAUSE_S)
         if abs(calls.now_ms - self._routes_checked_ms) >= min(1000 * pause_s, ROUTES_PAUSE_MS_MAX):
             self._routes_checked_ms = calls.now_ms
             losses, self.unchecked = find_losses(calls)
             findings += losses
             if is_complete and usual is not None:
-                findings += (*usual.quality.find(calls), *self._silence.find(calls, usual.trunks))
+                findings += (*usual.find_on_routes(calls), *self._silence.find(calls, usual.trunks))
                 kinds |= ROUTE_KINDS
                 self._all_checked_ms = calls.now_ms
+        if is_complete and usual is not None:
+            findings += self._check_late_calls(calls, usual)
         return _largest_first(calls, findings), kinds
+
+    def _check_late_calls(self, calls: Calls, usual: _Baselines) -> list[Finding]:
+        """Return what would have been found at the end of each hour that has gained calls since."""
+        findings, hours = list[Finding](), self._late.find_due(calls.now_ms)
+        for end_ms in hours:
+            then = calls._replace(now_ms=end_ms, is_late=True)
+            findings += (
+                replace(finding, as_of_ms=end_ms, known_from_ms=finding.known_from_ms or end_ms - CURRENT_MS)
+                for finding in (*usual.spending.find(then), *find_losses(then)[0], *usual.find_on_routes(then))
+            )
+        self._late.note_checked(hours, calls.now_ms)
+        spending = {(each.partner, each.subject) for each in findings if each.kind == UNUSUAL_SPENDING}
+        return [
+            each for each in findings if each.kind not in FRAUD_KINDS or (each.partner, each.subject) not in spending
+        ]
 
     def check_unchanged(self, calls: Calls, since_ms: int) -> tuple[list[Finding], frozenset[str]]:
         """Like ``check``, for a complete table that is unchanged since an instant. Mostly, only silence can be new."""
         is_checked = since_ms + SKEW_MS <= self._all_checked_ms <= calls.now_ms < self._all_checked_ms + RECHECK_MS
-        if not is_checked or self._baselines is None:
+        if not is_checked or self._baselines is None or self._late.find_due(calls.now_ms):
             return self.check(calls)
         findings = self._silence.find(calls, self._baselines.trunks, is_unchanged=True)
         return _largest_first(calls, findings), frozenset({SILENT_TRUNK})
 
     def review(self, calls: Calls) -> _Baselines | None:
         """Set ``lesson``, twice a day and after an import. Return the baselines, unless they would mislead."""
-        known, has_patterns = self._baselines, True
+        known = self._baselines
         if known is not None:
-            age_ms, (period, counts, _) = abs(calls.now_ms - known.learned_ms), known.lesson
+            age_ms, (period, counts) = abs(calls.now_ms - known.learned_ms), known.lesson
             change = max(abs(now - then) for now, then in zip(self._count_legs(calls, period), counts, strict=True))
             is_changed = change > LATE_SHARE * counts[0]
-            has_patterns = is_changed or self._lacks_patterns or self._fraud is None
             # Without most of their history, established customers look new.
-            if change > counts[0]:
-                known = self._fraud = None
-            elif age_ms > 2 * RELEARN_MS:
+            if change > counts[0] or age_ms > 2 * RELEARN_MS:
                 known = None
-            elif age_ms < (counts[0] // LEGS_PER_PAUSE_MS if has_patterns else RELEARN_MS):
+            elif age_ms < (counts[0] // LEGS_PER_PAUSE_MS if is_changed else RELEARN_MS):
                 self.lesson = None
                 return known
         period = Period.before(calls.now_ms)
-        self.lesson = Lesson(period, self._count_legs(calls, period), has_patterns)
+        self.lesson = Lesson(period, self._count_legs(calls, period))
         return known
 
     def learn_baselines(self, calls: Calls, lesson: Lesson) -> None:
         """Learn what is usual for customers, routes and trunks."""
         period = lesson.period
-        detectors = SpendingDetector(calls, period), RouteQualityDetector(calls, period), TrunkHistory(calls, period)
-        self._lacks_patterns = lesson.has_patterns
-        self._baselines = _Baselines(calls.now_ms, lesson, *detectors)
-
-    def learn_patterns(self, calls: Calls, lesson: Lesson) -> None:
-        """Start the fraud detector, and feed it the last hours."""
-        fraud = FraudFeed(calls, lesson.period, self._home)
-        calls.load_recent()
-        fraud.feed(calls)
-        self._fraud, self._lacks_patterns = fraud, False
+        self._baselines = _Baselines(
+            learned_ms=calls.now_ms,
+            lesson=lesson,
+            spending=SpendingDetector(calls, period),
+            quality=RouteQualityDetector(calls, period),
+            answers=AnswerDetector(calls, period),
+            trunks=TrunkHistory(calls, period),
+        )
 
     def _count_legs(self, calls: Calls, period: Period) -> tuple[int, int]:
         if (version := (period, calls.source.read_version(period))) != self._counted[0]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
+from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -14,7 +15,7 @@ from ledgerd.rating.money import format_total, to_call_units
 from ledgerd.traffic.alarms.history import Period
 
 CURRENT_MS: Final = 6 * HOUR_MS
-"""Calls that ended earlier are history: they teach what is usual, but raise no alarm."""
+"""An incident whose calls ended earlier is over. If they arrive late, ``late_calls`` has them checked."""
 CALL_MS_MAX: Final = 12 * HOUR_MS
 """How long before a window its calls may have started. The table is ordered by start, so this bounds each scan."""
 RECENT_MS: Final = DAY_MS + CALL_MS_MAX
@@ -67,6 +68,12 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     """Select its calls on the Traffic page."""
     incident: str = ""
     """Separates findings of one kind and partner that must not share an alarm."""
+    signs: tuple[str, ...] = ()
+    """What points to fraud. Without signs, the text must not claim any."""
+    as_of_ms: int = 0
+    """For calls that arrived late, the earlier instant that was checked."""
+    known_from_ms: int = 0
+    """If set, the finding is no news once an alarm about its subject has lasted until this instant."""
 
 
 class CallSource(Protocol):
@@ -98,14 +105,29 @@ class Calls(NamedTuple):
     exchange_factor: Callable[[str, str, int], float | None]
     """Takes the source currency, the target currency and a day."""
     now_ms: int
+    is_late: bool = False
+    """Whether ``now_ms`` has passed, and is checked because its calls have only just arrived."""
 
     def query(self, sql: str, *parameters: object) -> Sequence[Any]:
         """Return the rows of a query."""
         return self.source.fetch_rows(sql, parameters)
 
     def load_recent(self) -> None:
-        """Prepare the queries for calls that ended in the last day."""
-        self.source.load(self.now_ms - RECENT_MS, self.now_ms)
+        """Prepare the queries for calls since the midnight before ``RECENT_MS``, which the sums keep anyway."""
+        self.source.load((self.now_ms - RECENT_MS) // DAY_MS * DAY_MS, self.now_ms)
+
+    def describe_window(self, window_ms: int) -> str:
+        """Return, for example, ``the last 6 hours``."""
+        hours = window_ms // HOUR_MS
+        length = f"{hours} hours" if hours > 1 else "hour" if hours else "half hour"
+        if self.is_late:
+            return f"the {length} before {datetime.fromtimestamp(self.now_ms / 1000, UTC):%Y-%m-%d %H:%M} UTC"
+        return f"the last {length}"
+
+    def shortest_window_sql(self, windows_ms: Sequence[int]) -> str:
+        """Return the SQL for the index of the first of some growing windows in which a call ended."""
+        tests = (f"WHEN {END} >= {self.now_ms - window_ms} THEN {index}" for index, window_ms in enumerate(windows_ms))
+        return f"CASE {' '.join(tests)} END"
 
     def ended_within(self, window_ms: int) -> str:
         """Return the SQL condition for the calls that ended in the last ``window_ms``."""
@@ -141,12 +163,6 @@ class Amounts(dict[str, float]):
 
     def __str__(self) -> str:
         return " and ".join(str(Money(round(self[name]), name)) for name in sorted(self)) or str(Money())
-
-
-def describe_window(window_ms: int) -> str:
-    """Return, for example, ``the last 6 hours``."""
-    hours = window_ms // HOUR_MS
-    return f"the last {hours} hours" if hours > 1 else "the last hour" if hours else "the last half hour"
 
 
 def describe_customer(customer: str) -> str:

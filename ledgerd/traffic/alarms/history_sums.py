@@ -5,23 +5,26 @@ from __future__ import annotations
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.calls.fraud.baseline import BASELINE_MS
-from ledgerd.calls.fraud.false_answers import QUICK_ANSWER_MS
 from ledgerd.traffic.alarms.findings import AMOUNT, CURRENCY, END
 from ledgerd.traffic.alarms.history import HISTORY_DAYS
 
 KEPT_MS: Final = (HISTORY_DAYS + 2) * DAY_MS
 SLOT_MS: Final = 10 * MINUTE_MS
 IS_MOVED: Final = "(is_customer_moved OR is_supplier_moved)"
-IS_FED: Final = "NOT is_failover AND prefix != ''"
-"""Selects the calls in which fraud patterns are found."""
-RING_MS: Final = "greatest(span_ms - 1000 * seconds::BIGINT, 1)"
+_RING_MS: Final = "span_ms - 1000 * seconds"
+OUTCOMES: Final = {
+    "answered": "seconds > 0",
+    "brief": "seconds BETWEEN 1 AND 15",
+    "short": "seconds BETWEEN 1 AND 45",
+    "instant": f"seconds BETWEEN 1 AND 300 AND {_RING_MS} < 3000",
+}
+"""What is counted of a route's attempts. A conference bridge also answers instantly, but its calls are longer."""
+OUTCOME_COUNTS: Final = ", ".join(f"count(if({test}, 1, NULL)) AS {name}" for name, test in OUTCOMES.items())
 _SIDES: Final = {
     "customer": ("customer, customer_trunk", "customer != '' AND NOT is_failover"),
     "supplier": ("supplier, supplier_trunk", "supplier != ''"),
     "": ("'', ''", "NOT is_failover"),
 }
-_WEIGHT: Final = f"exp(start_ms % {DAY_MS} / {BASELINE_MS})"
 
 
 def sides_sql(calls: str) -> str:
@@ -32,11 +35,6 @@ def sides_sql(calls: str) -> str:
         ) AS sides (side, partner, name, start_ms, currency, units)"""
         for side, (names, has_side) in _SIDES.items()
     )
-
-
-def weight_sql(now_ms: int) -> str:
-    """Return the factor that turns weights, which are relative to their midnight, into those at an instant."""
-    return f"exp((start_ms - start_ms % {DAY_MS} - {now_ms}) / {BASELINE_MS})"
 
 
 def _by(length_ms: int) -> str:
@@ -52,20 +50,12 @@ HISTORY_SUMS: Final = {
         FROM ({sides_sql("{calls}")}) GROUP BY ALL""",
     # Only answered calls move to another partner, which would inflate its usual ASR.
     "past_routes": f"""SELECT {_by(DAY_MS)}, supplier, customer, destination, {CURRENCY} AS currency, count(*) AS calls,
-            count(*) FILTER (seconds > 0) AS answered, sum({AMOUNT})::BIGINT AS units
+            {OUTCOME_COUNTS}, sum({AMOUNT})::BIGINT AS units
         FROM {{calls}} WHERE supplier != '' AND {IS_MOVED} IS NOT TRUE GROUP BY ALL""",
     "past_scores": f"""SELECT {_by(DAY_MS)}, supplier, destination, mos_scale, count(*) AS calls,
             sum(own_milli)::BIGINT AS total, sum(own_milli::BIGINT * own_milli)::BIGINT AS squares
         FROM (SELECT *, coalesce(supplier_mos_milli, mos_milli) AS own_milli FROM {{calls}})
         WHERE supplier != '' AND mos_milli > 0 GROUP BY ALL""",
-    "past_hours": f"SELECT {_by(HOUR_MS)}, sum({_WEIGHT})::FLOAT AS calls FROM {{calls}} WHERE {IS_FED} GROUP BY ALL",
-    "past_countries": f"""SELECT {_by(DAY_MS)}, customer, left(prefix, if(prefix LIKE '1%', 4, 3)) AS code,
-            sum(weight)::FLOAT AS calls, sum(weight * sign(seconds))::FLOAT AS answered,
-            sum(weight * (seconds > 0 AND {RING_MS} < {QUICK_ANSWER_MS})::INTEGER)::FLOAT AS answered_at_once,
-            sum(weight * seconds * 1000)::FLOAT AS talk_ms
-        FROM (SELECT *, {_WEIGHT} AS weight FROM {{calls}}) WHERE {IS_FED} GROUP BY ALL""",
-    "past_callers": f"""SELECT {_by(DAY_MS)}, prefix, (count(DISTINCT customer) * avg({_WEIGHT}))::FLOAT AS callers
-        FROM {{calls}} WHERE {IS_FED} AND seconds > 0 GROUP BY ALL""",
 }
 """The query for each table. ``start_ms`` is the start of a slot, an hour or a day."""
 

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.runtime.count_format import format_count
-from ledgerd.traffic.alarms.findings import CURRENT_MS, Amounts, Calls, Finding, describe_window
+from ledgerd.traffic.alarms.findings import CURRENT_MS, Amounts, Calls, Finding
 
 BELOW_COST: Final = "below-cost"
 LOSS_EUROS_MIN: Final = 2
@@ -62,7 +62,7 @@ def _describe(calls: Calls, route: tuple[str, str], sales: list[_Sale], window_m
         partner=supplier,
         subject=destination,
         title=f"Calls to {destination or 'an unnamed destination'} via {supplier} are sold below cost",
-        text=f"You lost {loss} on {format_count(count, 'call')} from {senders} in {describe_window(window_ms)}.",
+        text=f"You lost {loss} on {format_count(count, 'call')} from {senders} in {calls.describe_window(window_ms)}.",
         stake=loss.total(calls),
         since_ms=calls.now_ms - window_ms,
         filters={"supplier": supplier, "destination": destination, "customer": customer},

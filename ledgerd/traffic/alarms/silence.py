@@ -23,6 +23,8 @@ SILENT_TRUNK: Final = "silent-trunk"
 SLOTS_PER_HOUR: Final = HOUR_MS // SLOT_MS
 SLOTS_PER_DAY: Final = DAY_MS // SLOT_MS
 SILENCE_MS_MIN: Final = 20 * MINUTE_MS
+FILE_DELAY_MS: Final = HOUR_MS
+"""A trunk whose latest CDR arrived later than this is fed by files."""
 MISSING_CALLS_MIN: Final = 30
 BUSY_DAYS_MIN: Final = 3
 WEEK_DAYS: Final = 7
@@ -95,17 +97,18 @@ class TrunkHistory:
         """Return the usual charges for a number of attempts."""
         return self._charges[trunk].scaled(attempts / sum(self._counts[trunk]))
 
-    def peak_half_hour(self, customer: str) -> int:
-        """Return an upper bound of a customer's attempts in half an hour."""
+    def peak_hour(self, customer: str) -> int:
+        """Return an upper bound of a customer's attempts in an hour."""
         peaks = (max(counts) for trunk, counts in self._counts.items() if trunk[:2] == ("customer", customer))
-        return sum(peaks) * SLOTS_PER_HOUR // 2
+        return sum(peaks) * SLOTS_PER_HOUR
 
 
 class SilenceDetector:
     """Remembers which CDRs arrived promptly, because the end of an imported file is not a silence."""
 
     def __init__(self) -> None:
-        self._live = set[Trunk]()
+        self._live, self._fed_by_files = set[Trunk](), set[Trunk]()
+        self._checked_ms = 0
         self._latest: dict[Trunk, tuple[int, int]] = {}
         self._prompt_since_ms: int | None = None
         self._is_fed_continuously = False
@@ -115,7 +118,12 @@ class SilenceDetector:
 
         is_unchanged: the calls are those of the previous check, and need not be read.
         """
-        latest = self._latest = self._latest if is_unchanged else _read_latest(calls)
+        latest = self._latest if is_unchanged else _read_latest(calls)
+        for trunk, (last_ms, _) in latest.items():
+            if last_ms > self._latest.get(trunk, (0, 0))[0]:
+                is_late = last_ms < self._checked_ms - FILE_DELAY_MS
+                (self._fed_by_files.add if is_late else self._fed_by_files.discard)(trunk)
+        self._latest, self._checked_ms = latest, calls.now_ms
         newest_ms = max((last_ms for last_ms, _ in latest.values()), default=0)
         self._watch_feed(calls.now_ms, newest_ms)
         self._live &= latest.keys()
@@ -124,7 +132,7 @@ class SilenceDetector:
                 self._live.add(trunk)
             is_current = trunk in self._live or calls.now_ms - last_ms < CURRENT_MS
             until_ms = calls.now_ms if trunk == ALL_TRUNKS and self._is_fed_continuously else newest_ms
-            if is_current and until_ms - last_ms >= SILENCE_MS_MIN:
+            if is_current and trunk not in self._fed_by_files and until_ms - last_ms >= SILENCE_MS_MIN:
                 missing = history.missing_calls(trunk, last_ms, until_ms, calls_before)
                 if missing >= MISSING_CALLS_MIN:
                     yield _describe(calls, trunk, last_ms, missing=missing, stake=history.charges(trunk, missing))

@@ -96,7 +96,7 @@ class Market:
     """Draws a carrier and its calls. ``size`` multiplies the ordinary traffic."""
 
     def __init__(self, seed: int, size: float) -> None:
-        self.random, self._size = Random(seed), size
+        self.random, self._size = Random(seed), size  # noqa: S311 - must be repeatable
         draw = self.random
         self._first_weekday = draw.randrange(7)
         self.routes = {place: draw.sample(SUPPLIERS, 2) for place in DESTINATIONS}

@@ -1,15 +1,20 @@
 """The detectors on a table of attempts, with incidents planted in synthetic traffic."""
 
 import pytest
-from benchmarks.alarm_month import Month, at, exchange_factor, make_row
-from benchmarks.alarms import WaitingDetectors, delay_ms, sent_alarms, table_of
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
-from ledgerd.calls.fraud.fraud_detector import FraudDetector
-from ledgerd.traffic.alarms import fraud_patterns
 from ledgerd.traffic.alarms.detectors import Detectors
 from ledgerd.traffic.alarms.findings import Calls, Money
-from ledgerd.traffic.alarms.history import Period
+from tests.ledgerd.traffic.alarms.month import (
+    LiveDetectors,
+    Month,
+    at,
+    delay_ms,
+    exchange_factor,
+    make_row,
+    sent_alarms,
+    table_of,
+)
 
 
 def steady(until_ms, *, customer="c0", prefix="4420", seconds=60, from_ms=None):
@@ -52,20 +57,19 @@ def test_fraud_is_reported_before_two_percent_of_its_cost(planted):
 def test_imported_history_becomes_the_baseline(tmp_path):
     rows = steady(at(3, 0), prefix="2526", seconds=120)
     with table_of(rows[-500:]) as table:
-        detectors, calls = WaitingDetectors("44"), Calls(table, exchange_factor, at(3, 0))
+        detectors, calls = LiveDetectors(), Calls(table, exchange_factor, at(3, 0))
         assert len(detectors.check(calls)[0]) == 1
         table.add(rows[:-500], tmp_path)
         assert detectors.check(calls)[0] == []
 
 
+@pytest.mark.slow
 def test_a_check_leaves_learning_to_others_and_uses_baselines_unless_most_history_is_new(tmp_path):
     rows = steady(at(3, 0), prefix="2526", seconds=120)[::10]
     with table_of(rows[400:]) as table:
-        detectors, calls = Detectors("44"), Calls(table, exchange_factor, at(3, 0))
+        detectors, calls = Detectors(), Calls(table, exchange_factor, at(3, 0))
         assert detectors.check(calls)[1] == set()
         detectors.learn_baselines(calls, lesson := detectors.lesson)
-        assert {"unusual-spending", "long-calls"} & detectors.check(calls)[1] == {"unusual-spending"}
-        detectors.learn_patterns(calls, lesson)
         assert (len(detectors.check(calls)[1]), detectors.lesson) == (10, None)
         table.add(rows[:400], tmp_path)
         for now_ms in (at(3, 0.1), at(3, 13)):
@@ -73,23 +77,6 @@ def test_a_check_leaves_learning_to_others_and_uses_baselines_unless_most_histor
             assert detectors.lesson.counts[0] > lesson.counts[0]
         table.add(rows[:100], tmp_path)
         assert detectors.check(calls)[1] == set()
-
-
-def test_each_call_is_fed_once_even_if_it_is_late_or_like_another(tmp_path, monkeypatch):
-    fed, rows = [], steady(at(0, 1))[:40]
-    monkeypatch.setattr(fraud_patterns, "STEP_CALLS", 25)
-    monkeypatch.setattr(FraudDetector, "on_call_recorded", lambda *_, begun_ms, **__: fed.append(begun_ms) or ())
-    with table_of(rows[::2]) as table:
-        calls = Calls(table, exchange_factor, at(0, 1))
-        calls.load_recent()
-        feed, expected = fraud_patterns.FraudFeed(calls, Period.before(calls.now_ms), "44"), rows[::2]
-        for late in (rows + rows[:3], rows[:1]):
-            feed.feed(calls)
-            table.add(late, tmp_path)
-            expected += sorted(late, key=lambda row: row.start_ms + row.span_ms)
-        feed.feed(calls)
-        feed.feed(calls)
-    assert fed == [row.start_ms for row in expected]
 
 
 @pytest.mark.slow
@@ -112,14 +99,14 @@ def test_silent_trunk_is_reported_without_a_number_unless_its_chain_is_missing()
     with table_of(steady(at(6, 0)) + steady(at(6, 1), customer="c1", from_ms=at(6, 0))) as table:
         calls = Calls(table, exchange_factor, at(6, 1))
         table.fetch_rows("UPDATE attempt SET customer_trunk = 'user=442079460123'")
-        (finding,), _ = WaitingDetectors("44").check(calls)
+        (finding,), _ = LiveDetectors().check(calls)
         assert (finding.partner, "2079460123" in repr(finding)) == ("c0", False)
-        assert WaitingDetectors("44").check(calls, is_complete=False)[0] == []
+        assert LiveDetectors().check(calls, is_complete=False)[0] == []
 
 
 def test_loss_across_currencies_needs_an_exchange_rate():
     with table_of([row._replace(revenue=10_000, cost=20_000) for row in steady(at(0, 1))[:10]]) as table:
-        detectors = WaitingDetectors("44")
+        detectors = LiveDetectors()
         assert detectors.check(Calls(table, lambda *_: None, at(0, 1)))[0] == []
         assert detectors.unchecked == {"Calls bought in USD and sold in EUR are not checked for losses"}
         (finding,), _ = detectors.check(Calls(table, exchange_factor, at(0, 1)))
@@ -130,17 +117,17 @@ def test_calls_without_a_customer_count_at_cost_and_yen_are_not_euros():
     with table_of(steady(at(0, 1), prefix="2526", seconds=900)[:20]) as table:
         table.fetch_rows("UPDATE attempt SET customer = '', revenue = NULL, revenue_currency = '', cost = 100000")
         calls = Calls(table, lambda *_: None, at(0, 1))
-        (finding,), _ = WaitingDetectors("44").check(calls)
+        (finding,), _ = LiveDetectors().check(calls)
         assert (finding.title, str(finding.stake)) == ("Unusual spending by your own network", "200.00 USD")
         table.fetch_rows("UPDATE attempt SET cost_currency = 'JPY'")
-        assert WaitingDetectors("44").check(calls)[0] == []
+        assert LiveDetectors().check(calls)[0] == []
 
 
 def test_amount_at_stake_includes_all_currencies():
     rows = [row._replace(revenue=10_000, cost=20_000) for row in steady(at(0, 1))[:20]]
     with table_of(rows) as table:
         table.fetch_rows("UPDATE attempt SET customer = 'c1', revenue_currency = 'USD' WHERE rowid < 5")
-        (finding,), _ = WaitingDetectors("44").check(Calls(table, exchange_factor, at(0, 1)))
+        (finding,), _ = LiveDetectors().check(Calls(table, exchange_factor, at(0, 1)))
         assert finding.stake == Money(15 * 8_000 + 5 * 9_000, "EUR")
 
 
@@ -150,19 +137,19 @@ def test_moving_a_trunks_answered_calls_is_no_drop_in_asr(side):
     with table_of([row._replace(seconds=0) if number % 3 else row for number, row in enumerate(rows)]) as table:
         table.fetch_rows(f"""UPDATE attempt SET {side} = 'new', is_{side}_moved = start_ms < {at(2, 4)}
             WHERE seconds > 0 OR start_ms >= {at(2, 4)}""")
-        findings, _ = WaitingDetectors("44").check(Calls(table, exchange_factor, at(2, 6)))
+        findings, _ = LiveDetectors().check(Calls(table, exchange_factor, at(2, 6)))
         assert "asr-drop" not in {finding.kind for finding in findings}
 
 
 @pytest.mark.slow
 def test_unchanged_calls_are_checked_for_money_only_every_few_minutes():
     with table_of(steady(at(0, 1), prefix="2526", seconds=900)) as table:
-        detectors, full_checks_s = WaitingDetectors("44"), []
+        detectors, full_checks_s = LiveDetectors(), []
         for after_s in range(0, 700, 35):
             calls = Calls(table, exchange_factor, at(0, 2) + 1_000 * after_s)
             findings, checked = detectors.check_unchanged(calls, at(0, 2))
             assert "silent-trunk" in checked
-            assert findings == [each for each in WaitingDetectors("44").check(calls)[0] if each.kind in checked]
+            assert findings == [each for each in LiveDetectors().check(calls)[0] if each.kind in checked]
             if findings:
                 full_checks_s.append(after_s)
         assert full_checks_s == [0, 35, 350, 665]
@@ -172,7 +159,7 @@ def test_unchanged_calls_are_checked_for_money_only_every_few_minutes():
 @pytest.mark.slow
 def test_end_of_all_cdrs_is_found_as_early_in_unchanged_calls():
     with table_of(steady(at(6, 0))) as table:
-        thorough, sparing = WaitingDetectors("44"), WaitingDetectors("44")
+        thorough, sparing = LiveDetectors(), LiveDetectors()
         for now_ms in (at(5, 22), at(5, 23), *range(at(6, 0.25), at(6, 0.5), MINUTE_MS)):
             calls = Calls(table, exchange_factor, now_ms)
             findings, _ = sparing.check_unchanged(calls, min(now_ms, at(6, 0)))

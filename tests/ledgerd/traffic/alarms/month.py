@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import csv
 import math
-from collections.abc import Callable, Hashable, Iterator, Sequence
+import tempfile
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from random import Random
 from typing import Any, Final, NamedTuple
@@ -16,6 +18,9 @@ from typing import Any, Final, NamedTuple
 import duckdb
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.traffic.alarms.alarm_log import Alarm, update_alarms
+from ledgerd.traffic.alarms.detectors import Detectors
+from ledgerd.traffic.alarms.findings import Calls
 from ledgerd.traffic.alarms.history import Period
 from ledgerd.traffic.alarms.history_sums import history_sql
 from ledgerd.traffic.legs import NO_CALLS
@@ -52,6 +57,7 @@ class Row(NamedTuple):
     revenue: int
     cost: int
     mos_milli: int
+    block: int
 
 
 class Incident(NamedTuple):
@@ -82,6 +88,7 @@ def make_row(start_ms: int, customer: str, prefix: str, seconds: int, supplier: 
         revenue=revenue,
         cost=round(0.85 * revenue / (EUR_PER_USD if supplier.endswith("1") else 1)),
         mos_milli=0,
+        block=start_ms,
     )
 
 
@@ -90,7 +97,7 @@ class Month:
 
     def __init__(self, seed: int, *, days: int = DAYS, customers: int = CUSTOMERS, largest: int = 8_000) -> None:
         """largest: the daily attempts of customer c0."""
-        self._random, self.incidents = Random(seed), list[Incident]()  # noqa: S311 - must be repeatable
+        self._random, self.incidents = Random(seed), list[Incident]()
         self._ratios = {prefix: self._random.uniform(0.3, 0.65) for prefix in RATES}
         self._drift = [[self._random.gauss(0, 1) for _ in range(SUPPLIERS)] for _ in range(24 * days)]
         self.rows = [row for number in range(customers) for row in self._calls_of(number, days, largest / (number + 1))]
@@ -138,7 +145,7 @@ class Month:
             ("a dollar rate doubles", "below-cost", "s1", "4477", 11, lambda row: row._replace(cost=2 * row.cost)),
             ("a customer's trunk fails", "silent-trunk", "c1", "", 12, lambda _: None),
             ("a supplier's trunk is unused", "silent-trunk", "s0", "", 11, lambda _: None),
-            ("a country is answered falsely", "false-answers", "", "3361", 10, answer),
+            ("a route is answered falsely", "false-answers", "s3", "3361", 10, answer),
         ]
         for name, kind, partner, prefix, day, change in changes:
             self._change_calls(Incident(name, kind, partner, at(day, 10.4), at(day, 15)), prefix, change)
@@ -164,7 +171,8 @@ class Month:
         ):
             self.incidents.append(Incident(name, kinds, customer, from_ms, from_ms + hours * HOUR_MS))
             starts = (from_ms + hours * HOUR_MS * index // count for index in range(count))
-            self.rows += [make_row(start, customer, self._random.choice(prefixes), seconds) for start in starts]
+            rows = (make_row(start, customer, self._random.choice(prefixes), seconds) for start in starts)
+            self.rows += [row._replace(block=int(row.prefix)) for row in rows]
 
 
 class StoredCalls:
@@ -215,3 +223,46 @@ class StoredCalls:
 def exchange_factor(source: str, _target: str, _day: int) -> float:
     """Return the rate between dollars and euros."""
     return EUR_PER_USD if source == "USD" else 1 / EUR_PER_USD
+
+
+class WaitingDetectors(Detectors):
+    """Learns before a check. A service learns beside it and then checks again, which takes no simulated time."""
+
+    def check(self, calls, *, is_complete=True):
+        self.review(calls)
+        if self.lesson is not None:
+            self.learn_baselines(calls, self.lesson)
+        return super().check(calls, is_complete=is_complete)
+
+
+class LiveDetectors(WaitingDetectors):
+    """Takes all earlier hours as checked, so that a test can begin at any instant."""
+
+    def _check_late_calls(self, calls, usual):
+        while hours := self._late.find_due(calls.now_ms):
+            self._late.note_checked(hours, calls.now_ms)
+        return []
+
+
+@contextmanager
+def table_of(rows: list[Row]) -> Iterator[StoredCalls]:
+    """Yield a table with some attempts. The detectors see only those that have ended."""
+    with tempfile.TemporaryDirectory() as directory, closing(StoredCalls()) as table:
+        table.add(rows, Path(directory))
+        yield table
+
+
+def sent_alarms(table: StoredCalls, times_ms: Iterable[int]) -> Iterator[Alarm]:
+    """Check at each time, and yield the alarms that a service would send."""
+    detectors, alarms = LiveDetectors(), list[Alarm]()
+    for now_ms in times_ms:
+        alarms = update_alarms(alarms, *detectors.check(Calls(table, exchange_factor, now_ms)), now_ms)
+        yield from (alarm for alarm in alarms if alarm.sent_ms == now_ms)
+
+
+def delay_ms(table: StoredCalls, incident: Incident, step_ms: int) -> int | None:
+    """Return the time from the start of an incident to its alarm; None if there is none while it lasts."""
+    for alarm in sent_alarms(table, range(incident.from_ms, incident.until_ms + 1, step_ms)):
+        if alarm.finding.kind in incident.kinds.split() and alarm.finding.partner == incident.partner:
+            return alarm.sent_ms - incident.from_ms
+    return None
