@@ -92,7 +92,9 @@ def connect(
     ] = "",
     kafka_config: Annotated[Path | None, typer.Option(help="The Kafka cluster's client.properties file.")] = None,
     wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls when listening on a port.")] = WAIT_S,
-    yes: Annotated[bool, typer.Option("--yes", help="Overwrite the configuration file without asking.")] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Add the source to an existing configuration without asking.")
+    ] = False,
     home: Home = None,
     *,
     site_country: Annotated[str, typer.Option(metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
