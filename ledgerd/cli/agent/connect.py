@@ -92,9 +92,7 @@ def connect(
     ] = "",
     kafka_config: Annotated[Path | None, typer.Option(help="The Kafka cluster's client.properties file.")] = None,
     wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls when listening on a port.")] = WAIT_S,
-    yes: Annotated[
-        bool, typer.Option("--yes", help="Add the source to an existing configuration without asking.")
-    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Add the source to the file without asking.")] = False,
     home: Home = None,
     *,
     site_country: Annotated[str, typer.Option(metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
