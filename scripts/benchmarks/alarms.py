@@ -1,4 +1,4 @@
-"""Alarms from CDRs, through a whole service: the incidents that are found, and the innocent changes that are accused."""
+"""Alarms from CDRs, through a whole service: the incidents found, and the innocent changes misjudged."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from benchmarks.alarm_traffic.intake import reports_of_service
 from benchmarks.alarm_traffic.market import HOUR_S
 from benchmarks.alarm_traffic.scoring import Score, score
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import scaled, sized
 
-CARRIERS: Final = scaled(((102, 8, 1.0), (103, 10, 0.6), (104, 14, 0.6)), ((102, 1, 0.01),))
-"""The seed, the days of history and the size of each. Tune the detectors only on seeds below 100."""
+FIRST_SEED: Final = 201
+"""Tune the detectors on lower seeds."""
+CARRIERS: Final = sized(1, 1)
+SHAPES: Final = scaled(((8, 1.0), (10, 0.6), (14, 0.6)), ((1, 0.01),))
+"""The days of history and the size of each carrier in turn."""
 STEP_S: Final = scaled(2 * HOUR_S, 72 * HOUR_S)
 KEPT_ONE_IN: Final = scaled(1, 200)
 
@@ -23,7 +26,7 @@ KEPT_ONE_IN: Final = scaled(1, 200)
 def run() -> list[Figure]:
     """Measure each carrier, and add up the results."""
     found, missed, cleared, misjudged, noticed, false = (
-        [item for part in parts for item in part] for parts in zip(*map(measure, CARRIERS), strict=True)
+        [item for part in parts for item in part] for parts in zip(*map(measure, range(CARRIERS)), strict=True)
     )
     percent, wrong = 100 * len(found) / len(found + missed), 100 * len(misjudged) / len(cleared + misjudged)
     accused, texts = "innocent changes called fraud or blamed on a supplier", "; ".join(each.text for each in false)
@@ -35,10 +38,10 @@ def run() -> list[Figure]:
     ]
 
 
-def measure(carrier: tuple[int, int, float]) -> Score:
+def measure(number: int) -> Score:
     """Send one carrier's calls through a service, and judge its alarms."""
-    seed, history_days, size = carrier
-    stage, events = stage_events(seed, history_days=history_days, size=size)
+    history_days, size = SHAPES[number % len(SHAPES)]
+    stage, events = stage_events(FIRST_SEED + number, history_days=history_days, size=size)
     stage.calls = stage.calls[::KEPT_ONE_IN]
     # The service logs each alarm.
     with redirect_stdout(StringIO()):

@@ -18,7 +18,7 @@ CONFIRMED_SURPRISE_MIN: Final = 3.5
 """Enough if other suppliers are doing well at the same time. Otherwise ``SURPRISE_MIN`` is required."""
 WITNESS_SURPRISE_MIN: Final = 1.5
 WITNESS_ATTEMPTS_MIN: Final = 10
-SURGING_WITNESSES_MIN: Final = 2
+SURGES_MIN: Final = 2
 AFFECTED_LEVEL_MAX: Final = 0.7
 CHANGED_SHARE_MIN: Final = 0.08
 """An outcome that becomes more common must do so by this share of the attempts."""
@@ -46,7 +46,7 @@ class Verdict(NamedTuple):
 
 def is_changed(symptom: Symptom, tally: Tally, surprise_min: float) -> bool:
     """Return whether a change is both large and beyond chance."""
-    is_large = symptom.is_falling or tally.actual - tally.expected >= CHANGED_SHARE_MIN * tally.attempts
+    is_large = symptom.is_falling or symptom.excess(tally) >= CHANGED_SHARE_MIN * tally.attempts
     return (
         tally.attempts >= ATTEMPTS_MIN
         and is_large
@@ -55,22 +55,23 @@ def is_changed(symptom: Symptom, tally: Tally, surprise_min: float) -> bool:
     )
 
 
-def judge(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict | None:
+def judge(symptom: Symptom, supplier: str, cells: Sequence[Cell], *, is_one_route: bool) -> Verdict | None:
     """Return who is behind a supplier's symptom; None if there is none, or if it is too early to say.
 
     cells: of all suppliers to the same destinations.
     """
     verdict = _compare(symptom, supplier, [cell for cell in cells if not cell.is_surge])
-    surging = {cell.customer for cell in cells if cell.is_surge and cell.supplier == supplier}
-    if verdict is not None or len(surging) < SURGING_WITNESSES_MIN or symptom is FEWER_FAILURES:
+    surges = [cell for cell in cells if cell.is_surge and cell.supplier == supplier]
+    if verdict is not None or not is_one_route or len(surges) < SURGES_MIN or symptom is FEWER_FAILURES:
         return verdict
-    verdict = _compare(symptom, supplier, cells)
+    # Several surges are evidence if the symptom remains without the worst, which may be a campaign.
+    worst = max(surges, key=lambda cell: symptom.excess(cell.tally)).customer
+    verdict = _compare(symptom, supplier, [cell for cell in cells if cell.customer != worst])
     if verdict is None or verdict.party != "supplier":
         return None
-    affected = {cell.customer for cell in cells if cell.supplier == supplier and _is_affected(symptom, cell.tally)}
     # On a holiday, all customers surge, and the called network may be congested.
     may_be_congestion = symptom.is_falling and verdict.others.attempts < WITNESS_ATTEMPTS_MIN
-    return verdict if len(affected) >= SURGING_WITNESSES_MIN and not may_be_congestion else None
+    return None if may_be_congestion else verdict
 
 
 def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict | None:
@@ -82,26 +83,26 @@ def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict 
     route = Tally.of(own.values())
     if not is_changed(symptom, route, CONFIRMED_SURPRISE_MIN):
         return None
-    worst = max(own, key=lambda name: (own[name].expected - own[name].actual) * (1 if symptom.is_falling else -1))
+    worst = max(own, key=lambda name: symptom.excess(own[name]))
     others = Tally.of(tally for customer, tally in own.items() if customer != worst)
     elsewhere = Tally.of(cell.tally for cell in cells if cell.supplier != supplier and cell.customer == worst)
     peers = Tally.of(cell.tally for cell in cells if cell.supplier != supplier)
     is_sure = symptom.surprise_below(route) >= SURPRISE_MIN
-    is_shared = _is_affected(symptom, others) or _is_better(symptom, elsewhere, own[worst])
+    # A customer may send a campaign via one supplier, so its better results elsewhere do not outweigh other customers'.
+    are_others_spared = _is_better(symptom, others, own[worst])
+    is_shared = _is_affected(symptom, others) or (_is_better(symptom, elsewhere, own[worst]) and not are_others_spared)
     if not is_shared and others.attempts >= WITNESS_ATTEMPTS_MIN:
         whole = Tally.of([own[worst], elsewhere])
-        is_its_own = _is_better(symptom, others, own[worst]) and is_changed(symptom, whole, SURPRISE_MIN)
+        is_its_own = are_others_spared and is_changed(symptom, whole, SURPRISE_MIN)
         return Verdict("customer", worst, whole, 1, others) if is_its_own else None
     if _is_affected(symptom, peers):
         whole, customers = Tally.of([route, peers]), len({cell.customer for cell in cells})
         is_general = _is_affected(symptom, Tally.of(cell.tally for cell in cells if cell.customer != worst))
         if not is_changed(symptom, whole, SURPRISE_MIN):
             return None
-        return (
-            Verdict("destination", "", whole, customers, Tally())
-            if is_general
-            else Verdict("customer", worst, whole, 1, Tally())
-        )
+        if is_general:
+            return Verdict("destination", "", whole, customers, Tally())
+        return Verdict("customer", worst, whole, 1, Tally())
     is_confirmed = _is_better(symptom, peers, route)
     if symptom is FEWER_FAILURES:
         # More answers are good news, unless the evidence is strong that other suppliers cannot get them.

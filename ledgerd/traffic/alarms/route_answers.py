@@ -112,7 +112,9 @@ class AnswerDetector:
             if destination is None and (symptom.kind, supplier) in named:
                 continue
             rows = [row for name in destinations for row in attempts.get((window_ms, name), ())]
-            verdict = judge(symptom, supplier, [row.cell(symptom) for row in rows])
+            verdict = judge(
+                symptom, supplier, [row.cell(symptom) for row in rows], is_one_route=destination is not None
+            )
             # Many short calls are a customer's own affair, and unrelated destinations do not fail together.
             if verdict is None or (verdict.party != "supplier" and (symptom.kind != ASR_DROP or destination is None)):
                 continue
@@ -254,7 +256,7 @@ def _describe(
         f"Usual charges for as many calls as were {'lost' if is_drop else 'affected'}: {stake}.",
         stake=stake.total(calls),
         since_ms=calls.now_ms - window_ms,
-        filters={verdict.party: verdict.partner} | {"destination": destination},
+        filters={verdict.party: verdict.partner, "destination": destination},
         incident="" if verdict.party == "supplier" else verdict.party,
         signs=() if is_drop else (change,),
     )

@@ -7,7 +7,7 @@ spending that grows over days, because the newer part may have absorbed it.
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -168,22 +168,18 @@ class SpendingDetector:
     def _select_raised(
         self, calls: Calls, recent: dict[int, dict[Scope, Spent]], window_ms: int
     ) -> Iterator[tuple[Scope, Spent]]:
-        """Yield what is still above the lowest threshold. A destination counts only if no customer dominates it."""
-        spending = recent[window_ms]
-        dominated = {
-            shared
-            for scope, spent in spending.items()
-            if scope.customer is not None and (shared := Scope(None, *scope[1:])) in spending
-            if 2 * spent.units >= spending[shared].units
-        }
-        for scope, spent in spending.items():
-            if (
-                scope not in dominated
-                and recent[CURRENT_MS].get(scope, Spent()).units >= CURRENT_SHARE_MIN * spent.units
-            ):
-                usual = self._usual_before(scope, window_ms, calls.now_ms)
-                if spent.units > PEAK_FACTOR * usual.older_peak + RELEVANT_EUROS * calls.euro(scope.currency):
-                    yield scope, spent
+        """Yield what is still above the lowest threshold. All customers count together only if each spends little."""
+        raised, explained = dict[Scope, Spent](), Counter[Scope]()
+        for scope, spent in recent[window_ms].items():
+            usual = self._usual_before(scope, window_ms, calls.now_ms)
+            if spent.units > PEAK_FACTOR * usual.older_peak + RELEVANT_EUROS * calls.euro(scope.currency):
+                raised[scope] = spent
+                if scope.customer is not None:
+                    explained[scope._replace(customer=None)] += spent.units
+        for scope, spent in raised.items():
+            is_current = recent[CURRENT_MS].get(scope, Spent()).units >= CURRENT_SHARE_MIN * spent.units
+            if is_current and 2 * explained[scope] < spent.units:
+                yield scope, spent
 
     def _is_large(self, calls: Calls, scope: Scope, spending: dict[Scope, Spent], window_ms: int) -> bool:
         """Return whether spending is worth an alarm by its size, whatever its cause."""

@@ -42,7 +42,7 @@ class Symptom(NamedTuple):
     is_inverse: bool = False
     """Whether it counts the attempts without the outcome."""
 
-    def tally(self, attempts: int, counts: Sequence[int], shares: Sequence[float]) -> Tally:
+    def tally(self, attempts: float, counts: Sequence[float], shares: Sequence[float]) -> Tally:
         """Return the tally of some attempts, from the counts and the usual shares of all ``OUTCOMES``."""
         count, share = counts[_INDEX[self.outcome]], shares[_INDEX[self.outcome]]
         if self.is_inverse:
@@ -54,6 +54,10 @@ class Symptom(NamedTuple):
         if not tally.attempts:
             return 1
         return tally.actual / tally.expected if self.is_falling else tally.expected / max(tally.actual, SHARE_MIN)
+
+    def excess(self, tally: Tally) -> float:
+        """Return how many more attempts than usual went wrong."""
+        return tally.expected - tally.actual if self.is_falling else tally.actual - tally.expected
 
     def surprise_below(self, tally: Tally, level: float = VARIATION) -> float:
         """Return the evidence that the true level is below another, as ``surprise_of_share`` does."""

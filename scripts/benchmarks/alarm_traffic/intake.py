@@ -16,6 +16,9 @@ from types import SimpleNamespace
 from typing import Any, Final
 from unittest.mock import patch
 
+from harness.virtual_clock import VirtualClock
+from harness.virtual_network import MemoryNetwork
+
 from benchmarks.alarm_traffic.events import Stage
 from benchmarks.alarm_traffic.market import COST_SHARE, DAY_S, DESTINATIONS, SUPPLIERS, Call
 from benchmarks.alarm_traffic.scoring import Report, deliveries
@@ -25,8 +28,6 @@ from benchmarks.partners import POST_CALLS, serving_here
 from ledgerd.agent.intake.file_feed import AgentConnection
 from ledgerd.carrier.directory import Carrier
 from ledgerd.remote import Client
-from tests.virtual.clock import VirtualClock
-from tests.virtual.network import MemoryNetwork
 
 CHECK_S: Final = 50
 """Long enough for calls to be priced and checked."""
@@ -91,8 +92,10 @@ class _Service:
             raise RuntimeError(listed["failures"])
         for alarm in listed["alarms"]:
             report = Report(at_s, alarm["event"], alarm["partner"], alarm["text"])
-            if self._named.get(key := f"{alarm['id']} {report.accuses}") != report.destinations:
-                self._named[key] = report.destinations
+            earlier = self._named.get(key := f"{alarm['id']} {report.accuses}")
+            report = report._replace(earlier=earlier or frozenset())
+            if earlier is None or report.destinations:
+                self._named[key] = report.earlier | report.destinations
                 self.reports.append(report)
 
     def _cdrs(self, call: Call) -> Iterator[dict[str, Any]]:

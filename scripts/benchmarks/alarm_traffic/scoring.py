@@ -23,12 +23,17 @@ class Report(NamedTuple):
     kind: str
     partner: str
     text: str
+    earlier: frozenset[str] = frozenset()
+    """The destinations that the alarm named before."""
 
     @property
     def destinations(self) -> frozenset[str]:
-        """Those that the text names."""
+        """Those that the text names for the first time."""
         text = self.text.replace("Papua New Guinea", "Papua")
-        return frozenset(each.name for each in DESTINATIONS if each.name.removesuffix(" New Guinea") in text)
+        return (
+            frozenset(each.name for each in DESTINATIONS if each.name.removesuffix(" New Guinea") in text)
+            - self.earlier
+        )
 
     @property
     def accuses(self) -> bool:
@@ -65,7 +70,7 @@ def _arrival_s(stage: Stage, customer: str, end_s: float) -> float:
 
 
 def score(stage: Stage, events: Sequence[Event], reports: Sequence[Report]) -> Score:
-    """Judge the reports. An incident is found by an alarm that names the partner behind it."""
+    """Judge the reports. An incident is found by an alarm that names its customer, or its supplier and route."""
 
     def is_during(report: Report, event: Event, grace_s: float = GRACE_S) -> bool:
         is_there = not (event.destinations and report.destinations) or report.destinations & {*event.destinations}
@@ -75,12 +80,18 @@ def score(stage: Stage, events: Sequence[Event], reports: Sequence[Report]) -> S
 
     def reveals(report: Report, event: Event, grace_s: float = GRACE_S) -> bool:
         kinds = {SUPPLIER_KINDS[event.name]} if event.truth == "supplier" else FRAUD_KINDS | {"unusual-spending"}
-        return report.partner == event.partner and report.kind in kinds and is_during(report, event, grace_s)
+        is_precise = bool(report.destinations) or event.truth == "fraud"
+        return (
+            is_precise
+            and report.partner == event.partner
+            and report.kind in kinds
+            and is_during(report, event, grace_s)
+        )
 
     def concerns(report: Report, event: Event) -> bool:
         if report.partner not in {"", *SUPPLIERS}:
             return report.partner == event.partner and report.at_s > event.from_s
-        return bool(event.destinations) and is_during(report, event)
+        return bool(event.destinations) and is_during(report, event, DAY_S / 2)
 
     incidents = [event for event in events if event.truth != "innocent"]
     others = [report for report in reports if not any(reveals(report, event, DAY_S) for event in incidents)]

@@ -64,6 +64,21 @@ def test_one_customers_surge_via_one_supplier_is_not_the_suppliers_fault(surge):
     assert found(rows, at(2, 12)) == []
 
 
+def test_end_of_a_surge_is_not_the_suppliers_fault_either():
+    rows = ordinary(at(0, 0), at(2, 12)) + calls(at(2, 0), at(2, 5), every_s=20, via=["s0"], asr=0.95, talk_s=12)
+    assert found(rows, at(2, 12)) == []
+
+
+def test_several_surges_blame_a_supplier_only_if_more_than_one_shows_the_fault():
+    def surge(customer, **options):
+        return calls(at(2, 10), at(2, 12), every_s=20, customer=customer, via=["s0"], **options)
+
+    rows = ordinary(at(0, 0), at(2, 12)) + surge("c0", asr=0.95, talk_s=12)
+    assert found(rows + surge("c1"), at(2, 12)) == []
+    findings = found(rows + surge("c1", asr=0.95, talk_s=12), at(2, 12))
+    assert [(each.kind, each.partner) for each in findings] == [("false-answers", "s0")]
+
+
 def test_only_pumped_calls_have_signs_of_fraud():
     pumped = calls(at(0, 9), at(0, 10), every_s=30, customer="pumped", prefix=TURKEY, asr=0.9, talk_s=900, block=1)
     people = calls(at(0, 9), at(0, 10), every_s=5, customer="people", prefix=SOMALIA)
