@@ -37,7 +37,7 @@ KEYS = {
     *("settle_follow_records_per_s", "settle_seen_s", "link_bytes", "link_us"),
     *("vault_find_ms", "vault_us_per_record"),
     *("fraud_found_percent", "fraud_false_per_week", "fraud_after_calls", "fraud_us_per_call"),
-    *("fraud_cdr_false_alarms", "fraud_cdr_found_percent"),
+    *("fraud_cdr_false_alarms", "fraud_cdr_found_percent", "fraud_cdr_misjudged_percent"),
     *("verdict_p99_ms", "announced_p99_ms", "announcements_mb", "forged_passed", "held_up", "setup_added_ms"),
     "verified_calls_per_s",
     *("wire_p99_ms", "wire_busy_p99_ms", "browser_ring_ms", "browser_final_ms"),

@@ -38,6 +38,18 @@ SITE_ASSUMPTIONS: Final[Mapping[str, str | int]] = {
 without packet counters have it too. The servers' share is that of a 200 W machine with 2,000 calls."""
 SITE_BASIS: Final = "lifecycle"
 """The carbon basis of a carrier's own chain."""
+_METHOD_NAMES: Final = {
+    EnergyMethod.AVERAGE_KWH_GB: "average energy per gigabyte",
+    EnergyMethod.POWER_MARGINAL: "additional power that a call causes",
+    EnergyMethod.POWER_ATTRIBUTED: "a share of the total power",
+    EnergyMethod.METERED: "metered",
+}
+_BOUNDARY_NAMES: Final = {
+    EnergyBoundary.CORE: "in the core network",
+    EnergyBoundary.CORE_ACCESS: "in the core and access networks",
+    EnergyBoundary.CORE_ACCESS_CPE: "in the core and access networks and the customer's router",
+    EnergyBoundary.MOBILE: "in a mobile network",
+}
 
 
 class DeviceDefault(NamedTuple):
@@ -117,13 +129,15 @@ def describe_assumptions(profile: EnergyProfile) -> list[str]:
         f"{factor.nj_per_bit / 1000:g} W per Mbit/s" if factor.nj_per_bit else "",
         f"{factor.mwh_per_gb / 1000:g} Wh per GB" if factor.mwh_per_gb else "",
     ]
-    method = f"{profile.network_method.name}, {profile.boundary.name}".lower()
+    method = f"{_METHOD_NAMES[profile.network_method]} {_BOUNDARY_NAMES[profile.boundary]}"
+    is_assumed = profile.server_mw == SITE_ASSUMPTIONS["server_mw"]
+    basis = " The default of 0.1 W is an assumption, not a measured or published figure." if is_assumed else ""
     device = (
         f"one {profile.device_class.name.lower()} at {profile.device_mw / 1000:g} W" if profile.device_mw else "none"
     )
     grams = (carbon.intensity_mg_per_kwh(profile.intensity_table, profile.grid_zone) or 0) / 1000
     return [
-        f"Own servers: {profile.server_mw / 1000:g} W per call, with a PUE of {profile.pue_milli / 1000:g}.",
+        f"Own servers: {profile.server_mw / 1000:g} W per call, with a PUE of {profile.pue_milli / 1000:g}.{basis}",
         f"Network: {' plus '.join(filter(None, network))} ({method}).",
         f"Device: {device}.",
         f"Grid, for all three: {profile.grid_zone}, {grams:.0f} g CO2e per kWh ({profile.intensity_table}).",

@@ -7,9 +7,8 @@ name, as in ``from time import sleep``, stays real.
 from contextlib import contextmanager
 
 import pytest
-
-from tests.virtual.clock import VirtualClock
-from tests.virtual.network import MemoryNetwork
+from harness.virtual_clock import VirtualClock
+from harness.virtual_network import MemoryNetwork
 
 DECK_BYTES_MAX = 10**7
 

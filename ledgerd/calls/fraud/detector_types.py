@@ -63,17 +63,6 @@ class Finding(NamedTuple):
         return f"{self.seen} {self.what} (usually {self.usual:.1f})"
 
 
-class PastCalls(NamedTuple):
-    """Sums over a caller's earlier calls to a prefix, each call weighted by its age as in a baseline."""
-
-    caller: str
-    prefix: str
-    calls: float
-    answered: float
-    answered_at_once: float
-    talk_ms: float
-
-
 class LRUTable(Generic[T]):
     """A bounded table that makes entries when they are first needed, and removes the least recently used."""
 

@@ -6,15 +6,15 @@ Source: docs/connect/fraud.md.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from ledger.util.caches import drop_oldest
-from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.calls.fraud.baseline import BASELINE_MS, WEEK_HOURS, WeekProfile
+from ledger.util.time_units import DAY_MS
+from ledgerd.calls.fraud.baseline import WeekProfile
 from ledgerd.calls.fraud.baseline_file import Baselines
 from ledgerd.calls.fraud.countries import country_code_of
-from ledgerd.calls.fraud.detector_types import Finding, LRUTable, ObservedCall, PastCalls
+from ledgerd.calls.fraud.detector_types import Finding, LRUTable, ObservedCall
 from ledgerd.calls.fraud.false_answers import FalseAnswerDetector
 from ledgerd.calls.fraud.irsf import IrsfDetector
 from ledgerd.calls.fraud.robocalls import RobocallDetector
@@ -55,31 +55,6 @@ class FraudDetector:
         for table, entries in zip(self._tables(), baselines.tables, strict=True):
             table.restore(entries)
         self._drop_open_calls()
-
-    def learn(
-        self, hours: Mapping[int, float], past: Iterable[PastCalls], callers: Mapping[str, float], now_ms: int
-    ) -> None:
-        """Add weighted sums of earlier calls to the baselines, which is much faster than processing each call.
-
-        hours: the calls by the start of their hour. callers: by block of numbers, each caller counted once a day.
-        """
-        for hour_ms, count in hours.items():
-            self._week.hours[hour_ms // HOUR_MS % WEEK_HOURS].add(count, now_ms, BASELINE_MS)
-            self._week.total.add(count, now_ms, BASELINE_MS)
-        for block, count in callers.items():
-            self._wangiri.blocks[block].usual.add(count, now_ms, BASELINE_MS)
-        for sums in past:
-            line, code = self._line_of(sums.caller), country_code_of(sums.prefix)
-            pair, country = self._irsf.pairs[f"{line}>{code}"], self._false_answers.countries[code]
-            for baseline, amount in (
-                (self._robocalls.lines[line].usual, sums.calls),
-                (pair.usual, sums.answered),
-                (pair.usual_talk, sums.talk_ms),
-                (country.known, sums.calls),
-                (country.answered.usual, sums.answered),
-                (country.at_once.usual, sums.answered_at_once),
-            ):
-                baseline.add(amount, now_ms, BASELINE_MS)
 
     def on_clock_set(self, by_ms: int, now_ms: int) -> None:
         """Adapt to a wall clock that was set forward by ``by_ms``, and forget the calls that have not ended."""
@@ -132,28 +107,6 @@ class FraudDetector:
         call.ended_ms = now_ms
         detectors = (self._irsf, self._wangiri, self._robocalls, self._false_answers)
         return self._unreported([finding for detector in detectors for finding in detector.on_call_ended(call)], now_ms)
-
-    def on_call_recorded(
-        self, caller: str, callee: str, *, begun_ms: int, answered_ms: int, ended_ms: int
-    ) -> list[Finding]:
-        """Process a whole call from its CDR; return all findings, including those that were returned before."""
-        self._week.count_call(ended_ms)
-        country = country_code_of(callee)
-        call = ObservedCall(
-            call_id="",
-            caller=caller,
-            callee=callee,
-            line=self._line_of(caller),
-            country=country,
-            is_abroad=country != self._home,
-            begun_ms=begun_ms,
-            answered_ms=answered_ms,
-            ended_ms=ended_ms,
-        )
-        findings = [*self._irsf.on_call_recorded(call), *self._wangiri.on_call_ended(call)] if answered_ms else []
-        findings += self._robocalls.on_call_ended(call)
-        findings += self._false_answers.on_call_ended(call)
-        return findings if findings and self._week.is_learned(ended_ms) else []
 
     def _unreported(self, findings: Sequence[Finding], now_ms: int) -> list[Finding]:
         """Return the findings that are new: the same fraud was not found in the 24 hours before.

@@ -91,17 +91,6 @@ class IrsfDetector:
         hours, usual = round(talk_ms / HOUR_MS), expected_ms / HOUR_MS
         return (Finding(LONG_CALLS, call.caller, pair.block, hours, usual, "hours of talk time in a day", pair.latest),)
 
-    def on_call_recorded(self, call: ObservedCall) -> Sequence[Finding]:
-        """Process the answer and the end of a call that is only known after it has ended."""
-        if not call.is_abroad or not call.caller or not call.answered_ms:
-            return ()
-        pair = self.pairs[f"{call.line}>{call.country}"]
-        previous_end_ms = pair.talk.at_ms
-        pair.open = int(call.answered_ms < previous_end_ms)
-        # Sums need their terms in the order of time, and CDRs arrive in the order of their ends.
-        at_end = msgspec.structs.replace(call, answered_ms=call.ended_ms)
-        return (*self.on_call_answered(at_end), *self.on_call_ended(call))
-
     @staticmethod
     def _update_main_block(pair: CustomerCountryCallStatistics, block: str, now_ms: int) -> None:
         """Find the block to which more than half of the calls go, by the Boyer-Moore majority vote."""

@@ -17,6 +17,7 @@ from decimal import Decimal
 from types import SimpleNamespace
 
 import msgspec
+from harness.virtual_clock import current_clock
 from typer.testing import CliRunner
 
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
@@ -30,7 +31,6 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from tests.carrier_kit import FAST, make_carrier
 from tests.integration.service.billing_model import NAMES
 from tests.service_kit import Served
-from tests.virtual.clock import current_clock
 from tests.waiting import WAIT_S
 
 OWN_ADDRESS = "10.0.0.1"

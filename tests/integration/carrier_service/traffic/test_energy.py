@@ -86,7 +86,9 @@ def test_init_connect_and_energy_take_the_country_and_keep_other_settings(tmp_pa
 
     assert run(ledgerctl, "init", "alpha", "--country", "Europe").exit_code != 0
     assert not home.exists()
-    assert "Own servers: 0.1 W per call" in run(ledgerctl, "init", "alpha", "--country", "de").output
+    output = " ".join(run(ledgerctl, "init", "alpha", "--country", "de").output.split())
+    assert "Own servers: 0.1 W per call, with a PUE of 2. The default of 0.1 W is an assumption" in output
+    assert "(a share of the total power in the core network)" in output
     assert energy()["grid_zone"] == "DE"
 
     (home / "agent.toml").write_text('region = "GB"  # ours\n')
