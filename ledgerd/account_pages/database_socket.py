@@ -31,6 +31,7 @@ from ledgerd.billing.statements.account_log import SYNC_WAIT_S
 from ledgerd.billing.sums.account_calls import read_calendar, read_gaps
 from ledgerd.billing.sums.billing_totals import DestinationLine, read_destination_lines
 from ledgerd.billing.sums.overview import count_ignored_records
+from ledgerd.carrier.move_gate import MOVING, MoveGate
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.control_socket import SOCKET_NAME, socket_address
 from ledgerd.runtime.logs import get_log
@@ -44,6 +45,7 @@ RESPONSE_TIMEOUT_S: Final = 600.0
 """Time to wait for a response; copying a large database takes minutes."""
 CLIENT_TIMEOUT_S: Final = 10.0
 """Clients that send or read nothing for this long are disconnected."""
+_RETRY_AFTER_MOVE: Final = f"{MOVING}. Retry in a minute"
 
 
 class DatabaseRequest(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -61,6 +63,10 @@ class DatabaseRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """Wait until the service has read this block."""
     queries: bool = False
     """After the response, answer queries on this connection (see ``remote_database``)."""
+    moves: int | None = None
+    """From the command's first response. Its queries fail once a further move has begun."""
+    allows_open_moves: bool = False
+    """Answer even while calls are between two accounts. A backup has the move too, and completes it."""
 
 
 class DatabaseResponse(msgspec.Struct, frozen=True):
@@ -80,6 +86,8 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
     time_zone: str = "UTC"
     has_queries: bool = False
     """Whether queries are answered now; release 1.0.0 ignores the request for that."""
+    moves: int | None = None
+    """How many moves between accounts the service has begun; None if this database has none."""
 
     def statement_lines(self) -> list[DestinationLine]:
         """Return the totals for a statement. Raises StoreError if the service is too old to have them."""
@@ -93,8 +101,13 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
 
 
 @contextmanager
-def serve_socket(folder: Path, tables: LocalReader, pages: PageService | None = None) -> Iterator[None]:
-    """Answer requests to the socket in ``folder``, in separate threads, until the ``with`` block ends."""
+def serve_socket(
+    folder: Path, tables: LocalReader, pages: PageService | None = None, gate: MoveGate | None = None
+) -> Iterator[None]:
+    """Answer requests to the socket in ``folder``, in separate threads, until the ``with`` block ends.
+
+    gate: makes commands see the accounts as they are before a move or after it.
+    """
     path = folder / SOCKET_NAME
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
         path.unlink(missing_ok=True)
@@ -103,7 +116,7 @@ def serve_socket(folder: Path, tables: LocalReader, pages: PageService | None = 
         path.chmod(0o600)
         listener.listen(8)
         threading.Thread(
-            target=_accept_connections, args=(listener, folder, tables, pages), name="accept", daemon=True
+            target=_accept_connections, args=(listener, folder, tables, pages, gate), name="accept", daemon=True
         ).start()
         try:
             yield
@@ -132,9 +145,9 @@ def open_database(folder: Path, height: int = 0) -> Iterator[DatabaseReader]:
         source = _connect_or_open(folder, stack)
         if isinstance(source, LocalReader):
             tables: DatabaseReader = source
-        elif _send_request(source, DatabaseRequest(most=1, height=height, queries=True), folder).has_queries:
+        elif (first := _send_request(source, DatabaseRequest(most=1, height=height, queries=True), folder)).has_queries:
             source.close()
-            tables = RemoteReader(partial(_connect_for_queries, folder))
+            tables = RemoteReader(partial(_connect_for_queries, folder, first.moves))
         else:
             path = folder / request_database(folder, DatabaseRequest(copy=True)).copy
             stack.callback(path.unlink, missing_ok=True)
@@ -180,12 +193,12 @@ def _connect(folder: Path) -> socket.socket | None:
     return connection
 
 
-def _connect_for_queries(folder: Path) -> socket.socket:
+def _connect_for_queries(folder: Path, moves: int | None) -> socket.socket:
     connection = _connect(folder)
     if connection is None:
         raise StoreError("the settlement service has stopped", where=str(folder), hint="Retry")
     try:
-        _send_request(connection, DatabaseRequest(queries=True), folder)
+        _send_request(connection, DatabaseRequest(queries=True, moves=moves), folder)
     except StoreError:
         connection.close()
         raise
@@ -229,22 +242,41 @@ def answer_request(request: DatabaseRequest, folder: Path, tables: LocalReader) 
     return DatabaseResponse(time_ms, msgspec.to_builtins(rows))
 
 
-def _accept_connections(listener: socket.socket, folder: Path, tables: LocalReader, pages: PageService | None) -> None:
+def _answer_between_moves(
+    request: DatabaseRequest, folder: Path, tables: LocalReader, gate: MoveGate
+) -> DatabaseResponse:
+    """Return a response that no move has affected in part. Raises StoreError."""
+    while (moves := gate.wait_in_thread()) is not None and request.moves in {None, moves}:
+        response = answer_request(request, folder, tables)
+        if moves == gate.closings:
+            return msgspec.structs.replace(response, moves=moves)
+        if response.copy:
+            (folder / response.copy).unlink()
+    return DatabaseResponse(0, [], error=_RETRY_AFTER_MOVE)
+
+
+def _find_later_move(gate: MoveGate | None, moves: int | None) -> str:
+    return _RETRY_AFTER_MOVE if gate is not None and moves not in {None, gate.closings} else ""
+
+
+def _accept_connections(
+    listener: socket.socket, folder: Path, tables: LocalReader, pages: PageService | None, gate: MoveGate | None
+) -> None:
     slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
 
     def serve(connection: socket.socket) -> None:
         with connection, connection.makefile("rb") as lines, suppress(OSError):
             try:
                 connection.settimeout(CLIENT_TIMEOUT_S)
-                response = _answer_line(lines.readline(REQUEST_BYTES_MAX), folder, tables, pages)
+                response = _answer_line(lines.readline(REQUEST_BYTES_MAX), folder, tables, pages, gate)
                 has_queries = isinstance(response, DatabaseResponse) and response.has_queries
                 connection.sendall(msgspec.json.encode(response) + (b"\n" if has_queries else b""))
             finally:
                 slots.release()
-            if has_queries:
+            if has_queries and isinstance(response, DatabaseResponse):
                 # A command may wait for the chain, or for its user, between two queries.
                 connection.settimeout(None)
-                serve_queries(connection, lines, tables)
+                serve_queries(connection, lines, tables, partial(_find_later_move, gate, response.moves))
 
     while True:
         slots.acquire()
@@ -256,7 +288,7 @@ def _accept_connections(listener: socket.socket, folder: Path, tables: LocalRead
 
 
 def _answer_line(
-    data: bytes, folder: Path, tables: LocalReader, pages: PageService | None
+    data: bytes, folder: Path, tables: LocalReader, pages: PageService | None, gate: MoveGate | None
 ) -> DatabaseResponse | WebPageResponse:
     """Return the response to a line of JSON, or an error."""
     try:
@@ -265,7 +297,9 @@ def _answer_line(
             return pages.answer(request.page)
         if request.height:
             tables.wait_until_synced(request.height, SYNC_WAIT_S)
-        return answer_request(request, folder, tables)
+        if gate is None or request.allows_open_moves:
+            return answer_request(request, folder, tables)
+        return _answer_between_moves(request, folder, tables, gate)
     except (LedgerError, msgspec.DecodeError) as error:
         reason = error.sentence() if isinstance(error, LedgerError) else f"invalid request: {error}"
         return DatabaseResponse(0, [], error=reason)

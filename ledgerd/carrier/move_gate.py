@@ -6,6 +6,7 @@ Source: docs/settle/balances.md, "Correct your trunks".
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 from typing import Final
 
@@ -13,6 +14,10 @@ from ledgerd.runtime.clock import steady_ms
 
 STALLED_MS: Final = 60_000
 """Moves that make no progress for this long are shown as they are, with their task."""
+WAIT_S: Final = 20.0
+"""How long a reader waits for a move."""
+POLL_S: Final = 0.1
+MOVING: Final = "calls are being moved between accounts"
 
 
 class MoveGate:
@@ -43,9 +48,20 @@ class MoveGate:
         if not is_under_way or steady_ms() - self._progress_ms >= STALLED_MS:
             self._opened.set()
 
-    async def wait(self, timeout_s: float) -> bool:
+    def wait_in_thread(self) -> int | None:
+        """Block until it is open, and return ``closings`` at that moment; None if it stays closed."""
+        deadline_ms = steady_ms() + 1000 * WAIT_S
+        while steady_ms() < deadline_ms:
+            # In this order, a move that begins in between shows in the count.
+            closings = self.closings
+            if self.is_open:
+                return closings
+            time.sleep(POLL_S)
+        return None
+
+    async def wait(self) -> bool:
         """Return whether it is open, after waiting for that if necessary."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(WAIT_S):
                 await self._opened.wait()
         return self.is_open

@@ -32,6 +32,7 @@ from ledgerd.billing.legs.new_legs import NewLegs
 from ledgerd.billing.service.former_vaults import find_all_destinations
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.mail_outbox import MailOutbox
+from ledgerd.carrier.move_gate import MoveGate
 from ledgerd.carrier.own_chains import (
     account_names,
     keeps_own_accounts,
@@ -84,6 +85,7 @@ class ChainHost(Protocol):
     trunks: RoutingTable
     """The trunks of all partners, without destinations."""
     routes_changed: asyncio.Event
+    move_gate: MoveGate
 
     @property
     def local_url(self) -> str:
@@ -435,7 +437,7 @@ class ChainRunner:
             await agent.stop()
 
     async def _run_settlement(self, agent: Agent, ending: asyncio.Event) -> None:
-        self.settlement = control = SettlementControl()
+        self.settlement = control = SettlementControl(self._host.move_gate if self.chain.is_carriers_own else None)
         if ending.is_set():
             return
 

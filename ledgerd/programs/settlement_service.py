@@ -30,6 +30,7 @@ from ledgerd.billing.service.metrics import SettlementMetrics, serve_metrics
 from ledgerd.billing.service.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.billing.service.timestamping import Timestamper
 from ledgerd.billing.statements.issuer_keys import IssuerKeys
+from ledgerd.carrier.move_gate import MoveGate
 from ledgerd.programs.settlement_settings import SettleSettings, open_follower
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms, steady_ms
@@ -66,7 +67,9 @@ def retry_until_answered(open_: Callable[[], SharedAccounts]) -> SharedAccounts:
 class SettlementControl:
     """Lets another thread stop the service, and read its metrics while it runs."""
 
-    def __init__(self) -> None:
+    def __init__(self, move_gate: MoveGate | None = None) -> None:
+        """move_gate: that of the carrier's service, if calls may move out of this chain's accounts."""
+        self.move_gate = move_gate
         self.woken, self.stopped = threading.Event(), threading.Event()
         self.metrics: SettlementMetrics | None = None
         self.follower: AccountFollower | None = None
@@ -128,7 +131,7 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
         control.pages = pages
         if settings.metrics is not None:
             metrics_server = serve_metrics(control.metrics, settings.metrics)
-        with serve_socket(settings.folder, following.tables, pages):
+        with serve_socket(settings.folder, following.tables, pages, control.move_gate):
             position = following.tables.read_position()
             log.info(
                 "ready",

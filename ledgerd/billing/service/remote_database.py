@@ -45,15 +45,22 @@ class _Response(msgspec.Struct, frozen=True):
     error: str = ""
 
 
-def serve_queries(connection: socket.socket, requests: IO[bytes], tables: DatabaseReader) -> None:
-    """Answer queries until the client closes the connection. All see the database as it is now. Raises OSError."""
+def serve_queries(
+    connection: socket.socket, requests: IO[bytes], tables: DatabaseReader, find_refusal: Callable[[], str] = str
+) -> None:
+    """Answer queries until the client closes the connection. All see the database as it is now. Raises OSError.
+
+    find_refusal: returns why the client must not see the snapshot that was just taken; empty if it may.
+    """
     import duckdb
 
     # The service may close the database at any time, when it stops.
     with suppress(duckdb.Error), tables.snapshot() as snapshot, snapshot.cursor() as cursor:
+        refusal = find_refusal()
         for line in requests:
             try:
-                response = _answer(cursor, msgspec.json.decode(line, type=_Request))
+                request = msgspec.json.decode(line, type=_Request)
+                response = _Response(error=refusal) if refusal else _answer(cursor, request)
             except (duckdb.Error, msgspec.DecodeError) as error:
                 response = _Response(error=str(error).partition("\n")[0])
             data = msgspec.msgpack.encode(response)

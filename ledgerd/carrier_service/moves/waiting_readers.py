@@ -11,10 +11,10 @@ from typing import Final
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
+from ledgerd.carrier.move_gate import MOVING
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.errors import ServiceDown
 
-WAIT_S: Final = 20.0
 _WITH_AMOUNTS: Final = re.compile(
     r"/v1/(overview|money|traffic|transit)\b"
     r"|/chains/[^/]+-own/v1/settlement/(accounts|statements|balances|transit|workbook)\b"
@@ -27,9 +27,9 @@ async def wait_for_moving_calls(request: web.Request, handler: Handler) -> web.S
     if request.method != hdrs.METH_GET or not _WITH_AMOUNTS.match(request.path):
         return await handler(request)
     gate = request.app[SERVICE].move_gate
-    while await gate.wait(WAIT_S):
+    while await gate.wait():
         closings, response = gate.closings, await handler(request)
         # A move may have begun while the accounts were read.
         if closings == gate.closings or response.prepared:
             return response
-    raise ServiceDown("calls are being moved between accounts", hint="Retry in a minute")
+    raise ServiceDown(MOVING, hint="Retry in a minute")

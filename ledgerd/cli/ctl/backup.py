@@ -114,7 +114,7 @@ def _copy_database(folder: Path) -> Path:
     # Imported late: it loads the whole settlement service.
     from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
 
-    return folder / request_database(folder, DatabaseRequest(copy=True)).copy
+    return folder / request_database(folder, DatabaseRequest(copy=True, allows_open_moves=True)).copy
 
 
 def _write_and_check(path: Path, write: Callable[[IO[bytes]], object], *, force: bool) -> int:

@@ -7,8 +7,11 @@ from functools import partial
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from typer.testing import CliRunner
 
 from ledger.errors import LedgerError
+from ledgerd.account_pages.database_socket import open_database
+from ledgerd.cli.settle import settle
 from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import DECK, NOON, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, WAIT_S, RefusedError, until, until_equal
@@ -136,7 +139,7 @@ def test_old_calls_move_before_the_agent_has_the_new_trunks(alpha, monkeypatch):
     expect(alpha, gamma=100)
 
 
-def test_no_route_shows_or_signs_a_move_that_is_half_done(alpha, monkeypatch):
+def test_no_route_or_command_shows_or_signs_a_move_that_is_half_done(alpha, monkeypatch):
     def interrupt(*_):
         raise LedgerError("interrupted")
 
@@ -150,13 +153,19 @@ def test_no_route_shows_or_signs_a_move_that_is_half_done(alpha, monkeypatch):
     correct(alpha, "beta", "one", 30)
     expect(alpha, beta=30)
     give_trunk(alpha, "gamma")
-    with monkeypatch.context() as patch:
+    with monkeypatch.context() as patch, open_database(alpha.carrier.own_chain.settlement) as earlier_command:
+        patch.setattr("ledgerd.carrier.move_gate.WAIT_S", 0.2)
         patch.setattr("ledgerd.carrier_service.moves.completion.ABANDONED_MS", 3_600_000)
         patch.setattr("ledgerd.billing.corrections.rerouting.send_changed_records", interrupt)
         with pytest.raises(RefusedError, match="interrupted"):
             apply_trunks(alpha, "beta")
         with pytest.raises(RefusedError, match="calls are being moved"):
             read_accounts()
+        with pytest.raises(LedgerError, match="calls are being moved"):
+            earlier_command.fetch_rows("FROM book.seen")
+        for command in (f"balance show gamma {day(AGE)}", f"copy-database {alpha.carrier.path}/copy.duckdb"):
+            result = CliRunner().invoke(settle.app, f"{command} --chain gamma-own --home {alpha.carrier.path}")
+            assert "calls are being moved" in str(result.exception)
         for partner in ("beta", "gamma"):
             with pytest.raises(RefusedError, match="not yet in the account"):
                 post(alpha, partner, "balances", step="send", missing=1)
