@@ -18,6 +18,7 @@ from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
 from ledgerd.agent.call_counts import CallCount
 from ledgerd.agent.routing.held_calls import HeldGroup
+from ledgerd.agent.routing.missing_sides.expired_calls import ExpiredGroup
 from ledgerd.agent.routing.missing_sides.single_legs import LoneLegs
 from ledgerd.agent.routing.open_moves import MoveGroup
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSideGroup
@@ -179,6 +180,12 @@ def find_missing_sides(unheld: Sequence[OpenSideGroup], lone: Sequence[LoneLegs]
             size=Size(legs.calls, legs.seconds),
             other_partner=others,
         )
+
+
+def find_expired(groups: Sequence[ExpiredGroup]) -> Iterator[Missing]:
+    """Yield the calls that expired before their trunks were assigned, and so may be any partner's."""
+    for group in groups:
+        yield Missing("expired", "", group.slot_ms, group.slot_ms + QUARTER_HOUR_MS, Size(group.calls, group.seconds))
 
 
 def _size_of(count: CallCount) -> Size:

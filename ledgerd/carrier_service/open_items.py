@@ -22,11 +22,22 @@ _IF_UNNAMED: Final = (
     "If their CDRs name none or arrived over 35 days ago, also send CDRs with that side, or confirm that such calls "
     "are your subscribers'"
 )
+_IF_SHIFTED: Final = "If their times were shifted and {partner} runs ledgerd, shift them in that account too"
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
         "{size} on unassigned trunks",
         "Assign each trunk to its partner, and your subscribers' trunks to {carrier} (“Not a partner”)",
         "ledgerctl trunks list",
+    ),
+    "expired": (
+        "{size} that expired on unassigned trunks",
+        "Assign each trunk to its partner or to {carrier} (“Not a partner”), and send the CDRs since {day} again",
+        "ledger-agent feed PLATFORM < FILE",
+    ),
+    "lost": (
+        "an unknown number of calls that were lost with a restored or deleted file",
+        "Resend the CDRs that the doctor names, including those of held calls, and then confirm that",
+        "ledgerctl resent",
     ),
     "no_customer": (
         "{size} sent to {others} with no known customer",
@@ -81,7 +92,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "moving": (
         "{size} whose move to or from {partner} is incomplete",
-        "Apply the current trunks to {period} again, for the partner that had these calls",
+        "Apply the current trunks to {period} again, for the partner that had these calls. " + _IF_SHIFTED,
         "ledger-settle correction reroute PARTNER {period} --reason TEXT",
     ),
     "incomplete": (

@@ -16,6 +16,7 @@ import msgspec
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.call_counts import CallCount, read_call_counts, read_received_by_day
+from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.open_moves import MoveGroup
 from ledgerd.agent.routing.router import Router
@@ -29,6 +30,7 @@ from ledgerd.carrier_service.call_flow import (
     ChainCalls,
     Missing,
     balance_calls,
+    find_expired,
     find_missing_sides,
     find_moving,
 )
@@ -46,6 +48,7 @@ from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import PARTIAL, SourceCall
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.spool_gap import read_gap
 from ledgerd.workers.open_items import find_missing_messages
 
 DAYS_MAX: Final = 62
@@ -94,12 +97,15 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
         missing = [calls._replace(is_passing=False) for calls in missing]
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
     doubts = [*find_moving(moves, missing, time_ms), *unjoined, *await service.read_router(_find_recorded_copies)]
-    doubts += await service.read_router(partial(_find_missing_sides, from_ms, until_ms))
+    # Calls that are too old to be recorded are no task, but still stop their own periods.
+    first_ms = time_ms - KEEP_MS if scope.from_ms is None else from_ms
+    doubts += await service.read_router(partial(_find_unheld, first_ms, until_ms))
     if is_period:
         # Only for a period of an account: on the start page, a day that really had no calls would stay a task.
         settled_days = {calls.day for chain in chains for calls in chain.settled}
         doubts += await service.read_router(partial(_find_silent_days, days, settled_days))
         doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)
+        doubts += await service.read_router(_find_lost)
     missing += [calls for calls in doubts if _is_within(calls, scope.partner, from_ms, until_ms)]
     if scope.partner and any(calls.other_partner for calls in missing):
         missing = await asyncio.to_thread(_without_impossible_sides, service, scope.partner, missing)
@@ -143,7 +149,7 @@ async def _count_moves(service: CarrierService, partner: str, from_ms: int, unti
 
 
 async def _find_uncorrected(service: CarrierService, partner: str, from_ms: int, until_ms: int) -> list[Missing]:
-    """Return the calls that have reached an account before their corrected durations, and have those sent now."""
+    """Return the calls that have reached an account before their corrected times, and have those sent now."""
     moves = await service.read_router(lambda router: router.moves.read_corrected(from_ms, until_ms))
     if unexpected := await asyncio.to_thread(find_unexpected, dict(service.chains), moves, partner):
         service.moves_due.set()
@@ -163,10 +169,20 @@ def _find_recorded_copies(router: Router) -> list[Missing]:
     ]
 
 
-def _find_missing_sides(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
-    """Return the calls that may lack a side, although they are not held. Blocks."""
+def _find_unheld(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
+    """Return the calls that may lack one side or both, although they are not held. Blocks."""
     table = router.table
-    return list(find_missing_sides(router.unheld_sides.read(table, from_ms, until_ms), router.single_legs.read(table)))
+    lone = [legs for legs in router.single_legs.read(table) if legs.until_ms > from_ms]
+    return [
+        *find_missing_sides(router.unheld_sides.read(table, from_ms, until_ms), lone),
+        *find_expired(router.held.count_expired(from_ms, until_ms)),
+    ]
+
+
+def _find_lost(router: Router) -> list[Missing]:
+    """Return one call for all that the router has lost. They may have been imported, and so be of any earlier day."""
+    gap = read_gap(router.directory)
+    return [] if gap is None else [Missing("lost", "", 0, gap.until_ms or now_ms(), Size(1))]
 
 
 def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]:

@@ -16,7 +16,7 @@ const OUTCOMES = {
   expired: "Expired", dead_letters: "Dead letters", discarded: "Discarded", closed_chain: "On a closed chain",
 };
 /** @type {Record<string, string>} */
-const KINDS = { unassigned: "Trunks", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", rate_by: "Ported numbers", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", recorded_twice: "Duplicates", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka", uncommitted_messages: "Kafka" };
+const KINDS = { unassigned: "Trunks", expired: "Expired", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", rate_by: "Ported numbers", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", recorded_twice: "Duplicates", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka", uncommitted_messages: "Kafka" };
 /** @type {Record<string, string>} */
 const WORTH = { no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to", rate_by: "In doubt: up to" };
 const DAY_MS = 86_400_000;
@@ -35,9 +35,9 @@ export function remedyLink(kind, chainRoot, serviceRoot, partner) {
   if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
   if (kind === "dead_letters") return [`${serviceRoot}#/`, "Review"];
   if (kind === "moving") return [`${serviceRoot}#/trunks`, "Apply"];
-  if (["remainder", "silent_days"].includes(kind)) return [`${serviceRoot}#/import`, "Import"];
+  if (["remainder", "silent_days", "expired"].includes(kind)) return [`${serviceRoot}#/import`, "Import"];
   if (kind === "no_agreement") return [`${chainRoot}#/settlement/agreements`, "Propose"];
-  return ["unreferenced", "recorded_twice"].includes(kind) ? [`${chainRoot}#/settlement/corrections`, "Correct"] : [];
+  return ["unreferenced", "recorded_twice", "unshifted"].includes(kind) ? [`${chainRoot}#/settlement/corrections`, "Correct"] : [];
 }
 
 /** @param {string} command */

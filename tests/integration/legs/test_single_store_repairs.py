@@ -69,6 +69,29 @@ def test_calls_and_tasks_outlast_the_routers_vault(alpha):
     assert alpha.close_day() == amounts_of([*twins, *calls, one_sided])
 
 
+def test_held_calls_and_a_further_side_are_not_lost_with_the_routers_vault(alpha):
+    first, half, held = make_calls(3)
+    alpha.post_cdrs([first.cdr(), {name: value for name, value in half.cdr().items() if name != "dst_ip"}])
+    alpha.post_cdrs([held.cdr() | {"src_ip": "192.0.2.77", "dst_ip": "192.0.2.88"}])
+    alpha.wait_until_idle()
+    longer = half._replace(talk_s=half.talk_s + 5)
+    alpha.deliver([first, longer], "export")
+    (doubtful,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
+    alpha.stop()
+    shutil.rmtree(alpha.carrier.path / "agent/vault")
+    alpha.restart()
+
+    decide(alpha, "discard", doubtful)
+    alpha.command("trunks", "one-sided", "own")
+    alpha.wait_until_idle()
+    with pytest.raises(RefusedError, match="calls that were lost with a restored or deleted file"):
+        alpha.close_day()
+    alpha.deliver([held], "live")
+    alpha.command("resent")
+    expected = amounts_of([first, half, held])["beta"], amounts_of([first, longer, held])["gamma"]
+    assert tuple(alpha.close_day().values()) == expected
+
+
 def test_calls_are_billed_once_after_the_agent_was_put_back_from_a_disk_snapshot(alpha, tmp_path):
     calls, agent = make_calls(20), alpha.carrier.spool
     alpha.deliver(calls[:5], "live")
@@ -81,8 +104,9 @@ def test_calls_are_billed_once_after_the_agent_was_put_back_from_a_disk_snapshot
     shutil.copytree(tmp_path / "snapshot", agent)
     alpha.restart()
     alpha.deliver(calls, "export")
-    assert alpha.close_day() == amounts_of(calls)
     assert "replaced with an older copy" in " ".join(alpha.run("doctor").split())
+    alpha.command("resent")
+    assert alpha.close_day() == amounts_of(calls)
     assert "remainder" not in alpha.outcomes()
 
 

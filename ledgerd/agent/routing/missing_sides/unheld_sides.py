@@ -12,7 +12,6 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import QUARTER_HOUR_MS
-from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.routing.open_sides import PROBLEM_AT, OpenSideGroup
 from ledgerd.agent.routing.table import Route, RoutingTable
@@ -86,10 +85,9 @@ class UnheldSides:
             elif side.has_other_record and side.is_other_cdr:
                 db.execute("DELETE FROM unheld_side WHERE (setup_ms, seconds, call) = (:setup_ms, :seconds, 0)", values)
 
-    def prune(self, table: RoutingTable, now_ms: int) -> None:
-        """Forget the calls that are too old to be recorded, and those that were declared to be the carrier's own."""
+    def prune(self, table: RoutingTable, _now_ms: int) -> None:
+        """Forget the calls that were declared to be the carrier's own. Age alone ends no task."""
         with self._vault.transaction() as db:
-            db.execute("DELETE FROM unheld_side WHERE setup_ms < ?", (now_ms - KEEP_MS,))
             if not table.holds_one_sided:
                 db.execute("DELETE FROM unheld_side WHERE is_one_sided")
 

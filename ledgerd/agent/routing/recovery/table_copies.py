@@ -22,8 +22,8 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.vault.vault import Vault
 
 COPIED_TABLES: Final = (
-    *("recorded_copy", "source_overlap", "twin_slot", "look_back", "separate_call"),
-    *("open_move", "withdrawn_side", "unheld_side", "single_leg", "erased_cdr"),
+    *("recorded_copy", "source_overlap", "twin_slot", "look_back", "separate_call", "doubtful_side"),
+    *("open_move", "withdrawn_side", "unheld_side", "single_leg", "erased_cdr", "expired_call"),
 )
 ROWS_MAX: Final = 1_000_000
 """A larger table is not copied, because each change writes all of it."""
