@@ -1,4 +1,4 @@
-"""Stores the sides of calls that are leaving one account, until another has them with their corrected durations.
+"""Stores the sides of calls that are leaving one account, until another has them with their corrected times.
 
 Source: docs/settle/balances.md, "Correct your trunks".
 """
@@ -49,6 +49,8 @@ class OpenMove(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     actor: str
     is_loop: bool = False
     """Whether one partner has both sides of the call, and so needs a record for each."""
+    shift_ms: int | None = None
+    """The time shift that the call had in its former account."""
 
     @property
     def key(self) -> MoveKey:
@@ -63,7 +65,12 @@ class OpenMove(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     @property
     def is_watched(self) -> bool:
         """Whether an account has to change, now or when the CDR is sent again."""
-        return bool(self.leaves or self.new_partner) or self.billed_ms != self.call.talk_ms
+        return bool(self.leaves or self.new_partner) or self.is_corrected
+
+    @property
+    def is_corrected(self) -> bool:
+        """Whether the call is billed with another duration or start than its CDR has."""
+        return self.billed_ms != self.call.talk_ms or bool(self.shift_ms)
 
 
 class MoveGroup(NamedTuple):
@@ -121,11 +128,11 @@ class OpenMoves:
             return [_decode(encoded) for (encoded,) in db.execute(query, (*after, READ_MOVES))]
 
     def read_corrected(self, from_ms: int, until_ms: int) -> list[OpenMove]:
-        """Return the moves of calls with a corrected duration that were set up within a span of time."""
+        """Return the moves of calls with corrected times that were set up within a span of time."""
         query = "SELECT encoded FROM open_move WHERE setup_ms >= ? AND setup_ms < ? AND is_watched"
         with self._vault.read_connection() as db:
             moves = (_decode(encoded) for (encoded,) in db.execute(query, (from_ms, until_ms)))
-            return [move for move in moves if move.billed_ms != move.call.talk_ms]
+            return [move for move in moves if move.is_corrected]
 
     def count(self, from_ms: int, until_ms: int) -> list[MoveGroup]:
         """Return the moves of the calls that were set up within a span of time."""

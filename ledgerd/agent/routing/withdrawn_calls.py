@@ -42,6 +42,8 @@ class WithdrawnCall(msgspec.Struct, frozen=True, array_like=True):
     standing: Standing = "leaves"
     new_direction: str = ""
     """Of a record that turns or returns, by the present trunks; empty if they do not confirm it."""
+    block_ms: int = 0
+    """When it was recorded. A later time shift of its new account applies to it too."""
 
 
 class Release(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -38,6 +38,16 @@ class Reassignment(NamedTuple):
     seconds: int
 
 
+class ChainRecord(NamedTuple):
+    """One of our records, as the chain has it."""
+
+    record: RecordToMatch
+    names_partner: bool
+    """Whether it counts for the partner that was asked about."""
+    block_ms: int
+    """The time of its block; 0 if that is on an account's former chain."""
+
+
 def find_reassignable(
     log: AccountLog,
     look_up_numbers: LookUpNumbers,
@@ -64,7 +74,7 @@ def find_reassignable(
     starts = log.read_terms(links).starts(links)
     candidates = (
         record
-        for record, names_partner in read_own_records(log, days, partner)
+        for record, names_partner, _ in read_own_records(log, days, partner)
         if record.partner == previous
         and not names_partner
         and (not wanted or record.place in wanted)
@@ -89,18 +99,23 @@ def find_reassignable(
     return Reassignment(records, seconds)
 
 
-def read_own_records(log: AccountLog, days: Days, partner: str) -> Iterator[tuple[RecordToMatch, bool]]:
-    """Yield our records of the calls that began on some days in UTC, each with whether it counts for a partner."""
+def read_own_records(log: AccountLog, days: Days, partner: str) -> Iterator[ChainRecord]:
+    """Yield our records of the calls that began on some days in UTC."""
     links, client = log.key_store.read_reference_keys(), log.signer.clients[0]
     agreed = log.read_terms(links)
-    yield from ((record, True) for record in read_moved_records(log.journal_of(partner), days))
+    yield from (
+        ChainRecord(record, names_partner=True, block_ms=0)
+        for record in read_moved_records(log.journal_of(partner), days)
+    )
     with open_export(client, height_since(client, days[0] * DAY_MS - EARLY_MS)) as source:
         genesis = decode(source.genesis() or b"", Genesis)
         reader = RecordsToMatchReader(log.member_id, links, genesis, agreed.reassigned, agreed.starts(links))
         for block in source.blocks():
-            own = [one for one in reader.read(block).records if one.is_ours and not one.is_stream]
+            read = reader.read(block)
+            own = [one for one in read.records if one.is_ours and not one.is_stream]
             taken = {record.place for record in own if record.partner == partner}
-            yield from ((one, one.place in taken) for one in own if days[0] <= one.start_ms // DAY_MS <= days[1])
+            wanted = (one for one in own if days[0] <= one.start_ms // DAY_MS <= days[1])
+            yield from (ChainRecord(one, one.place in taken, read.time_ms) for one in wanted)
 
 
 def number_key_of(record: RecordToMatch, number: HashedCalledNumber) -> int:

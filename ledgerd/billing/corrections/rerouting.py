@@ -80,9 +80,11 @@ class Rerouting:
         *,
         state: RouteState,
         amendment: Amendment | None,
+        block_ms: int = 0,
     ) -> None:
         """Add what the present trunks change about a record."""
-        change, call = _change_of(record, routed, present, amendment), _withdrawn_call(record, routed, present)
+        change = _change_of(record, routed, present, amendment)
+        call = replace(_withdrawn_call(record, routed, present), block_ms=block_ms)
         if change is not None and change[0] is CorrectionKind.WITHDRAW:
             self.withdrawn.append(call)
         elif amendment is not None and amendment.talk_ms == 0:
@@ -125,9 +127,10 @@ def find_rerouting(
     starts = log.read_terms(links).starts(links)
     amendments = log.read_corrections(partner).amendments()
     directions = {place: amendment.direction for (is_ours, place), amendment in amendments.items() if is_ours}
+    days_in_utc = from_ms // DAY_MS, (until_ms - 1) // DAY_MS
     records = (
-        record._replace(key_number=0, settled_direction=directions.get(record.place, ""))
-        for record, names_partner in read_own_records(log, (from_ms // DAY_MS, (until_ms - 1) // DAY_MS), partner)
+        (record._replace(key_number=0, settled_direction=directions.get(record.place, "")), block_ms)
+        for record, names_partner, block_ms in read_own_records(log, days_in_utc, partner)
         if from_ms <= record.start_ms < until_ms
         and (record.partner == partner if names_partner else not record.partner)
         and secret_at(links, starts, partner, record.start_ms) is not None
@@ -135,13 +138,14 @@ def find_rerouting(
     found, terms = Rerouting(partner), PartnerTerms(partner, 0)
     as_routed, by_trunks = AgentQueries(agents), AgentQueries(agents, recognise=True)
     while batch := list(islice(records, CALLS_MAX)):
-        for is_named, group in groupby(batch, lambda record: bool(record.partner)):
-            alike = list(group)
+        for is_named, group in groupby(batch, lambda pair: bool(pair[0].partner)):
+            alike, blocks_ms = zip(*group, strict=True)
             present = by_trunks.look_up_numbers(terms, alike)
             routed = as_routed.look_up_numbers(terms, alike) if is_named else present
             states = _query_routes(log, RouteQuery.of(partner, list(map(_recorded_call, alike))))
-            for record, before, now, state in zip(alike, routed, present, states, strict=True):
-                found.compare(record, before, now, state=state, amendment=amendments.get((True, record.place)))
+            for record, before, now, state, block_ms in zip(alike, routed, present, states, blocks_ms, strict=True):
+                amendment = amendments.get((True, record.place))
+                found.compare(record, before, now, state=state, amendment=amendment, block_ms=block_ms)
         check_size(sum(map(len, found.changes.values())) or 1)
     if not (found.changes or may_be_empty or _release(log, found).keys() - {"unchanged"}):
         what = f"the current trunks do not change any call with {partner}"

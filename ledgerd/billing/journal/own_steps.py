@@ -76,6 +76,10 @@ class RecordedShift(msgspec.Struct, frozen=True):
     shift: TimeShift
     last_height: int
     """The last block whose records it shifts."""
+    places: list[str] | None = None
+    """If set, it shifts only these records, which were moved from another account."""
+    has_held_calls: bool = False
+    """Whether calls of its time had been received, but were not in any account yet."""
 
 
 class Closing(msgspec.Struct, frozen=True):

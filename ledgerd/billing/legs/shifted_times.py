@@ -68,4 +68,5 @@ class ShiftedTimes:
 
 def _covers(shift: AppliedShift, record: RecordToMatch) -> bool:
     is_known = record.is_ours == shift.is_ours and record.height <= shift.height
-    return is_known and shift.from_ms <= record.start_ms < shift.until_ms
+    is_named = shift.places is None or record.place in shift.places
+    return is_known and is_named and shift.from_ms <= record.start_ms < shift.until_ms

@@ -200,9 +200,8 @@ class AccountState(ABC):
             what = "the trunks lack changes that were made" if gap.is_of_trunks else "the books may be incomplete"
             obstacles.append(Obstacle("restored", f"{what} {gap.interval}", gap.remedy))
         obstacles += self._find_uncertain_amounts(days, draft)
-        obstacles += find_missing_calls(
-            self.open_items[days] if days in self.open_items else self.read_open_items(days)
-        )
+        items = self.open_items[days] if days in self.open_items else self.read_open_items(days)
+        obstacles += find_missing_calls([*items, *self._find_doubtful_calls(days)])
         if sum(entry.causes == Cause.CALLS for entry in draft.entries) > len(SIDES):
             hint = "Settle the days before and after the change separately"
             obstacles.append(Obstacle("terms", "the currency changes within this period", hint))
@@ -215,6 +214,10 @@ class AccountState(ABC):
     def _find_uncertain_amounts(self, days: Days, draft: Draft) -> Iterable[Obstacle]:  # noqa: ARG002
         """Return the obstacles for parts of a draft that have no price, or no evidence."""
         return find_gaps(draft)
+
+    def _find_doubtful_calls(self, days: Days) -> Iterable[OpenItem]:  # noqa: ARG002
+        """Return the account's own calls that a person has to accept together with the missing ones."""
+        return ()
 
     def _find_conflicts(self, days: Days, draft: Draft, received: SentStatement | None) -> Iterable[Obstacle]:  # noqa: ARG002
         """Return the obstacles that result from the partner's records and statements, if it has any."""

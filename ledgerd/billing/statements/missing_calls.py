@@ -13,6 +13,8 @@ from ledgerd.billing.accounts.views import Obstacle
 from ledgerd.carrier.reconciliation import OpenItem
 
 _ON_THEIR_WAY: Final = frozenset({"waiting", "unread_messages"})
+_OTHERWISE: Final = {"moving": "without them", "rate_by": "with the dialled numbers", "unshifted": "with their times"}
+"""For the calls that an account may have wrongly, rather than lack: what an override does."""
 
 
 def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
@@ -28,8 +30,8 @@ def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
         if item.kind in _ON_THEIR_WAY:
             yield Obstacle("waiting", f"{item.text}, {worth}", item.remedy)
         else:
-            verb = "be wrong by" if item.kind in {"moving", "rate_by"} else "lack"
-            otherwise = "with the dialled numbers" if item.kind == "rate_by" else "without them"
+            verb = "be wrong by" if item.kind in _OTHERWISE else "lack"
+            otherwise = _OTHERWISE.get(item.kind, "without them")
             yield Obstacle(
                 code="missing",
                 text=f"this statement may {verb} {item.text}, {worth}",

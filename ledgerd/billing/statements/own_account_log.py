@@ -22,6 +22,7 @@ from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.own_state import OwnAccountState
 from ledgerd.billing.statements.statement_history import ClosingHistory, StatementHistory
+from ledgerd.billing.statements.unshifted_calls import may_arrive_later
 from ledgerd.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.billing.terms.correction_history import CorrectionHistory
 from ledgerd.billing.terms.own_account_terms import read_own_corrections, read_own_terms
@@ -86,12 +87,19 @@ class OwnAccountLog(AccountLog):
             journal.append(JournalEntry(now_ms(), height, corrections=recorded, actor=corrections[0].actor))
         return [each.id for each in recorded]
 
-    def add_shift(self, partner: str, shift: TimeShift) -> bytes:
-        """Add a shift to an account's journal, and return its ID."""
-        journal = self.journal_of(partner)
+    def add_shift(self, partner: str, shift: TimeShift, places: list[str] | None = None) -> bytes:
+        """Add a shift to an account's journal, and return its ID. places: limits it to some records."""
+        journal, span_ms = self.journal_of(partner), (shift.from_ms, shift.until_ms)
+        has_held_calls = places is None and may_arrive_later(self.read_open_items(partner, span_ms))
         with journal.changing():
             final_height = self.read_final_height()
-            recorded = RecordedShift(secrets.token_bytes(ID_BYTES), shift, journal.account_height(final_height))
+            recorded = RecordedShift(
+                secrets.token_bytes(ID_BYTES),
+                shift,
+                journal.account_height(final_height),
+                places=places,
+                has_held_calls=has_held_calls,
+            )
             journal.append(JournalEntry(now_ms(), journal.next_height(final_height), shift=recorded, actor=shift.actor))
         return recorded.id
 

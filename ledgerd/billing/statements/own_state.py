@@ -24,7 +24,9 @@ from ledgerd.billing.statements.account_doubts import find_assumed_directions, f
 from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
 from ledgerd.billing.statements.closed_files import store_closed_files
 from ledgerd.billing.statements.statement_history import ClosingHistory
+from ledgerd.billing.statements.unshifted_calls import find_unshifted
 from ledgerd.billing.terms.own_account_terms import read_account_terms, read_own_corrections
+from ledgerd.carrier.reconciliation import OpenItem
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
 
@@ -60,6 +62,10 @@ class OwnAccountState(AccountState):
         if self.is_synced and any(change.height > self.height for terms in self.terms for change in terms.changes):
             text = "the latest change of rates or calls takes effect with the next block"
             yield Obstacle("unread", text, "Retry in a minute")
+
+    def _find_doubtful_calls(self, days: Days) -> Iterator[OpenItem]:
+        span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)
+        return find_unshifted(self._journal, self.tables, self.partner, span_ms)
 
     def find_damage(self) -> Iterator[Obstacle]:
         """Yield an obstacle if the journal, the rates or the log of the books are damaged."""

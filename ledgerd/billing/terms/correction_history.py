@@ -5,7 +5,7 @@ Source: docs/settle/balances.md, "Correct your records".
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, Literal, NamedTuple
 
 from ledger.util.time_units import DAY_MS, MINUTE_MS
@@ -55,6 +55,8 @@ class MadeShift(NamedTuple):
     state: Literal["applied", "waiting", "expired"]
     applied_height: int | None
     """The block from which it counts; None unless it applies."""
+    places: Sequence[str] | None = None
+    """If set, it shifts only these records."""
 
     @property
     def days(self) -> Days:
@@ -77,6 +79,18 @@ class CorrectionHistory:
     def margin_days(self) -> int:
         """By how many days a shift may have moved a call from its record."""
         return SHIFT_DAYS if any(made.state == "applied" for made in self._shifts) else 0
+
+    def shift_since(self, recorded_ms: int, setup_ms: int) -> int | None:
+        """Return the shift in ms that we would have given a call if this account had had it since ``recorded_ms``."""
+        for made in reversed(self._shifts):
+            is_general = made.member == self._own and made.state != "expired" and made.places is None
+            if is_general and recorded_ms <= made.time_ms and made.shift.from_ms <= setup_ms < made.shift.until_ms:
+                return made.shift.minutes * MINUTE_MS
+        return None
+
+    def shifted_places(self) -> set[str]:
+        """Return the records that were given a shift of their own."""
+        return {place for made in self._shifts for place in made.places or ()}
 
     def amendments(self) -> dict[tuple[bool, str], Amendment]:
         """Return the last correction of each record, by whether the record is ours, and its place."""
@@ -161,7 +175,7 @@ def _describe_shift(partner: str, made: MadeShift) -> CorrectionView:
         reason=comment_text(shift.reason),
         actor=shift.actor,
         height=made.height,
-        records=[],
+        records=list(made.places or ()),
         time_ms=made.time_ms,
         shift=ShiftView(shift.from_ms, shift.until_ms, shift.minutes, made.state, text),
     )

@@ -79,6 +79,7 @@ def read_own_corrections(account: OwnAccount) -> CorrectionHistory:
             shift=entry.shift.shift,
             state="applied",
             applied_height=entry.height,
+            places=entry.shift.places,
         )
         for entry in account.journal.entries()
         if entry.shift is not None
@@ -95,6 +96,7 @@ def _read_shifts(account: OwnAccount) -> list[AppliedShift]:
             shift_ms=recorded.shift.minutes * MINUTE_MS,
             height=recorded.last_height,
             confirmed_height=entry.height,
+            places=None if recorded.places is None else frozenset(recorded.places),
         )
         for entry in account.journal.entries()
         if (recorded := entry.shift) is not None

@@ -67,6 +67,8 @@ class AppliedShift(NamedTuple):
     """The last block whose records it corrects."""
     confirmed_height: int
     """The block from which it counts."""
+    places: frozenset[str] | None = None
+    """If set, it corrects only these records."""
 
 
 class ReportedPrice(NamedTuple):

@@ -122,7 +122,7 @@ def _store_calls(
     chain: Chain, settlement: AccountLog, account: AccountState, journal: OwnJournal, vault: Vault
 ) -> Move:
     partner = account.partner
-    records = (record for record, _ in read_own_records(settlement, ALL_DAYS, partner) if record.partner == partner)
+    records = (record for record, *_ in read_own_records(settlement, ALL_DAYS, partner) if record.partner == partner)
     return Move(
         chain=chain.name,
         height=journal.next_height(account.height),

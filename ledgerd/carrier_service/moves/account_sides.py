@@ -9,16 +9,18 @@ from typing import Final, NamedTuple
 
 from ledger.errors import LedgerError, StoreError
 from ledger.partner_references import ReferencedCall, compute_reference_tokens
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.agent.routing.open_moves import OpenMove
 from ledgerd.agent.routing.withdrawn_calls import WithdrawnCall
-from ledgerd.billing.corrections.corrections import ChangedRecord, send_changed_records
-from ledgerd.billing.formats.account_parts import SHIFT_DAYS, CorrectionKind
+from ledgerd.billing.corrections.corrections import ChangedRecord, normalize_reason, send_changed_records
+from ledgerd.billing.formats.account_parts import SHIFT_DAYS, CorrectionKind, TimeShift, clean_actor
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
 from ledgerd.billing.legs.partner_records import short_token
 from ledgerd.billing.legs.rereading import reread_height
 from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.own_account_log import OwnAccountLog
+from ledgerd.billing.terms.correction_history import CorrectionHistory
 from ledgerd.billing.terms.partner_terms import Amendment
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.cdr.call_routes import LOOP_SUFFIX
@@ -26,7 +28,8 @@ from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.vault.vault import Vault
 
 _QUERY: Final = f"""WITH wanted AS (
-        SELECT partner, place, start_ms - coalesce(shift_ms, 0) AS setup_ms, talk_ms, call_key FROM book.seen
+        SELECT partner, place, start_ms - coalesce(shift_ms, 0) AS setup_ms, talk_ms, call_key, shift_ms
+        FROM book.seen
         WHERE is_ours AND start_ms BETWEEN $low AND $high
             AND start_ms - coalesce(shift_ms, 0) IN (SELECT unnest(string_split($setups, ' '))::BIGINT)
     )
@@ -44,6 +47,7 @@ class AccountSide(NamedTuple):
     setup_ms: int
     talk_ms: int
     call_key: int | None
+    shift_ms: int | None
     direction: str
     """Empty if the trunks do not confirm it."""
 
@@ -68,6 +72,7 @@ class AccountSides:
         self._clients: dict[str, AccountLog] = {}
         self._by_setup = defaultdict[int, list[AccountSide]](list)
         self._amendments, self._day_keys = cache(self._read_amendments), cache(self._read_day_keys)
+        self._corrections, self._shifted_places = cache(self._read_corrections), cache(self._read_shifted_places)
         self.is_complete = True
         for name, runner in list(runners.items()) if setups_ms else ():
             if (follower := runner.settlement.follower) is None:
@@ -96,8 +101,14 @@ class AccountSides:
             raise StoreError("the chain is not running", where=chain)
         return self._clients[chain]
 
+    def _read_corrections(self, chain: str, partner: str) -> CorrectionHistory:
+        return self._client(chain).read_corrections(partner)
+
     def _read_amendments(self, chain: str, partner: str) -> Mapping[tuple[bool, str], Amendment]:
-        return self._client(chain).read_corrections(partner).amendments()
+        return self._corrections(chain, partner).amendments()
+
+    def _read_shifted_places(self, chain: str, partner: str) -> set[str]:
+        return self._corrections(chain, partner).shifted_places()
 
     def _read_day_keys(self, chain: str, partner: str, day: int) -> list[bytes]:
         links = self._client(chain).key_store.read_reference_keys()
@@ -128,6 +139,25 @@ class AccountSides:
     def corrected_ms(self, side: AccountSide) -> int | None:
         """Return the corrected duration of a record; 0 if it is withdrawn, None if it is as recorded."""
         return self.amendment(*side.record).talk_ms
+
+    def missing_shift_ms(self, side: AccountSide, move: OpenMove) -> int:
+        """Return the shift that a moved record has yet to get: that of its former account, or else of its new one."""
+        if side.shift_ms is not None or side.place in self._shifted_places(side.chain, side.partner):
+            return 0
+        if move.shift_ms is not None:
+            return move.shift_ms
+        return self._corrections(side.chain, side.partner).shift_since(move.call.block_ms, side.setup_ms) or 0
+
+    def shift(self, shifts_ms: Iterable[tuple[AccountSide, int]], *, reason: str, actor: str) -> None:
+        """Shift the times of single records in own accounts."""
+        groups = defaultdict[tuple[str, str, int], list[AccountSide]](list)
+        for side, shift_ms in shifts_ms:
+            groups[side.chain, side.partner, shift_ms // MINUTE_MS].append(side)
+        for (chain, partner, minutes), sides in groups.items():
+            client, setups_ms = self._client(chain), [side.setup_ms for side in sides]
+            assert isinstance(client, OwnAccountLog)
+            shift = TimeShift(min(setups_ms), max(setups_ms) + 1, minutes, normalize_reason(reason), clean_actor(actor))
+            client.add_shift(partner, shift, [side.place for side in sides])
 
     def correct(
         self, kind: CorrectionKind, values: Iterable[tuple[AccountSide, int]], *, reason: str, actor: str

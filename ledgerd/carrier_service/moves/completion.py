@@ -1,4 +1,4 @@
-"""Completes open moves: once the new account has a call's record, it gives that record the corrected duration.
+"""Completes open moves: once the new account has a call's record, it gives that record the corrected times.
 
 Every step can be repeated, so a move continues after a crash. Until it is complete, it stops both signatures. If
 its command was interrupted, a call that has reached its new account is withdrawn here from its former own account.
@@ -121,6 +121,8 @@ class _Progress:
     finished: list[MoveKey] = field(default_factory=list)
     arrived: list[WithdrawnSide] = field(default_factory=list)
     withdrawn: list[WithdrawnSide] = field(default_factory=list)
+    unshifted: set[MoveKey] = field(default_factory=set)
+    """The moves that wait for a person's time shift, because no message on a chain shifts single records."""
     is_under_way: bool = False
 
     def save(self, router: Router) -> None:
@@ -134,7 +136,7 @@ class _Progress:
 
     def is_imminent(self, move: OpenMove) -> bool:
         """Return whether a move from an own account will change an account without a person's doing."""
-        if move.chain != self.table.own_chain:
+        if move.chain != self.table.own_chain or (move.key in self.unshifted and move.leaves is None):
             return False
         if move.leaves is not None:
             # Otherwise, the trunks have yet to be applied to the partner at the call's other side.
@@ -170,7 +172,7 @@ def _advance_alike(
 ) -> None:
     """Take the next step of the moves between two partners. runner: None if their chain is closed."""
     first = moves[0]
-    durations_ms, directions, withdrawals = (list[tuple[AccountSide, int]]() for _ in range(3))
+    durations_ms, directions, withdrawals, shifts_ms = (list[tuple[AccountSide, int]]() for _ in range(4))
     with _open_vaults(runner, first.partner) as vaults:
         for move in moves:
             has_left = _has_left(sides, move)
@@ -179,10 +181,18 @@ def _advance_alike(
                 former = (side for side in sides.with_times_of(move.call) if side.record == move.leaves)
                 withdrawals += [(side, move.billed_ms) for side in former]
                 progress.withdrawn.append(WithdrawnSide.of(move.call, move.partner))
+            shift_ms = 0 if target is None else sides.missing_shift_ms(target, move)
+            if target is not None and shift_ms and target.chain == progress.table.own_chain:
+                shifts_ms.append((target, shift_ms))
+            elif shift_ms:
+                progress.unshifted.add(move.key)
             if target is not None and _needs_duration(move, sides.corrected_ms(target)):
                 durations_ms.append((target, move.billed_ms))
                 if not target.may_go(move.new_direction):
                     directions.append((target, DIRECTIONS.index(move.new_direction)))
+            elif target is not None and has_left and shift_ms:
+                if (waiting := replace(move, leaves=None, new_partner=target.partner)) != move:
+                    progress.changed.append(waiting)
             elif target is not None and has_left:
                 progress.finished.append(move.key)
                 progress.arrived.append(WithdrawnSide.of(move.call, target.partner))
@@ -192,6 +202,7 @@ def _advance_alike(
     # First, so that a restored record never counts at the side from which it was withdrawn.
     sides.correct(CorrectionKind.REDIRECT, directions, reason=first.reason, actor=first.actor)
     sides.correct(CorrectionKind.CORRECT, durations_ms, reason=first.reason, actor=first.actor)
+    sides.shift(shifts_ms, reason=first.reason, actor=first.actor)
 
 
 def _has_left(sides: AccountSides, move: OpenMove) -> bool:
@@ -203,7 +214,7 @@ def _has_left(sides: AccountSides, move: OpenMove) -> bool:
 
 
 def find_unexpected(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove], partner: str) -> list[OpenMove]:
-    """Return the moves that do not name a partner whose account has their call, still without its corrected duration.
+    """Return the moves that do not name a partner whose account has their call, still without its corrected times.
 
     That happens if a held call follows its trunk, or a CDR is sent again. Blocks; raises LedgerError.
     """
@@ -213,7 +224,9 @@ def find_unexpected(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove
             continue
         with _open_vaults(runners.get(move.chain), move.partner) as vaults:
             target = _find_target(sides, move, read_call_id(vaults, move.call.record_key))
-        if target is not None and target.partner == partner and _needs_duration(move, sides.corrected_ms(target)):
+        if target is None or target.partner != partner:
+            continue
+        if _needs_duration(move, sides.corrected_ms(target)) or sides.missing_shift_ms(target, move):
             unexpected.append(move)
     return unexpected
 

@@ -79,6 +79,8 @@ class MovePlan:
         name = msgspec.msgpack.encode([ascii(known.call_id or call.place), call.talk_ms, call.direction])
         side = self._router.vault.content_hash(name)[:SIDE_HASH_BYTES]
         earlier = self._open.get((call.setup_ms, side))
+        own = self._finder.chain, self._release.partner, call.place
+        shift_ms = next((each.shift_ms for each in self._sides.with_times_of(call) if each.record == own), None)
         return OpenMove(
             side=side,
             chain=self._finder.chain,
@@ -93,6 +95,7 @@ class MovePlan:
             reason=self._release.reason,
             actor=self._release.actor,
             is_loop=known.owners.get(INCOMING, "") == known.owners.get(OUTGOING),
+            shift_ms=earlier.shift_ms if earlier and shift_ms is None else shift_ms,
         )
 
     def _holders(self, move: OpenMove, known: _KnownCall) -> list[AccountSide]:
@@ -165,7 +168,8 @@ class MovePlan:
             holder, corrected_ms = holders[0], self._sides.corrected_ms(holders[0])
             if corrected_ms == 0:
                 return "unchanged"
-            move = replace(move, billed_ms=corrected_ms or move.billed_ms, leaves=holder.record)
+            shift_ms = move.shift_ms if holder.shift_ms is None else holder.shift_ms
+            move = replace(move, billed_ms=corrected_ms or move.billed_ms, leaves=holder.record, shift_ms=shift_ms)
             is_only_record = [side.partner for side in known.records].count(holder.partner) == 1
             # Such a record turns round once the trunks are applied to its own partner.
             if not (is_only_record and holder.partner in known.owners.values()):

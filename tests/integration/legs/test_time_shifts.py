@@ -74,3 +74,42 @@ def test_shifted_calls_are_billed_once_at_the_rates_of_their_right_times(alpha, 
     assert sorted(row["start_utc"] for row in rows_of(file) if row["record"]) == starts
     exported = forgeries.rows_of(get(alpha, f"/statements/beta/{DAY}/cdrs"))
     assert sorted(row["start_time"][:19].replace("T", " ") for row in exported) == starts
+
+
+def test_calls_that_reach_an_account_after_a_shift_get_their_right_times(alpha):
+    """All calls were recorded before midnight, and took place after it. Oak and elm have two of beta's trunks."""
+    own, of_oak, of_elm, held = [call._replace(setup_s=call.setup_s - 3_600) for call in make_calls(4)]
+    alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(NEW_RATES["beta"]), "first_day": str(DAY)})
+    addresses, terms = {"oak": "192.0.2.1", "elm": "192.0.2.2"}, {"first_day": str(EVE), "cycle": "day"}
+    for name, address in addresses.items():
+        body = {"partner": name, "prices": deck({"44": 5}), "trunks": [address], "terms": terms}
+        alpha.request("POST", "/v1/partners", body)
+    sources = zip([of_oak, of_elm, held], [*addresses.values(), "192.0.2.3"], strict=True)
+    alpha.post_cdrs([own.cdr(), *(call.cdr() | {"src_ip": address} for call, address in sources)])
+    alpha.wait_until_idle()
+    # The shift of the former account applies, or else that of the new one.
+    alpha.correct("oak", "shift", period=str(EVE), shift="+2h")
+    alpha.correct("beta", "shift", period=str(EVE), shift="+1h")
+    for name, address in addresses.items():
+        alpha.request("PUT", f"/v1/trunks/{name}", {"trunks": []})
+        alpha.command("trunks", "assign", "beta", address)
+        alpha.advance(2)
+        alpha.correct(name, "reroute", period=str(EVE))
+    alpha.wait_until_idle()
+    right = [
+        call._replace(setup_s=call.setup_s + 3_600 * hours) for call, hours in [(own, 1), (of_oak, 2), (of_elm, 1)]
+    ]
+    alpha.rebuild_database()
+    rows = forgeries.rows_of(get(alpha, f"/statements/beta/{DAY}/cdrs"))
+    starts = sorted(f"{datetime.fromtimestamp(int(call.setup_s), UTC):%FT%T}" for call in right)
+    assert sorted(row["start_time"][:19] for row in rows) == starts
+
+    alpha.command("trunks", "assign", "beta", "192.0.2.3")
+    alpha.wait_until_idle()
+    for day in (EVE, DAY):
+        with pytest.raises(RefusedError, match=r"1 call .* reached the account after its times were shifted"):
+            close(alpha, day)
+    since = f"{datetime.fromtimestamp(int(held.setup_s), UTC):%FT%T}"
+    alpha.correct("beta", "shift", period=str(EVE), shift="+1h", since=since)
+    alpha.wait_until_idle()
+    assert close(alpha, DAY) == model([*right, held._replace(setup_s=held.setup_s + 3_600)])
