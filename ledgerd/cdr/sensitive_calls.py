@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, Literal, TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -25,9 +25,10 @@ from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.cdr.platforms.fields import UNSET, decode_object
 from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
+from ledgerd.cdr.platforms.leg_direction import is_unbridged_leg, leg_direction
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourcePart
 from ledgerd.cdr.trunks.call_numbers import NumberReader
-from ledgerd.cdr.trunks.call_sides import CallSides, is_outgoing_leg
+from ledgerd.cdr.trunks.call_sides import CallSides, is_outgoing_leg, parse_cdr
 
 PRICE_STEP_MS: Final = 900_000
 """Prices change at full hours of local time, and time zones differ from UTC by multiples of a quarter of an hour."""
@@ -42,6 +43,9 @@ _FIELDS_OF_1_2: Final = SourceCall.__struct_fields__.index("is_attempt")
 
 
 S = TypeVar("S", bound=Source)
+Extent = Literal["", "incoming", "outgoing", "one_sided"]
+"""What the discarded CDR described: one leg that has a second CDR, or a call with only one known trunk. Empty for a
+call with both its ends, and if that is unknown."""
 
 
 class _ReducedDocument(msgspec.Struct, forbid_unknown_fields=True):
@@ -52,6 +56,7 @@ class _ReducedDocument(msgspec.Struct, forbid_unknown_fields=True):
     """Set instead of ``sensitive_call`` if the platform's document describes only a part of a call."""
     announcement: str = ""
     """Id by which the call was announced to the partner, see ``ledgerd.cdr.partner_references``."""
+    extent: Extent = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +69,8 @@ class SensitiveCallDetector:
     """First digits of sensitive numbers, ``+44800``."""
     region: str = ""
     linking: PartnerReferences | None = None
+    all_trunks: PartnerReferences | None = None
+    """In a carrier's service, ``linking`` with the carrier's own trunks."""
 
     def may_occur_in(self, text: bytes) -> bool:
         """Return whether a text may contain sensitive calls, without parsing it."""
@@ -104,11 +111,13 @@ class SensitiveCallDetector:
         """
         announcement = announcement_id(source.raw)
         if isinstance(source, SourcePart):
-            call = source.call and self._without_parties(replace(source.call, raw=source.raw))
+            whole = source.call and replace(source.call, raw=source.raw)
+            extent = self._extent_of(whole) if whole and marks_call else ""
+            call = whole and self._without_parties(whole)
             call = call and replace(call, is_sensitive=marks_call)
-            reduced = _ReducedDocument(None, replace(source, call=call, raw=""), announcement)
+            reduced = _ReducedDocument(None, replace(source, call=call, raw=""), announcement, extent)
         else:
-            reduced = _ReducedDocument(self._without_parties(source), None, announcement)
+            reduced = _ReducedDocument(self._without_parties(source), None, announcement, self._extent_of(source))
         try:
             found = read_reduced(_encode_reduced(reduced))
         except EncodingError:
@@ -120,6 +129,14 @@ class SensitiveCallDetector:
             # The call contains invalid Unicode, or a number of more than 64 bits.
             raise EncodingError("the CDR contains a value that cannot be stored", where="cdr") from None
         return cast("S", found)
+
+    def _extent_of(self, call: SourceCall) -> Extent:
+        if self.all_trunks is None or is_unbridged_leg(cdr := parse_cdr(call.raw)):
+            return ""
+        trunks = self.all_trunks.match(CallSides.of_call(call)).trunks
+        if len(trunks) > 1:
+            return ""
+        return leg_direction(cdr) or ("one_sided" if trunks and call.answer_ms else "")
 
     def _without_parties(self, call: SourceCall) -> SourceCall:
         linking = self.linking
@@ -152,6 +169,8 @@ NO_LIST: Final = SensitiveCallDetector()
 def _encode_reduced(reduced: _ReducedDocument) -> bytes:
     """Encode a document as earlier releases did, without unset newer fields: its hash identifies a resent CDR."""
     document = msgspec.to_builtins(reduced)
+    if not reduced.extent:
+        del document["extent"]
     holder, name = (document["part"], "call") if reduced.part else (document, "sensitive_call")
     while holder[name] is not None and len(holder[name]) > _FIELDS_OF_1_2 and not holder[name][-1]:
         holder[name] = holder[name][:-1]
@@ -229,6 +248,11 @@ def parse_sensitive(
 def is_reduced(document: bytes) -> bool:
     """Return whether a document is one that replaced a platform's CDR, because the call is sensitive."""
     return document.startswith(_REDUCED)
+
+
+def extent_of(call: SourceCall) -> Extent:
+    """Return what the discarded CDR of a sensitive call described."""
+    return cast("Extent", parse_cdr(call.raw).get("extent", ""))
 
 
 def parse_stored(adapter: Adapter, document: bytes) -> Source:

@@ -189,7 +189,9 @@ class Router(SpoolService):
         self.table, self.chains = table, chains
         # Without the carrier's own trunks: a sensitive call keeps a partner's address, but never a customer's.
         partners = tuple(each for each in table.references.partners if each.member_id != table.carrier)
-        sensitive = replace(self._settings.sensitive, linking=PartnerReferences(partners, ()))
+        sensitive = replace(
+            self._settings.sensitive, linking=PartnerReferences(partners, ()), all_trunks=table.references
+        )
         self.intake.sensitive = self._letter_handler.sensitive = sensitive
         self.hurry()
 

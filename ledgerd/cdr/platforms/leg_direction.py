@@ -19,6 +19,8 @@ _FREESWITCH_DIRECTIONS: Final[Mapping[str, Direction]] = {"inbound": INCOMING, "
 _RADIUS_DIRECTIONS: Final[Mapping[str, Direction]] = {"answer": INCOMING, "originate": OUTGOING}
 _RADIUS_INGRESS_ADDRESSES: Final = ("Acme-Ingress-Remote-Addr", "NET-Ingress-Remote-Addr")
 """Attributes of session border controllers, whose requests describe both ends of a call."""
+_BRIDGE_VARIABLES: Final = ("bridge_uuid", "signal_bond", "bridge_channel", "last_bridge_to")
+"""FreeSWITCH sets these on a leg that was connected to another."""
 _FAR_END_FIELDS: Final = frozenset({
     "channel_name", "chan_name", "network_addr", "sip_network_ip", "sip_received_ip", "sip_contact_host",
     "sip_acl_authed_by", "sip_auth_username", "sip_auth_realm", "sofia_profile_name", "sip_gateway", "sip_gateway_name",
@@ -54,6 +56,12 @@ def leg_direction(cdr: Mapping[str, object]) -> Direction:
     if isinstance(origin, str) and not any(cdr.get(name) for name in _RADIUS_INGRESS_ADDRESSES):
         return _RADIUS_DIRECTIONS.get(origin.lower(), "")
     return ""
+
+
+def is_unbridged_leg(cdr: Mapping[str, object]) -> bool:
+    """Return whether a FreeSWITCH CDR is the only leg of its call, such as one to a voice menu."""
+    variables = cdr.get("variables")
+    return isinstance(variables, Mapping) and not (is_b_leg(cdr) or any(map(variables.get, _BRIDGE_VARIABLES)))
 
 
 def may_be_outgoing_leg(raw: str) -> bool:
