@@ -87,6 +87,31 @@ def test_the_task_outlasts_the_held_calls(alpha, monkeypatch):
     assert (alpha.tasks(), alpha.stopped()) == ({}, set())
 
 
+def test_calls_that_expired_on_unassigned_trunks_stop_the_closing_until_they_are_resent(alpha, monkeypatch):
+    monkeypatch.setattr("ledgerd.agent.routing.router.HOLD_MS", 1)
+    monkeypatch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 20)
+    known = cdr(0, 100, src_ip=BETA, dst_ip=GAMMA)
+    unknown = [cdr(n, 100, after_s=3_600 * (n - 1), src_ip="192.0.2.77", dst_ip="192.0.2.88") for n in (1, 2)]
+    alpha.post_cdrs([known, *unknown])
+    alpha.restart()
+    alpha.advance(40)
+    assert alpha.outcomes()["expired"] == (2, 200)
+    alpha.command("trunks", "assign", "beta", "192.0.2.77")
+    alpha.command("trunks", "assign", "omega", "192.0.2.88")
+    alpha.advance(2)
+    # A repeat of another call with the same times stands for none of them.
+    alpha.post_cdrs([known, unknown[0]])
+    alpha.wait_until_idle()
+    with pytest.raises(RefusedError, match=r"lack 1 call \(1.7 minutes\) that expired on unassigned trunks"):
+        alpha.account_request("beta", "balances", step="send")
+
+    row = f"{NOON + timedelta(hours=1, seconds=2):%F %T},+33199001234,+442079460002,100,192.0.2.77,192.0.2.88"
+    header = "Answer Time,Calling Number,Called Number,Billsec,Orig IP,Term IP"
+    alpha.import_file(f"{header}\n{row}\n", choices={"timezone": "UTC"})
+    assert alpha.cents() == model([Transit("beta", "gamma", 100), Transit("beta", "omega", 200)])
+    alpha.account_request("beta", "balances", step="send")
+
+
 def leg(number, seconds, direction, address, *, is_bridged=True):
     """Return a CDR of FreeSWITCH."""
     start_us = int(NOON.timestamp() + 60 * number + (direction == "outbound")) * 10**6
@@ -127,12 +152,12 @@ def test_cdrs_of_one_side_stop_the_closing_until_the_other_sides_arrive(alpha):
     assert alpha.cents() == model([*calls, Transit("delta", "omega", 30)])
 
 
-def test_a_sensitive_call_lacks_a_side_if_the_carrier_has_no_subscribers(alpha):
-    alpha.request("PUT", f"/v1/trunks/{OWN}", {"trunks": []})
+def test_a_sensitive_call_lacks_a_side_unless_a_subscriber_is_there(alpha):
     whole = cdr(0, 100, src_ip=BETA, dst_ip=GAMMA, sensitive="1")
-    alpha.post_cdrs([whole, cdr(1, 200, src_ip=BETA, sensitive="1")])
+    of_subscriber = cdr(2, 400, src_ip=OWN_ADDRESS, dst_ip=GAMMA, sensitive="1")
+    alpha.post_cdrs([whole, of_subscriber, cdr(1, 200, src_ip=BETA, sensitive="1")])
     alpha.wait_until_idle()
     assert (list(alpha.tasks()), alpha.stopped()) == (["no_supplier"], {"gamma", "omega"})
     alpha.post_cdrs([whole, cdr(1, 200, src_ip=BETA, dst_ip=GAMMA, sensitive="1")])
     alpha.wait_until_idle()
-    assert (alpha.tasks(), alpha.stopped(), alpha.outcomes()["unpriced"]) == ({}, set(), (4, 600))
+    assert (alpha.tasks(), alpha.stopped(), alpha.outcomes()["unpriced"]) == ({}, set(), (5, 1_000))

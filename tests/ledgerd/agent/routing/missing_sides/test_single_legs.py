@@ -1,6 +1,7 @@
 """Complete traffic in single legs asks nothing, even around midnight, and each lost leg is counted."""
 
 import json
+import random
 from contextlib import closing
 
 import msgspec
@@ -53,8 +54,18 @@ def leg(origin, owner, end_ms=NOON_MS):
         ([("answer", "alpha"), ("answer", "alpha"), ("originate", "gamma")], []),
         ([("answer", "beta"), ("answer", "beta"), ("originate", "gamma")], [("no_supplier", ["beta"], 1, 60)]),
         ([("originate", "gamma"), ("originate", "beta")], [("no_customer", ["beta", "gamma"], 2, 120)]),
+        ([("answer", "beta", 2 * DAY_MS - 1)], [("no_supplier", ["beta"], 1, 60)]),
+        ([("answer", "alpha"), ("originate", "alpha")], []),
+        (
+            [("answer", "alpha"), ("originate", "alpha"), ("answer", "beta", NOON_MS + 1)],
+            [("no_supplier", ["alpha", "beta"], 1, 60)],
+        ),
+        ([("answer", "alpha")], [("no_supplier", ["alpha"], 1, 60)]),
     ],
-    ids=["transit", "midnight", "an own leg is sent again", "one lost leg", "no incoming legs"],
+    ids=[
+        *("transit", "midnight", "an own leg is sent again", "one lost leg", "no incoming legs", "lost at midnight"),
+        *("between subscribers", "lost beside own legs", "the other leg of an own one"),
+    ],
 )
 def test_a_day_lacks_the_legs_that_its_partners_calls_need(tmp_path, legs, expected):
     with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
@@ -63,3 +74,17 @@ def test_a_day_lacks_the_legs_that_its_partners_calls_need(tmp_path, legs, expec
             with vault.transaction() as db:
                 counts.save(db, [leg(*each)], TABLE)
         assert [lone[:4] for lone in counts.read(TABLE)] == expected
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_calls_around_several_midnights_lack_exactly_the_legs_that_were_lost(tmp_path, seed):
+    dice, lost = random.Random(seed), seed % 3
+    ends_ms = [dice.randint(1, 4) * DAY_MS + dice.choice([0, 0, HOUR_MS]) + offset for offset in range(-6, 6)]
+    calls = [(dice.sample(sorted(ADDRESSES), 2), end_ms) for end_ms in ends_ms]
+    legs = [leg("answer", owners[0], end_ms) for owners, end_ms in calls]
+    legs += [leg("originate", owners[1], end_ms + dice.choice([-900, 900])) for owners, end_ms in calls[lost:]]
+    with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        counts = SingleLegs(vault)
+        with vault.transaction() as db:
+            counts.save(db, legs, TABLE)
+        assert [lone.problem for lone in counts.read(TABLE) for _ in range(lone.calls)] == ["no_supplier"] * lost
