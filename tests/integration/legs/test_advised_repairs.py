@@ -9,9 +9,10 @@ import shutil
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.account_pages.database_socket import open_database
 from ledgerd.cli.verify import verify
-from tests.integration.legs.kit import DAY
-from tests.integration.legs.repair_kit import CALLS, EVE, OAK_ADDRESS, OAK_CALL, OWN, prepare_operator
+from tests.integration.legs.kit import DAY, upload
+from tests.integration.legs.repair_kit import CALLS, ERASED, EVE, OAK_ADDRESS, OAK_CALL, OWN, prepare_operator
 from tests.integration.service.whole_way_kit import RefusedError, until
 
 BETA = f"{OWN}/settlement/accounts/beta"
@@ -148,15 +149,35 @@ def test_the_advice_for_a_damaged_store_of_the_carriers_chain_needs_no_peers(alp
     assert "peers" not in advice
 
 
+def two_hours_later(call):
+    return call._replace(setup_s=call.setup_s + 7_200)
+
+
+def in_minutes(call):
+    return call._replace(talk_s=call.talk_s + -call.talk_s % 60)
+
+
+def withdraw_copy_of(alpha, call, group):
+    """Do as the manual says for copies that are already recorded. The list may also have calls that are none."""
+    with pytest.raises(RefusedError, match="may have been recorded twice"):
+        alpha.close(DAY, "beta")
+    copies = [each for each in group["recorded"] if each["setup_ms"] == 1000 * int(call.setup_s)]
+    assert sorted(each["partner"] for each in copies) == ["beta", "gamma"]
+    with open_database(alpha.carrier.own_chain.settlement) as tables:
+        records = tables.fetch_rows("SELECT partner, place FROM book.seen WHERE start_ms = ?", [copies[0]["setup_ms"]])
+    for partner, record in records:
+        alpha.correct(partner, "withdraw", file=upload(f"record\n{record}\n"))
+
+
 @pytest.mark.parametrize(
     ("parts", "change"),
     [
         pytest.param(["agent"], lambda call: call, marks=wider, id="same"),
-        pytest.param(["agent/vault"], lambda call: call._replace(setup_s=call.setup_s + 7_200), id="another clock"),
-        pytest.param(
-            ["agent"], lambda call: call._replace(talk_s=call.talk_s + -call.talk_s % 60), marks=wider, id="minutes"
-        ),
+        pytest.param(["agent/vault"], two_hours_later, marks=wider, id="another clock"),
+        pytest.param(["agent"], in_minutes, marks=wider, id="minutes"),
         pytest.param(["agent/vault", "agent-copies"], lambda call: call, id="only its times are known"),
+        pytest.param(["agent/vault", "agent-copies"], in_minutes, marks=wider, id="only its times, and minutes"),
+        pytest.param(["agent/vault", "agent-copies"], two_hours_later, id="only its times, and another clock"),
     ],
 )
 def test_the_copy_of_a_call_that_was_erased_after_the_backup_is_not_billed(alpha, parts, change):
@@ -168,11 +189,16 @@ def test_the_copy_of_a_call_that_was_erased_after_the_backup_is_not_billed(alpha
     alpha.deliver(map(change, CALLS), "export")
     alpha.command("resent")
     for group in alpha.request("GET", "/v1/rejected-calls")["groups"]:
-        assert group["may_be_duplicates"]
-        with pytest.raises(RefusedError, match="could not be recorded"):
-            alpha.close(DAY, "beta")
-        decision = {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
+        if not group["recorded"]:
+            assert group["may_be_duplicates"]
+            with pytest.raises(RefusedError, match="could not be recorded"):
+                alpha.close(DAY, "beta")
+        elif change is two_hours_later:
+            withdraw_copy_of(alpha, change(ERASED), group)
+        action = "dismiss" if group["recorded"] else "discard"
+        decision = {"action": action, "cause": group["cause"], "last_ms": group["last_ms"]}
         alpha.request("POST", "/v1/rejected-calls", decision)
+    alpha.wait_until_idle()
     alpha.check_amounts()
 
 

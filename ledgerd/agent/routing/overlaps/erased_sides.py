@@ -3,7 +3,8 @@
 This is for those that ``ErasedCdrs`` lacks: on a private chain, or erased by retention or an earlier release.
 
 Only the partner and the times of such a side are known, and these are public in its record. That does not prove that a
-CDR describes it, so a person decides.
+CDR describes it, so a person decides. A CDR that begins with such sides is held as a possible duplicate. One with
+another clock may be an honest call, which discarding would lose, so it is recorded and listed as a possible copy.
 
 Source: docs/operate/troubleshooting.md, "A file is damaged".
 """
@@ -12,19 +13,33 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Collection, Iterable
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
-from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, Fingerprint
-from ledgerd.cdr.identity.same_call import NEAR_MS, Doubt, Verdict, are_equally_long, are_simultaneous
+from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
+from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, PLATFORM, Fingerprint
+from ledgerd.cdr.identity.same_call import NEAR_MS, Doubt, Verdict, are_simultaneous, may_be_same_duration
 from ledgerd.vault.vault import Vault
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS erased_side (
     setup_ms INTEGER, ring_s INTEGER, talk_ms INTEGER, partner TEXT, direction TEXT, chain TEXT,
     PRIMARY KEY (setup_ms, ring_s, talk_ms, partner, direction, chain)
 ) WITHOUT ROWID"""
+_INDEX: Final = f"CREATE INDEX IF NOT EXISTS erased_talk ON erased_side (partner, setup_ms / {DAY_MS}, talk_ms)"
+_SIMILAR: Final = f"""SELECT * FROM erased_side INDEXED BY erased_talk
+    WHERE partner = :partner AND setup_ms / {DAY_MS} IN (SELECT value FROM json_each(:days))
+        AND talk_ms BETWEEN :talk_ms - :excess_ms AND :talk_ms + :excess_ms
+        AND direction = :direction AND abs(setup_ms - :setup_ms) <= {SHIFT_MS_MAX}"""  # noqa: S608 - constants
+_EXCESS_MS_MAX: Final = 2 * MINUTE_MS
+"""The most that an increment or the ringing adds to a duration."""
+_CANDIDATES_MAX: Final = 10
+_PROMPT_MS: Final = NEAR_MS
+"""A platform's CDR that arrives within this time of its end is of a call that has just ended."""
 
 
 class ErasedSide(NamedTuple):
@@ -37,6 +52,10 @@ class ErasedSide(NamedTuple):
     direction: str
     chain: str
 
+    def compared_with(self, cdr: Fingerprint) -> Fingerprint:
+        """Return a fingerprint that has the times of this side, and is otherwise like a CDR."""
+        return replace(cdr.shifted(self.setup_ms - cdr.setup_ms), ring_s=self.ring_s, talk_ms=self.talk_ms)
+
 
 class ErasedSides:
     """The sides in the router's vault. Methods block, and raise StoreError."""
@@ -45,6 +64,7 @@ class ErasedSides:
         self._vault, self._chains_by_slot = vault, dict[int, set[str]]()
         with vault.transaction() as db:
             db.execute(_SCHEMA)
+            db.execute(_INDEX)
             db.execute("DELETE FROM erased_side WHERE setup_ms < ?", (now_ms - KEEP_MS,))
             for slot, chain in db.execute("SELECT DISTINCT setup_ms >> ?, chain FROM erased_side", (NUMBER_SLOT_BITS,)):
                 self._add_slot(slot, chain)
@@ -59,6 +79,10 @@ class ErasedSides:
         for side in sides:
             self._add_slot(side.setup_ms >> NUMBER_SLOT_BITS, side.chain)
 
+    def __bool__(self) -> bool:
+        """Return whether there is any such side. This reads nothing."""
+        return bool(self._chains_by_slot)
+
     def chains_near(self, setup_ms: int) -> Collection[str]:
         """Return the chains that have such a side within minutes of a time. This reads nothing."""
         return self._chains_by_slot.get(setup_ms >> NUMBER_SLOT_BITS, ())
@@ -70,14 +94,34 @@ class ErasedSides:
             return list(map(ErasedSide._make, rows))
 
     def find_doubt(self, cdr: Fingerprint, ends: Iterable[tuple[str, str]]) -> Doubt | None:
-        """Return the doubt about a CDR that may describe such a side. ends: its partners, each with its direction."""
+        """Return the doubt about a CDR that may describe only such sides. ends: each partner with its direction."""
         if not (cdr.is_answered and self.chains_near(cdr.setup_ms)):
             return None
-        own_ends = set(ends)
+        own_ends, alike = set(ends), dict[tuple[str, str], Fingerprint]()
         for side in self.between(cdr.setup_ms - NEAR_MS, cdr.setup_ms + NEAR_MS):
-            at_its_time = cdr.shifted(side.setup_ms - cdr.setup_ms)
-            earlier = replace(at_its_time, ring_s=side.ring_s, talk_ms=side.talk_ms)
-            is_alike = are_simultaneous(cdr, earlier) and are_equally_long(cdr, earlier)
-            if is_alike and (side.partner, side.direction) in own_ends:
-                return Doubt(Verdict.MISSING_NUMBER, cdr, earlier)
-        return None
+            earlier = side.compared_with(cdr)
+            if are_simultaneous(cdr, earlier) and may_be_same_duration(cdr, earlier):
+                alike.setdefault((side.partner, side.direction), earlier)
+        # Discarding a CDR with a further side would lose that side.
+        if not own_ends or not own_ends <= alike.keys():
+            return None
+        return Doubt(Verdict.MISSING_NUMBER, cdr, alike[min(own_ends)])
+
+    @staticmethod
+    def find_copies(
+        db: sqlite3.Connection, cdr: Fingerprint, ends: Iterable[tuple[str, str]], arrived_ms: int
+    ) -> list[RecordedCopy]:
+        """Return the newly recorded sides of a CDR that may repeat such a side, whatever its clock and increments."""
+        has_just_ended = cdr.source == PLATFORM and abs(arrived_ms - cdr.answer_ms - cdr.talk_ms) <= _PROMPT_MS
+        if has_just_ended or not cdr.is_answered:
+            return []
+        days = range((cdr.setup_ms - SHIFT_MS_MAX) // DAY_MS, (cdr.setup_ms + SHIFT_MS_MAX) // DAY_MS + 1)
+        values = {"days": str([*days]), "setup_ms": cdr.setup_ms, "talk_ms": cdr.talk_ms, "excess_ms": _EXCESS_MS_MAX}
+        copies, seconds = [], -(-cdr.talk_ms // 1000)
+        for partner, direction in ends:
+            sides = map(ErasedSide._make, db.execute(_SIMILAR, values | {"partner": partner, "direction": direction}))
+            alike = (side for side in sides if may_be_same_duration(cdr, side.compared_with(cdr)))
+            if candidates := list(islice(alike, _CANDIDATES_MAX)):
+                closest = min(candidates, key=lambda side: abs(side.setup_ms - cdr.setup_ms))
+                copies.append(RecordedCopy(cdr.key, cdr.content, partner, cdr.setup_ms, seconds, closest.setup_ms))
+        return copies
