@@ -175,7 +175,7 @@ def _find_unheld(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
     lone = [legs for legs in router.single_legs.read(table) if legs.until_ms > from_ms]
     return [
         *find_missing_sides(router.unheld_sides.read(table, from_ms, until_ms), lone),
-        *find_expired(router.held.count_expired(from_ms, until_ms)),
+        *find_expired(router.unheld_sides.expired.read(from_ms, until_ms)),
     ]
 
 

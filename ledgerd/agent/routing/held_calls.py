@@ -11,7 +11,6 @@ import sqlite3
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
@@ -23,8 +22,6 @@ from ledgerd.agent.building.build_results import PreparedRecord
 from ledgerd.agent.building.routed_sides import RoutedSide, SideFate
 from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
 from ledgerd.agent.routing.manifests import RowFate
-from ledgerd.agent.routing.missing_sides import expired_calls
-from ledgerd.agent.routing.missing_sides.expired_calls import Arrival, ExpiredGroup
 from ledgerd.agent.routing.open_sides import (
     NUMBER_FORMAT,
     OpenSide,
@@ -32,6 +29,7 @@ from ledgerd.agent.routing.open_sides import (
     create_side_tables,
     has_unknown_side,
     keep_open_sides,
+    keep_times,
     save_open_sides,
     select_open_sides,
 )
@@ -78,7 +76,6 @@ _SCHEMA: Final = (
     "CREATE INDEX IF NOT EXISTS held_call_waiting ON held_call (number, waits_for, end_ms) WHERE waits_for != ''",
     f"CREATE INDEX IF NOT EXISTS held_call_unassigned ON held_call (end_ms) WHERE state = '{UNASSIGNED}'",
     "CREATE TABLE IF NOT EXISTS routing (name TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID",
-    expired_calls.SCHEMA,
 )
 _UNDELIVERED: Final = f"state IN ('{WAITING}', '{UNASSIGNED}')"
 _SINCE_1_1: Final = (
@@ -278,7 +275,7 @@ class HeldCalls:
         with vault.read_connection() as db:
             return db.execute("SELECT 1 FROM sqlite_master WHERE name = 'held_call'").fetchone() is not None
 
-    def save(self, db: sqlite3.Connection, calls: Sequence[RoutedCall], time_ms: int, ambiguous: int = 0) -> None:
+    def save(self, db: sqlite3.Connection, calls: Iterable[RoutedCall], time_ms: int, ambiguous: int = 0) -> None:
         """Count calls, and hold, update or release each, in the open transaction of ``db``."""
         changes, by_day = Counter({AMBIGUOUS: ambiguous}), CountChanges()
         for call, alike in _merge_delivered(calls):
@@ -301,17 +298,6 @@ class HeldCalls:
                     by_day.add_sum(key, times * len(alike), times * sum(alike))
         db.executemany(_COUNT, [(name, change) for name, change in changes.items() if change])
         by_day.save(db, time_ms)
-        expired_calls.forget_resent(db, partial(self._arrivals_between, calls))
-
-    def _arrivals_between(self, calls: Iterable[RoutedCall], first_ms: int, last_ms: int) -> Iterator[Arrival]:
-        for call in calls:
-            if call.seconds and first_ms <= call.setup_ms <= last_ms and not call.is_unreadable:
-                is_known = call.number or call.is_held_twice or call.state(self._carrier) == REPEATED
-                name = self._name_of(msgspec.msgpack.encode(call.documents))
-                yield Arrival(call.setup_ms, call.end_ms, call.seconds, name, is_new=not is_known)
-
-    def _name_of(self, encoded_documents: bytes) -> bytes:
-        return self._vault.content_hash(b"held/" + encoded_documents)
 
     def _daily_counts(self, call: RoutedCall, outcome: str) -> Iterator[tuple[str, str, str, int]]:
         """Yield what a step did with a call: an outcome, its partner and chain, and how often the call counts for it.
@@ -337,7 +323,7 @@ class HeldCalls:
     def _insert(self, db: sqlite3.Connection, call: RoutedCall, state: str) -> bool:
         """Hold a call; return False if it is held already."""
         data = msgspec.msgpack.encode(call.documents)
-        name = self._name_of(data)
+        name = name_of_held(self._vault, data)
         body = self._vault.encrypt_with_member_secret(data, name)
         inserted = db.execute(_INSERT, (*_changing_columns(call, state), name, call.taken_ms, call.end_ms, body))
         if inserted.rowcount and inserted.lastrowid and call.open_sides:
@@ -479,7 +465,7 @@ class HeldCalls:
         with self._vault.transaction() as db:
             for call in calls:
                 if outcome == call_counts.EXPIRED and call.state == UNASSIGNED:
-                    expired_calls.keep_expired(db, call.number)
+                    keep_times(db, call.number)
                 if has_unknown_side(db, call.number):
                     # Only the known side was counted, and the other must not vanish from the reconciliation.
                     by_day.add(call_counts.TRANSIT, call.setup_ms, call.seconds)
@@ -515,11 +501,6 @@ class HeldCalls:
             sides = select_open_sides(db, first_held_day * DAY_MS, (days[1] + 1) * DAY_MS)
         held = [HeldGroup(slot, name, *size) for slot, names, *size in rows for name in names.split() or [""]]
         return DailyCounts(counts, held, sides)
-
-    def count_expired(self, from_ms: int, until_ms: int) -> list[ExpiredGroup]:
-        """Return the answered calls of a span of time that expired without a partner, and were not sent again."""
-        with self._vault.read_connection() as db:
-            return expired_calls.select_expired(db, from_ms, until_ms)
 
     def count_undelivered(self, days: tuple[int, int]) -> int:
         """Return how many attempts of some days wait for a partner or have none."""
@@ -585,6 +566,11 @@ class HeldCalls:
         value = b"" if assignments is None else self._vault.content_hash(assignments)
         with self._vault.transaction() as db:
             db.execute("INSERT OR REPLACE INTO routing VALUES ('assignments', ?)", (value,))
+
+
+def name_of_held(vault: Vault, encoded_documents: bytes) -> bytes:
+    """Return the name under which a call is held."""
+    return vault.content_hash(b"held/" + encoded_documents)
 
 
 def held_documents_in(db: sqlite3.Connection, vault: Vault) -> Iterator[tuple[int, bytes, int]]:

@@ -17,6 +17,8 @@ Problem = Literal["no_customer", "no_supplier", "number_format"]
 NUMBER_FORMAT: Final = "number_format"
 PROBLEM_AT: Final[dict[str, Problem]] = {INCOMING: "no_customer", OUTGOING: "no_supplier"}
 """By the side at which a call has nobody."""
+KEPT_NAME_BYTES: Final = 4
+"""Enough to tell apart the expired calls of one moment, and too few to identify a number."""
 
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS open_side (
@@ -36,6 +38,12 @@ _SCHEMA: Final = (
         call INTEGER,                   -- the number that it had in held_call; 0 if that was lost
         problem TEXT, units INTEGER, currency TEXT, is_one_sided INTEGER,
         PRIMARY KEY (setup_ms, seconds, partner, call)
+    ) WITHOUT ROWID""",
+    """CREATE TABLE IF NOT EXISTS expired_call (
+        setup_ms INTEGER,
+        name BLOB,                      -- the beginning of the one that it had in held_call
+        end_ms INTEGER, seconds INTEGER,
+        PRIMARY KEY (setup_ms, name)
     ) WITHOUT ROWID""",
 )
 
@@ -95,6 +103,13 @@ def keep_open_sides(db: sqlite3.Connection, call: int) -> None:
         FROM open_side WHERE call = ? AND problem != ?""",
         (call, NUMBER_FORMAT),
     )
+
+
+def keep_times(db: sqlite3.Connection, call: int) -> None:
+    """Keep the times of an answered call that is about to expire without a partner, in the open transaction."""
+    insert = """INSERT OR IGNORE INTO expired_call
+        SELECT setup_ms, substr(name, 1, ?), end_ms, seconds FROM held_call WHERE number = ? AND seconds > 0"""
+    db.execute(insert, (KEPT_NAME_BYTES, call))
 
 
 def has_unknown_side(db: sqlite3.Connection, call: int) -> bool:

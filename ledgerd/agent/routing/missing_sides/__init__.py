@@ -1,1 +1,1 @@
-"""Finds the calls that are in one partner's account, are not held, and may belong in a second one."""
+"""Finds the calls that are not held, and may belong in an account that lacks them."""

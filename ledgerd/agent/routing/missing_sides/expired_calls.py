@@ -1,4 +1,4 @@
-"""Keeps the times of the answered calls that expired on unassigned trunks, so that they still stop the closing.
+"""Keeps the task for the answered calls that expired on unassigned trunks, of which ``keep_times`` has left the times.
 
 A call is forgotten once a CDR of it arrives again, and never because of its age.
 
@@ -8,19 +8,19 @@ Source: docs/operate/trunks.md, "Calls that need a decision".
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from ledger.util.time_units import QUARTER_HOUR_MS
-from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS
+import msgspec
 
-NAME_BYTES: Final = 4
-"""Enough to tell apart the calls of one moment, and too few to identify a number."""
-SCHEMA: Final = """CREATE TABLE IF NOT EXISTS expired_call (
-    setup_ms INTEGER, name BLOB,  -- the beginning of its name in held_call
-    end_ms INTEGER, seconds INTEGER,
-    PRIMARY KEY (setup_ms, name)
-) WITHOUT ROWID"""
+from ledger.util.time_units import QUARTER_HOUR_MS
+from ledgerd.agent.routing.held_calls import REPEATED, RoutedCall, name_of_held
+from ledgerd.agent.routing.open_sides import KEPT_NAME_BYTES
+from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS
+from ledgerd.vault.vault import Vault
+
+_SPAN: Final = "SELECT (SELECT min(setup_ms) FROM expired_call), (SELECT max(setup_ms) FROM expired_call)"
+_SAME_CDR: Final = "DELETE FROM expired_call WHERE setup_ms = ? AND name = ?"
 # A file with only one time may have the setup or the answer, which gives it the right start or the right end.
 _SAME_TIMES: Final = f"""DELETE FROM expired_call WHERE (setup_ms, name) = (
     SELECT setup_ms, name FROM expired_call
@@ -28,18 +28,6 @@ _SAME_TIMES: Final = f"""DELETE FROM expired_call WHERE (setup_ms, name) = (
         AND abs(seconds - :seconds) <= {EXPORT_DURATION_TOLERANCE_MS // 1000}
         AND min(abs(setup_ms - :setup_ms), abs(end_ms - :end_ms)) <= {START_TOLERANCE_MS}
     ORDER BY abs(setup_ms - :setup_ms) LIMIT 1)"""  # noqa: S608 - constants
-
-
-class Arrival(NamedTuple):
-    """An answered call that the router has read."""
-
-    setup_ms: int
-    end_ms: int
-    seconds: int
-    name: bytes
-    """As in ``held_call``."""
-    is_new: bool
-    """False if it was held, or only repeats another call."""
 
 
 class ExpiredGroup(NamedTuple):
@@ -50,33 +38,30 @@ class ExpiredGroup(NamedTuple):
     seconds: int
 
 
-def keep_expired(db: sqlite3.Connection, call: int) -> None:
-    """Keep the times of a held call that is about to expire, in the open transaction of ``db``."""
-    insert = """INSERT OR IGNORE INTO expired_call
-        SELECT setup_ms, substr(name, 1, ?), end_ms, seconds FROM held_call WHERE number = ? AND seconds > 0"""
-    db.execute(insert, (NAME_BYTES, call))
+class ExpiredCalls:
+    """The expired calls in the router's vault. Methods block, and raise StoreError."""
 
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
 
-def forget_resent(db: sqlite3.Connection, arrivals_between: Callable[[int, int], Iterator[Arrival]]) -> None:
-    """Forget one expired call for each CDR that describes one, in the open transaction of ``db``.
+    def read(self, from_ms: int, until_ms: int) -> list[ExpiredGroup]:
+        """Return the calls that were set up within a span of time."""
+        query = """SELECT setup_ms / :slot * :slot AS slot, count(*), sum(seconds) FROM expired_call
+            WHERE setup_ms >= :from AND setup_ms < :until GROUP BY slot"""
+        with self._vault.read_connection() as db:
+            rows = db.execute(query, {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms})
+            return list(map(ExpiredGroup._make, rows))
 
-    arrivals_between: yields the calls of a step that were set up within a span of time.
-    """
-    span = "SELECT (SELECT min(setup_ms) FROM expired_call), (SELECT max(setup_ms) FROM expired_call)"
-    first_ms, last_ms = db.execute(span).fetchone()
-    if first_ms is None:
-        return
-    same_cdr, others = "DELETE FROM expired_call WHERE setup_ms = ? AND name = ?", []
-    for call in arrivals_between(first_ms - NEAR_MS, last_ms + NEAR_MS):
-        is_same_cdr = db.execute(same_cdr, (call.setup_ms, call.name[:NAME_BYTES])).rowcount
-        if call.is_new and not is_same_cdr:
-            others.append(call._asdict())
-    db.executemany(_SAME_TIMES, others)
-
-
-def select_expired(db: sqlite3.Connection, from_ms: int, until_ms: int) -> list[ExpiredGroup]:
-    """Return the expired calls that were set up within a span of time."""
-    query = """SELECT setup_ms / :slot * :slot AS slot, count(*), sum(seconds) FROM expired_call
-        WHERE setup_ms >= :from AND setup_ms < :until GROUP BY slot"""
-    rows = db.execute(query, {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms})
-    return list(map(ExpiredGroup._make, rows))
+    def resolve(self, db: sqlite3.Connection, calls: Iterable[RoutedCall], carrier: str) -> None:
+        """Forget one call for each CDR of a step that describes one, in the open transaction of ``db``."""
+        first_ms, last_ms = db.execute(_SPAN).fetchone()
+        of_other_sources = []
+        for call in calls if first_ms is not None else ():
+            if not call.seconds or call.is_unreadable or not first_ms - NEAR_MS <= call.setup_ms <= last_ms + NEAR_MS:
+                continue
+            name = name_of_held(self._vault, msgspec.msgpack.encode(call.documents))[:KEPT_NAME_BYTES]
+            is_same_cdr = db.execute(_SAME_CDR, (call.setup_ms, name)).rowcount
+            is_known = call.number or call.is_held_twice or call.state(carrier) == REPEATED
+            if not (is_same_cdr or is_known):
+                of_other_sources.append({"setup_ms": call.setup_ms, "end_ms": call.end_ms, "seconds": call.seconds})
+        db.executemany(_SAME_TIMES, of_other_sources)

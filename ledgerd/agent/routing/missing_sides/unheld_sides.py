@@ -8,11 +8,12 @@ Source: docs/operate/trunks.md, "Calls with only one side".
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import QUARTER_HOUR_MS
 from ledgerd.agent.routing.held_calls import RoutedCall
+from ledgerd.agent.routing.missing_sides.expired_calls import ExpiredCalls
 from ledgerd.agent.routing.open_sides import PROBLEM_AT, OpenSideGroup
 from ledgerd.agent.routing.table import Route, RoutingTable
 from ledgerd.agent.routing.trunks import trunks_of_call
@@ -40,10 +41,14 @@ class RecoveredSide(NamedTuple):
 
 
 class UnheldSides:
-    """The rows that ``keep_open_sides`` has added to the router's vault. Methods block, and raise StoreError."""
+    """The rows that ``keep_open_sides`` has added to the router's vault. Methods block, and raise StoreError.
+
+    Attributes:
+        expired: the calls that lack both sides.
+    """
 
     def __init__(self, vault: Vault) -> None:
-        self._vault = vault
+        self._vault, self.expired = vault, ExpiredCalls(vault)
 
     def read(self, table: RoutingTable, from_ms: int, until_ms: int) -> list[OpenSideGroup]:
         """Return the sides of the calls that were set up within a span of time."""
@@ -61,9 +66,9 @@ class UnheldSides:
         with self._vault.read_connection() as db:
             return db.execute(query).fetchall()
 
-    @staticmethod
-    def resolve(db: sqlite3.Connection, calls: Iterable[RoutedCall], table: RoutingTable, now_ms: int) -> None:
+    def resolve(self, db: sqlite3.Connection, calls: Sequence[RoutedCall], table: RoutingTable, now_ms: int) -> None:
         """End the tasks that the calls of a step complete, in the open transaction of ``db``."""
+        self.expired.resolve(db, calls, table.carrier)
         span = "SELECT (SELECT min(setup_ms) FROM unheld_side), (SELECT max(setup_ms) FROM unheld_side)"
         first_ms, last_ms = db.execute(span).fetchone()
         for routed in calls if first_ms is not None else ():
