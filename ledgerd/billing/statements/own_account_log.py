@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, StoreDamaged
 from ledger.partner_references import ReferenceSecret
 from ledgerd.billing.formats.account_parts import Correction, TimeShift
 from ledgerd.billing.journal.own_accounts import OwnAccounts
@@ -58,9 +58,13 @@ class OwnAccountLog(AccountLog):
     def refresh_terms(self, events: Sequence[ChainEvent]) -> tuple[list[ReferenceSecret], AgreedTerms]:  # noqa: ARG002
         """Complete interrupted steps; return all link keys, and their terms."""
         for partner, account in self.accounts.read().items():
-            if self.find_damage(partner) is None:
+            if (damage := self.find_damage(partner)) is None:
                 account.schedule.publish()
                 account.journal.enter_in_log()
+            elif not isinstance(damage, StoreDamaged) and account.revision and not account.journal.rate_steps:
+                # The rates of release 1.2.0 cannot be converted yet, e.g. on a full disk. Reading the account's calls
+                # now would show them without prices, and it is the only one on its chain.
+                raise damage
         links = self.key_store.read_reference_keys()
         agreed = self.read_terms(links)
         # Terms that a command stored between the two reads seem to lack their keys.

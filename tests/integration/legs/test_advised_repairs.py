@@ -173,7 +173,7 @@ def withdraw_copy_of(alpha, call, group):
     ("parts", "change"),
     [
         pytest.param(["agent"], lambda call: call, marks=wider, id="same"),
-        pytest.param(["agent/vault"], two_hours_later, marks=wider, id="another clock"),
+        pytest.param(["agent/vault"], two_hours_later, id="another clock"),
         pytest.param(["agent"], in_minutes, marks=wider, id="minutes"),
         pytest.param(["agent/vault", "agent-copies"], lambda call: call, id="only its times are known"),
         pytest.param(["agent/vault", "agent-copies"], in_minutes, marks=wider, id="only its times, and minutes"),
