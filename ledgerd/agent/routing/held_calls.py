@@ -29,6 +29,7 @@ from ledgerd.agent.routing.open_sides import (
     create_side_tables,
     has_unknown_side,
     keep_open_sides,
+    keep_times,
     save_open_sides,
     select_open_sides,
 )
@@ -322,7 +323,7 @@ class HeldCalls:
     def _insert(self, db: sqlite3.Connection, call: RoutedCall, state: str) -> bool:
         """Hold a call; return False if it is held already."""
         data = msgspec.msgpack.encode(call.documents)
-        name = self._vault.content_hash(b"held/" + data)
+        name = name_of_held(self._vault, data)
         body = self._vault.encrypt_with_member_secret(data, name)
         inserted = db.execute(_INSERT, (*_changing_columns(call, state), name, call.taken_ms, call.end_ms, body))
         if inserted.rowcount and inserted.lastrowid and call.open_sides:
@@ -463,6 +464,8 @@ class HeldCalls:
                 by_day.add(outcome, call.setup_ms, call.seconds, calls=call.held_count)
         with self._vault.transaction() as db:
             for call in calls:
+                if outcome == call_counts.EXPIRED and call.state == UNASSIGNED:
+                    keep_times(db, call.number)
                 if has_unknown_side(db, call.number):
                     # Only the known side was counted, and the other must not vanish from the reconciliation.
                     by_day.add(call_counts.TRANSIT, call.setup_ms, call.seconds)
@@ -563,6 +566,11 @@ class HeldCalls:
         value = b"" if assignments is None else self._vault.content_hash(assignments)
         with self._vault.transaction() as db:
             db.execute("INSERT OR REPLACE INTO routing VALUES ('assignments', ?)", (value,))
+
+
+def name_of_held(vault: Vault, encoded_documents: bytes) -> bytes:
+    """Return the name under which a call is held."""
+    return vault.content_hash(b"held/" + encoded_documents)
 
 
 def held_documents_in(db: sqlite3.Connection, vault: Vault) -> Iterator[tuple[int, bytes, int]]:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, StoreDamaged
 from ledger.partner_references import ReferenceSecret
 from ledgerd.billing.formats.account_parts import Correction, TimeShift
 from ledgerd.billing.journal.own_accounts import OwnAccounts
@@ -22,6 +22,7 @@ from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.own_state import OwnAccountState
 from ledgerd.billing.statements.statement_history import ClosingHistory, StatementHistory
+from ledgerd.billing.statements.unshifted_calls import may_arrive_later
 from ledgerd.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.billing.terms.correction_history import CorrectionHistory
 from ledgerd.billing.terms.own_account_terms import read_own_corrections, read_own_terms
@@ -57,9 +58,13 @@ class OwnAccountLog(AccountLog):
     def refresh_terms(self, events: Sequence[ChainEvent]) -> tuple[list[ReferenceSecret], AgreedTerms]:  # noqa: ARG002
         """Complete interrupted steps; return all link keys, and their terms."""
         for partner, account in self.accounts.read().items():
-            if self.find_damage(partner) is None:
+            if (damage := self.find_damage(partner)) is None:
                 account.schedule.publish()
                 account.journal.enter_in_log()
+            elif not isinstance(damage, StoreDamaged) and account.revision and not account.journal.rate_steps:
+                # The rates of release 1.2.0 cannot be converted yet, e.g. on a full disk. Reading the account's calls
+                # now would show them without prices, and it is the only one on its chain.
+                raise damage
         links = self.key_store.read_reference_keys()
         agreed = self.read_terms(links)
         # Terms that a command stored between the two reads seem to lack their keys.
@@ -86,12 +91,19 @@ class OwnAccountLog(AccountLog):
             journal.append(JournalEntry(now_ms(), height, corrections=recorded, actor=corrections[0].actor))
         return [each.id for each in recorded]
 
-    def add_shift(self, partner: str, shift: TimeShift) -> bytes:
-        """Add a shift to an account's journal, and return its ID."""
-        journal = self.journal_of(partner)
+    def add_shift(self, partner: str, shift: TimeShift, places: list[str] | None = None) -> bytes:
+        """Add a shift to an account's journal, and return its ID. places: limits it to some records."""
+        journal, span_ms = self.journal_of(partner), (shift.from_ms, shift.until_ms)
+        has_held_calls = places is None and may_arrive_later(self.read_open_items(partner, span_ms))
         with journal.changing():
             final_height = self.read_final_height()
-            recorded = RecordedShift(secrets.token_bytes(ID_BYTES), shift, journal.account_height(final_height))
+            recorded = RecordedShift(
+                secrets.token_bytes(ID_BYTES),
+                shift,
+                journal.account_height(final_height),
+                places=places,
+                has_held_calls=has_held_calls,
+            )
             journal.append(JournalEntry(now_ms(), journal.next_height(final_height), shift=recorded, actor=shift.actor))
         return recorded.id
 
