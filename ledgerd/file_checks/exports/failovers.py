@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from ledgerd.cdr.identity.attempts import Attempt, find_failed_attempts
 from ledgerd.file_checks.calls.part_columns import last_attempt_sql
 from ledgerd.file_checks.calls.side_columns import columns_by_side, trunks_sql
+from ledgerd.file_checks.calls.talk_sources import other_columns
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -28,10 +29,19 @@ def failover_columns(file: CallFile) -> dict[str, str]:
     sides = columns_by_side(file)
     suppliers = [sides["supplier"]] if "supplier" in sides else file.roles.named_columns("trunk")[:1]
     return {
+        "longest_duration_ms": _longest_duration_sql(file),
         "is_last_attempt": last_attempt_sql(file),
         "customer_key": trunks_sql([sides["customer"]] if "customer" in sides else []),
         "supplier_key": trunks_sql(suppliers) if suppliers else "NULL::UBIGINT",
     }
+
+
+def _longest_duration_sql(file: CallFile) -> str:
+    """Without an end time, only a duration that includes the ringing shows when an attempt failed."""
+    if "end" in file.columns or file.talk_sources[0].column is None:
+        return "0"
+    sources = [file.talk_sources[0], *(source for source, _ in other_columns(file.talk_sources) if source.column)]
+    return f"greatest(0, {', '.join(map(file.talk_sql, sources))})"
 
 
 def failed_attempt_rows(db: DuckDBPyConnection, details: DetailColumns) -> Iterator[int]:
@@ -42,7 +52,9 @@ def failed_attempt_rows(db: DuckDBPyConnection, details: DetailColumns) -> Itera
     # Each attempt may have the number as it was sent to its supplier.
     cursor = db.execute(f"""SELECT
             hash(customer_key, CASE WHEN call.call_id = '' THEN caller || ' ' || called ELSE call.call_id END) AS key,
-            call.call_id <> '', row, cells, setup_ms, end_ms, answer_ms IS NOT NULL, supplier_key
+            call.call_id <> '', row, cells, setup_ms,
+            CASE WHEN answer_ms IS NULL THEN greatest(end_ms, setup_ms + longest_duration_ms) ELSE end_ms END,
+            answer_ms IS NOT NULL, supplier_key
         FROM {calls} AND is_last_attempt IS NULL AND supplier_key IS NOT NULL AND (call.call_id <> '' OR caller <> '')
         QUALIFY count(*) OVER (PARTITION BY key) > 1 AND bool_or(answer_ms IS NULL) OVER (PARTITION BY key)
         ORDER BY key, row""")

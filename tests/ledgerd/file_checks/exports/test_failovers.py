@@ -58,6 +58,17 @@ def test_failover_between_two_tech_prefixes_of_one_supplier_is_one_call(tmp_path
     assert [call.is_attempt for call in calls_of(write(tmp_path / "calls.csv", rows))] == [True, False]
 
 
+def test_attempt_without_an_end_time_lasts_for_the_duration_that_includes_the_ringing(tmp_path):
+    lines = ["calldate,src,dst,duration,billsec,disposition,src_ip,dst_ip"]
+    for serial, (failed_s, pause_s) in enumerate([(0, 0), (2, 0), (32, 1), (2, 5), (32, 10)]):
+        numbers, start_s = f"+14155550100,+44207946{serial:04}", 700 * serial
+        lines.append(f"{at(start_s)},{numbers},{failed_s},0,FAILED,192.0.2.1,{SUPPLIERS[0]}")
+        durations = f"{68 + serial},{60 + serial}"
+        lines.append(f"{at(start_s + failed_s + pause_s)},{numbers},{durations},ANSWERED,192.0.2.1,{SUPPLIERS[1]}")
+    (path := tmp_path / "calls.csv").write_text("\n".join(lines))
+    assert [call.is_attempt for call in calls_of(path)][::2] == [True, True, True, False, False]
+
+
 def test_second_pass_and_redial_are_calls_of_their_own(tmp_path):
     passes = [attempt(0, SUPPLIERS[0], 503, 0), attempt(0, SUPPLIERS[1], 503, 0, **{"Orig IP": "192.0.2.9"})]
     redials = [attempt(1, SUPPLIERS[0], 486, 0), attempt(1, SUPPLIERS[1], 503, 1), attempt(1, SUPPLIERS[0], 200, 30)]
