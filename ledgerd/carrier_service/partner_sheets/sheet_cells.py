@@ -34,12 +34,9 @@ _CYCLES: Final = {
     **dict.fromkeys(("day", "daily"), "day"),
 }
 _DIRECTIONS: Final[dict[str, Direction]] = {
-    "": "",
-    "both": "",
-    "incoming": INCOMING,
-    "customer": INCOMING,
-    "outgoing": OUTGOING,
-    "supplier": OUTGOING,
+    **dict.fromkeys(("", "both"), ""),
+    **dict.fromkeys(("incoming", "inbound", "customer"), INCOMING),
+    **dict.fromkeys(("outgoing", "outbound", "supplier", "vendor"), OUTGOING),
 }
 
 
@@ -68,7 +65,7 @@ def parse_trunk_cells(partner: str, cells: Mapping[str, str]) -> TrunkDeclaratio
     number_format = cells.get("number_format", "")
     return TrunkDeclaration(
         partner=partner,
-        direction=_choose(_DIRECTIONS, cells.get("direction", ""), "direction", "incoming, outgoing or both"),
+        direction=_choose(_DIRECTIONS, cells.get("direction", ""), "direction", "customer, supplier or both"),
         product=cells.get("product", "").lower(),
         address=re.findall(r"[^\s,;]+", cells.get("address", "")),
         port=_parse_number(cells.get("port", "0"), "port", PORT_MAX),
@@ -96,6 +93,11 @@ def _parse_name(text: str) -> str:
     return title
 
 
+def _parse_payment_days(text: str) -> str:
+    days = re.fullmatch(r"(?:net *)?([0-9]+)(?: *days)?", text, re.IGNORECASE)
+    return str(_parse_number(days[1] if days else text, "payment_days", PAYMENT_DAYS_MAX))
+
+
 def _parse_first_day(text: str) -> str:
     parsed = parse_date(f"{text} 00:00", "first_day") or parse_date(text, "first_day")
     return format_day(parse_day(text if parsed is None else str(parsed.time.date()), Setting("first_day")))
@@ -107,7 +109,7 @@ _TERM_PARSERS: Final[dict[str, Callable[[str], str]]] = {
     "their_currency": lambda text: parse_currency(text, "their_currency"),
     "cycle": lambda text: _choose(_CYCLES, text, "cycle", "month, half-month, week or day"),
     "billing_timezone": lambda text: parse_billing_zone(ProposedTerms(billing_timezone=text)),
-    "payment_days": lambda text: str(_parse_number(text, "payment_days", PAYMENT_DAYS_MAX)),
+    "payment_days": _parse_payment_days,
     "first_day": _parse_first_day,
     "call_rounding": lambda text: str(parse_rounding_option(text)),
 }

@@ -14,9 +14,9 @@ from tests.integration.service.whole_way_kit import make_carrier
 
 ROWS = [
     ["Partner", "Currency", "Cycle", "Time zone", "Payment days", "Rounding", "Direction", "IP", "Tech prefix"],
-    ["Bêta Télécom", "eur", "Weekly", "Europe/Vienna", "14", "2-up", "Customer", "203.0.113.7 203.0.113.8", ""],
+    ["Bêta Télécom", "eur", "Weekly", "Europe/Vienna", "Net 14", "2-up", "Inbound", "203.0.113.7 203.0.113.8", ""],
     ["gamma", "USD", "", "", "", "", "outgoing", "198.51.100.0/28", "0901"],
-    ["gamma", "", "", "", "", "", "outgoing", "198.51.100.0/28", "0902"],
+    ["gamma", "", "", "", "", "", "Vendor", "198.51.100.0/28", "0902"],
     ["delta", "GBP", "", "", "", "", "", "", ""],
 ]
 TERMS = [
