@@ -172,6 +172,8 @@ class History:
         if self.model.agreements:
             until(one.account)
         self.deliver(one, calls)
+        self.check()
+        one.command("resent")
 
     # -- statements ----------------------------------------------------------------------------------------------------
 
