@@ -201,7 +201,10 @@ def _compare_by_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides) ->
         is_translated = are_simultaneous(new, earlier) or (is_at_same_time and are_equally_long(new, earlier))
         return Verdict.OTHER_NUMBER if is_translated else Verdict.DIFFERENT
     if is_at_same_time and are_equally_long(new, earlier):
-        return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
+        if not sides.agree:
+            return Verdict.OTHER_PARTNER
+        # The call is the same, but only a person can tell which source has wrong times for its other calls.
+        return Verdict.SAME if gap_ms <= NEAR_MS else Verdict.OTHER_CLOCK
     return Verdict.OTHER_DURATION if sides.agree and (is_at_same_time or overlap(new, earlier)) else Verdict.DIFFERENT
 
 

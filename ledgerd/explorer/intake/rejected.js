@@ -9,6 +9,7 @@ import { errorText } from "../settlement/settlement_api.js";
 export const REJECTED_PATH = "v1/rejected-calls";
 const NAMED_PARTNERS = 3;
 const NAMED_CALLS = 10;
+const ZONE_ADVICE = " The other calls of the source with the wrong clock were recorded with wrong times, and may have wrong prices: shift them on the Corrections page.";
 
 /** Apply an action to a group. Both are read from the button, because a refresh reuses it for other groups and actions. */
 async function act({ target }, onChanged) {
@@ -35,7 +36,7 @@ function adviceForRecorded(calls) {
 export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs, may_be_duplicates: mayBeDuplicates, examples, recorded = [] }) => {
   const whose = partners.length > NAMED_PARTNERS ? f.plural(partners.length, "partner") : partners.join(", ");
   const advice = recorded.length ? adviceForRecorded(recorded)
-    : mayBeDuplicates ? `${examples.join(" ")} These CDRs are not billed yet. Discard them if they describe the recorded calls. Otherwise, record them.`
+    : mayBeDuplicates ? `${examples.join(" ")} These CDRs are not billed yet. Discard them if they describe the recorded calls. Otherwise, record them.${cause.includes("time zone") ? ZONE_ADVICE : ""}`
     : cause.includes("too old") ? "If a retry does not help, settle these calls with a credit or debit note."
     : canRetry ? "Retry once the cause is fixed, or import corrected CDRs and discard these." : "Correct these rows, import the file again, and discard these.";
   return {

@@ -285,14 +285,15 @@ async def test_one_row_matches_a_cdr_for_each_side(tmp_path, is_export_first):
 
 
 @pytest.mark.parametrize("zone", ["Asia/Kolkata", "America/New_York"])
-async def test_an_export_in_the_wrong_time_zone_is_recognised_by_its_call_ids(tmp_path, zone):
+async def test_an_export_in_the_wrong_time_zone_is_recognised_by_its_call_ids_and_reported(tmp_path, zone):
     later = CALL._replace(call_id="1" * 16 + "@example.com", setup_ms=CALL.setup_ms + 4 * HOUR_MS)
     failed = CALL._replace(call_id="2" * 16 + "@example.com", talk_ms=0)
     async with Carrier(tmp_path) as alpha:
         await alpha.send(CALL, failed)
         await alpha.load(CALL, failed, later, zone=zone)
         await alpha.send(later)
-        assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, failed, later]), [])
+        assert alpha.sides() == sides_of([CALL, failed, later])
+        assert alpha.doubts() == ["another clock or time zone"] * 2
 
 
 async def test_a_copy_stays_with_its_partners_after_their_trunks_have_moved(tmp_path):
