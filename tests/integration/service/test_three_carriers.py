@@ -115,17 +115,17 @@ def test_calls_from_before_the_agreement_are_settled_in_the_right_direction(carr
 def test_partner_data_reveals_nothing_about_calls_with_another_partner(carriers):
     """Gamma's calls are posted twice: alone, and amid beta's, with beta in place of the customer at their other end.
 
-    Their callers differ too, because the second set would otherwise be held as that of a second server.
+    Their numbers differ too, because the second set would otherwise be held as that of a second server.
     """
     alpha, _, gamma = carriers
     rng, end_ms = random.Random(44), now_ms() - 3_600_000
     shared = [(rng.random() < 0.5, {"talk_s": rng.randrange(1, 900), "end_ms": end_ms - 1000 * n}) for n in range(40)]
 
-    def gamma_sees(name, other_end, caller, with_beta):
+    def gamma_sees(name, other_end, last_digit, with_beta):
         before = {(each["tx_id"], each["index"]) for each in records(gamma, "alpha")}
         cdrs = [
             kamailio_cdr(f"{name}-{n}", *((GAMMA, other_end) if is_incoming else (other_end, GAMMA)), **times)
-            | {"from": f"sip:{caller}@example.net"}
+            | {"from": f"sip:+44207183875{last_digit}@example.net", "to": f"sip:+3314268530{last_digit}@example.net"}
             for n, (is_incoming, times) in enumerate(shared)
         ]
         for n in range(with_beta):
@@ -136,8 +136,8 @@ def test_partner_data_reveals_nothing_about_calls_with_another_partner(carriers)
         own = [gamma.get(f"/chains/alpha/v1/records/{each['tx_id']}/{each['index']}") for each in new]
         return Counter(each["tx_id"] for each in new).most_common()[0][1], [without_salted(each) for each in own]
 
-    alone = gamma_sees("alone", CUSTOMER, "+442071838751", 0)
-    assert gamma_sees("mixed", BETA, "+442071838752", 300) == alone
+    alone = gamma_sees("alone", CUSTOMER, 1, 0)
+    assert gamma_sees("mixed", BETA, 2, 300) == alone
     assert (alone[0], len(alone[1])) == (40, 40)
     with_beta = alpha.until(lambda: len(found := records(alpha, "beta")) == 2 + 40 + 300 and found)
     assert len(records(gamma, "alpha")) == 1 + 40 + 40
