@@ -19,6 +19,8 @@ CONFIRMED_SURPRISE_MIN: Final = 3.5
 WITNESS_SURPRISE_MIN: Final = 1.5
 WITNESS_ATTEMPTS_MIN: Final = 10
 SURGES_MIN: Final = 2
+ALIKE_SHARE_MIN: Final = 0.5
+"""A supplier's fault affects the other customers' calls at least this much, relative to those of the worst."""
 AFFECTED_LEVEL_MAX: Final = 0.7
 CHANGED_SHARE_MIN: Final = 0.08
 """An outcome that becomes more common must do so by this share of the attempts."""
@@ -64,14 +66,27 @@ def judge(symptom: Symptom, supplier: str, cells: Sequence[Cell], *, is_one_rout
     surges = [cell for cell in cells if cell.is_surge and cell.supplier == supplier]
     if verdict is not None or not is_one_route or len(surges) < SURGES_MIN or symptom is FEWER_FAILURES:
         return verdict
-    # Several surges are evidence if the symptom remains without the worst, which may be a campaign.
-    worst = max(surges, key=lambda cell: symptom.excess(cell.tally)).customer
-    verdict = _compare(symptom, supplier, [cell for cell in cells if cell.customer != worst])
-    if verdict is None or verdict.party != "supplier":
+    # Several surges are evidence if the symptom remains without either of the worst, which may be campaigns.
+    *_, second, worst = sorted(surges, key=lambda cell: symptom.excess(cell.tally))
+    verdict = _blame_supplier_without(worst, symptom, cells)
+    if verdict is None or _blame_supplier_without(second, symptom, cells) is None:
         return None
     # On a holiday, all customers surge, and the called network may be congested.
     may_be_congestion = symptom.is_falling and verdict.others.attempts < WITNESS_ATTEMPTS_MIN
     return None if may_be_congestion else verdict
+
+
+def _blame_supplier_without(surge: Cell, symptom: Symptom, cells: Sequence[Cell]) -> Verdict | None:
+    """Return the verdict on a surge's supplier, if the other customers' calls show a similar fault."""
+    verdict = _compare(symptom, surge.supplier, [cell for cell in cells if cell.customer != surge.customer])
+    if verdict is None or verdict.party != "supplier":
+        return None
+    is_alike = _excess_share(symptom, verdict.tally) >= ALIKE_SHARE_MIN * _excess_share(symptom, surge.tally)
+    return verdict if is_alike else None
+
+
+def _excess_share(symptom: Symptom, tally: Tally) -> float:
+    return symptom.excess(tally) / tally.attempts
 
 
 def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict | None:

@@ -31,6 +31,10 @@ WORKING_DAY_MS: Final = 8 * HOUR_MS
 SURGE_FACTOR: Final = 2
 SURGE_CALLS_MIN: Final = 10
 """A surge exceeds by so many attempts ``SURGE_FACTOR`` times the customer's busiest day, spread over a working day."""
+BUSY_RANGE_CALLS_MIN: Final = 6
+BUSY_RANGE_SHARE_MIN: Final = 0.5
+"""More attempts than usual are a surge too if this share was answered in one range, as by a conference bridge."""
+COMPARED_ATTEMPTS_MIN: Final = 5
 _Shares = Sequence[float]
 """For each of ``OUTCOMES``."""
 
@@ -166,18 +170,30 @@ class AnswerDetector:
         self, calls: Calls, comparable: str, destinations: Collection[str]
     ) -> dict[tuple[int, str], list[_Attempts]]:
         """Return the attempts by window and destination. A customer that surges in one window does so in all."""
+        shortest = f"{calls.shortest_window_sql(WINDOWS_MS)} AS shortest"
+        wanted = f"""call WHERE {calls.ended_within(max(WINDOWS_MS))} AND {comparable}
+            AND destination IN ({", ".join(map(text_sql, destinations))})"""
+        windows = f"(VALUES {', '.join(map(str, enumerate(WINDOWS_MS)))}) windows (index, window_ms)"
         rows = calls.query(
             f"""SELECT window_ms, customer, supplier, destination, sum(attempts), sum(unrefused),
                 {", ".join(f"sum({name})" for name in OUTCOMES)}
             FROM (
-                SELECT customer, supplier, destination, {calls.shortest_window_sql(WINDOWS_MS)} AS shortest,
+                SELECT customer, supplier, destination, {shortest},
                     count(*) AS attempts, count(if(sip_code // 100 = 5, NULL, 1)) AS unrefused,
                     {OUTCOME_COUNTS}
-                FROM call WHERE {calls.ended_within(max(WINDOWS_MS))} AND {comparable}
-                    AND destination IN ({", ".join(map(text_sql, destinations))}) GROUP BY ALL
-            ) JOIN (VALUES {", ".join(map(str, enumerate(WINDOWS_MS)))}) windows (index, window_ms) ON shortest <= index
-            GROUP BY ALL""",
+                FROM {wanted} GROUP BY ALL
+            ) JOIN {windows} ON shortest <= index GROUP BY ALL""",
         )
+        busiest_ranges = {
+            (window_ms, customer, destination): answered
+            for window_ms, customer, destination, answered in calls.query(
+                f"""SELECT window_ms, customer, destination, max(answered) FROM (
+                    SELECT window_ms, customer, destination, block, count(*) AS answered
+                    FROM (SELECT *, {shortest} FROM {wanted} AND seconds > 0 AND block IS NOT NULL)
+                    JOIN {windows} ON shortest <= index GROUP BY ALL HAVING answered >= {BUSY_RANGE_CALLS_MIN}
+                ) GROUP BY ALL"""
+            )
+        }
         # Refused calls are retried, which is no surge of the customer's own.
         volumes, surges = Counter[tuple[int, str, str]](), set[tuple[str, str]]()
         for window_ms, customer, _, destination, _, unrefused, *_ in rows:
@@ -185,7 +201,8 @@ class AnswerDetector:
         for (window_ms, customer, destination), attempts in volumes.items():
             habit = self._habits.get((customer, destination))
             usual = habit.busiest_day * window_ms / WORKING_DAY_MS if habit else 0
-            if attempts > SURGE_FACTOR * usual + SURGE_CALLS_MIN:
+            has_busy_range = busiest_ranges.get((window_ms, customer, destination), 0) > BUSY_RANGE_SHARE_MIN * attempts
+            if attempts > (usual if has_busy_range else SURGE_FACTOR * usual + SURGE_CALLS_MIN):
                 surges.add((customer, destination))
         result = defaultdict[tuple[int, str], list[_Attempts]](list)
         for window_ms, customer, supplier, destination, attempts, _, *counts in rows:
@@ -230,7 +247,7 @@ def _describe(
         "supplier": (
             f"{where} via {verdict.partner}",
             "Via other suppliers",
-            "No other supplier has calls to compare.",
+            "Other suppliers have too few calls to compare.",
         ),
         "customer": (
             f" from {describe_customer(verdict.partner)}{where}",
@@ -244,7 +261,9 @@ def _describe(
         f"{format_count(verdict.customers, 'customer')} {symptom.phrase}, usually {percent(tally.expected, tally)}"
     )
     comparison = (
-        f"{compared}: {percent(others.actual, others)} of {others.attempts:,.0f}." if others.attempts else nobody
+        f"{compared}: {percent(others.actual, others)} of {others.attempts:,.0f}."
+        if others.attempts >= COMPARED_ATTEMPTS_MIN
+        else nobody
     )
     is_drop = symptom.kind == ASR_DROP
     return Finding(

@@ -79,6 +79,21 @@ def test_several_surges_blame_a_supplier_only_if_more_than_one_shows_the_fault()
     assert [(each.kind, each.partner) for each in findings] == [("false-answers", "s0")]
 
 
+def test_two_unlike_campaigns_do_not_confirm_each_other():
+    codes = calls(at(2, 10), at(2, 12), every_s=15, via=["s0"], asr=0.95, talk_s=12)
+    centre = calls(at(2, 10), at(2, 12), every_s=1, customer="c1", via=["s0"], asr=0.15, talk_s=12)
+    findings = found(ordinary(at(0, 0), at(2, 12)) + codes + centre, at(2, 12))
+    assert [(each.kind, each.partner) for each in findings] == [("cold-calls", "c1")]
+
+
+@pytest.mark.parametrize(("ranges", "expected"), [(1, []), (50, [("false-answers", "s0")])])
+def test_first_short_calls_of_a_conference_are_not_false_answers(ranges, expected):
+    rows = calls(at(0, 0), at(2, 12), every_s=400, via=["s0"])
+    short = calls(at(2, 11.8), at(2, 11.9), every_s=20, via=["s0"], asr=1, talk_s=12)
+    rows += [row._replace(block=number % ranges) for number, row in enumerate(short)]
+    assert [(each.kind, each.partner) for each in found(rows, at(2, 12))] == expected
+
+
 def test_only_pumped_calls_have_signs_of_fraud():
     pumped = calls(at(0, 9), at(0, 10), every_s=30, customer="pumped", prefix=TURKEY, asr=0.9, talk_s=900, block=1)
     people = calls(at(0, 9), at(0, 10), every_s=5, customer="people", prefix=SOMALIA)
