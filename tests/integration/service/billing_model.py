@@ -43,6 +43,10 @@ class Call:
     """How often each carrier has received it again."""
     dead: set[str] = field(default_factory=set)
     """The carriers that have an unreadable CDR of it."""
+    only_by_api: set[str] = field(default_factory=set)
+    """The carriers that have had its CDR only through the API, which stores it in another form."""
+    copies_while_held: Counter[str] = field(default_factory=Counter)
+    """The repeats of a held CDR, which never reach a chain. Other copies are held too, and compared afterwards."""
 
 
 class Model:
@@ -84,8 +88,14 @@ class Model:
             calls["dead_letters"] += name in call.dead
             if name in call.addresses:
                 held = "no_agreement" if name in call.routed else "unassigned"
-                outcome = "in_account" if self.is_billable(call, name) else held
-                for each, count in ((outcome, 1), (self.duplicates_outcome, call.copies[name])):
+                own, of_copies = (
+                    ("in_account", self.duplicates_outcome) if self.is_billable(call, name) else (held,) * 2
+                )
+                for each, count in (
+                    (own, 1),
+                    (of_copies, call.copies[name]),
+                    ("duplicates", call.copies_while_held[name]),
+                ):
                     calls[each] += count
                     seconds[each] += count * call.seconds
         return {outcome: (count, seconds[outcome]) for outcome, count in calls.items() if count}

@@ -73,6 +73,7 @@ class History:
     def deliver(self, one, calls, intake="agent"):
         for call in calls:
             call.addresses[one.name] = self.addresses[one.name]
+            call.only_by_api |= {one.name} if intake == "api" else set()
         self.model.route()
         if calls:
             one.send([one.cdr(call, self.addresses[one.name]) for call in calls], intake)
@@ -92,7 +93,9 @@ class History:
         one = self.random.choice(self.two.both)
         known = [call for call in self.model.calls if call.addresses.get(one.name) in self.model.assigned[one.name]]
         for call in self.random.sample(known, min(2, len(known))):
-            call.copies[one.name] += 1
+            is_held_twice = not self.model.is_billable(call, one.name) and one.name not in call.only_by_api
+            (call.copies_while_held if is_held_twice else call.copies)[one.name] += 1
+            call.only_by_api.discard(one.name)
             one.send([one.cdr(call, call.addresses[one.name])])
 
     def dead_letter(self):
