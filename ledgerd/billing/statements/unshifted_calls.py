@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from ledger.texts import Command
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import DatabaseReader
@@ -53,5 +54,5 @@ def find_unshifted(
             worth=None,
             text=f"{size} that reached the account after its times were shifted",
             remedy="If their times are wrong too, repeat the shift",
-            command=f"ledger-settle correction shift {partner} PERIOD --by SHIFT --reason TEXT",
+            command=str(Command(f"ledger-settle correction shift {partner} PERIOD --by SHIFT --reason TEXT")),
         )
