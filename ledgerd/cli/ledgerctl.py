@@ -46,6 +46,7 @@ class LedgerctlCommands(Program):
             "token": ("ctl.tokens:token_app", "Create, list and revoke access tokens."),
             "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),
             "restore": ("ctl.backup:restore", "Restore a backup."),
+            "audit-export": ("ctl.audit_export:audit_export", "Export the books for an auditor, without keys."),
             "resent": ("ctl.backup:resent", "Confirm that missing CDRs were resent after a restore."),
             "standby": ("carrier.standby:standby_app", "Set up a standby machine, or promote it."),
             "worker": ("carrier.worker:worker_app", "Add or remove workers on other machines."),

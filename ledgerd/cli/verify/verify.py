@@ -1,4 +1,4 @@
-"""The command ``ledger-verify``: checks a chain, a running node or a single record.
+"""The command ``ledger-verify``: checks a carrier's books, a chain, a running node or a single record.
 
 Exit status: 0 everything holds, 1 something does not, 2 no verdict.
 """
@@ -18,6 +18,7 @@ from ledgerd.cli.verify import earlier_command_line
 from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency, export, note, receipt, reference
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE
 from ledgerd.cli.verify.verify_audit import print_message
+from ledgerd.cli.verify.verify_carrier import carrier
 from ledgerd.cli.verify.verify_statement import statement, statement_page
 
 
@@ -55,11 +56,23 @@ app = typer.Typer(
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     help=(
-        "Check a chain, a running node or a single record, without trusting any node.\n\nExit status: 0 "
+        "Check a carrier's books, a chain or a single record, without trusting any node.\n\nExit status: 0 "
         "verified, 1 verification failed, 2 no verdict."
     ),
 )
-for _subcommand in (chain, receipt, statement, statement_page, export, consistency, compare, archive, note, reference):
+for _subcommand in (
+    carrier,
+    chain,
+    receipt,
+    statement,
+    statement_page,
+    export,
+    consistency,
+    compare,
+    archive,
+    note,
+    reference,
+):
     app.command()(_subcommand)
 add_ca_file_option(app)
 complete_commands(app)

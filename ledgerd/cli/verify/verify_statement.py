@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 
     from cryptography.x509 import Certificate
 
+TimestampCa = Annotated[
+    Path | None, typer.Option(metavar="FILE", help="The root certificates of time-stamping authorities (PEM).")
+]
+
 
 def statement(
     file: Annotated[str, typer.Argument(help="The statement's ZIP file.")],
@@ -29,9 +33,7 @@ def statement(
         list[str] | None,
         typer.Option(metavar="FILE", help="An earlier statement, to check for gaps and double billing. Repeatable."),
     ] = None,
-    timestamp_ca: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="The root certificates of time-stamping authorities (PEM).")
-    ] = None,
+    timestamp_ca: TimestampCa = None,
     signed_only: Annotated[
         bool, typer.Option("--signed-only", help="Reject the format of release 1.2.0, whose amount is not proven.")
     ] = False,
@@ -49,7 +51,7 @@ def statement(
     from ledgerd.audit.statements.verify import verify_statement
 
     trusted = load_genesis(None, file, genesis) if genesis else None
-    authorities = _read_certificates(timestamp_ca) if timestamp_ca else []
+    authorities = read_certificates(timestamp_ca) if timestamp_ca else []
     with ExitStack() as stack:
         archives = {name: stack.enter_context(_open_archive(name)) for name in [*(earlier or ()), file]}
         verified, current = [], file
@@ -93,7 +95,8 @@ def _open_archive(file: str) -> ZipFile:
         raise ConfigError("cannot read the statement", where=file, actual=str(error)) from None
 
 
-def _read_certificates(path: Path) -> list[Certificate]:
+def read_certificates(path: Path) -> list[Certificate]:
+    """Return the certificates in a PEM file. Raises ConfigError."""
     from cryptography.x509 import load_pem_x509_certificates
 
     try:

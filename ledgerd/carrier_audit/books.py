@@ -1,0 +1,277 @@
+"""Reads ``books.log``, checks it against the accounts, and derives the balances from it.
+
+Source: docs/settle/books.md, "Storage".
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from hashlib import sha256
+from typing import Any, Final, NamedTuple, TypeVar
+
+import msgspec
+
+from ledger.errors import StoreDamaged
+from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
+from ledgerd.carrier_audit.accounts import Account
+from ledgerd.carrier_audit.findings import Findings
+from ledgerd.carrier_audit.sources import CarrierFiles
+from ledgerd.carrier_audit.units import Days, format_amount, format_days
+
+EARLIER_BOOKS_FILE: Final = "books.json"
+_EARLIER_FORMAT: Final = 2
+_NO_CURRENCY: Final = "XXX"
+T = TypeVar("T")
+
+
+class _StoredEntry(msgspec.Struct, frozen=True):
+    kind: str
+    time_ms: int
+    actor: str
+    data: Any
+    partner: str = ""
+
+
+class LogEntry(NamedTuple):
+    """An entry of the log."""
+
+    where: str
+    kind: str
+    time_ms: int
+    actor: str
+    partner: str
+    data: Any
+
+    def decode(self, kind: type[T]) -> T:
+        """Return its data. Raises StoreDamaged."""
+        try:
+            return msgspec.convert(self.data, kind)
+        except ValueError as error:
+            raise StoreDamaged("the entry cannot be read", where=self.where, actual=str(error)) from None
+
+
+class _LoggedStep(msgspec.Struct, frozen=True):
+    number: int
+    sha256: str
+
+
+class _Period(msgspec.Struct, frozen=True):
+    partner: str
+    days: Days
+    digest: str
+    currency: str
+    revenue: int
+    cost: int
+    superseded_day: int | None = None
+
+
+class _Share(msgspec.Struct, frozen=True):
+    amount: int
+
+
+class _Record(msgspec.Struct, frozen=True):
+    type: str
+    entry_id: str = ""
+    """Of a reversal."""
+    day: int = 0
+
+
+class Posting(msgspec.Struct, frozen=True):
+    """A payment, note, fee or other entry that changes a balance."""
+
+    id: str
+    kind: str
+    partner: str
+    currency: str
+    day: int
+    shares: list[_Share]
+    face_amount: int
+
+    @property
+    def amount(self) -> int:
+        """How much more the partner owes."""
+        return sum(share.amount for share in self.shares)
+
+
+class _EarlierBooks(msgspec.Struct, frozen=True):
+    format: int = 1
+    periods: list[Any] = []
+    log: list[Any] = []
+
+
+class Books:
+    """The verified log.
+
+    Attributes:
+        lines: the list of entries in each line, as it is stored.
+        hashes: of each line, in hexadecimal.
+    """
+
+    def __init__(self, files: CarrierFiles, findings: Findings) -> None:
+        """Raises StoreDamaged."""
+        self.lines, self.hashes, self.entries = list[bytes](), list[str](), list[LogEntry]()
+        head, log = (files.root / name for name in (BOOKS_HEAD_FILE, BOOKS_LOG_FILE))
+        # What follows the last line feed was never committed.
+        for line in (log.read_bytes() if log.exists() else b"").split(b"\n")[:-1]:
+            self._add_line(line)
+        if head.exists() and head.read_text(errors="replace") not in self.hashes:
+            raise StoreDamaged(f"the log ends before the line that {BOOKS_HEAD_FILE} names", where=BOOKS_LOG_FILE)
+        if (files.root / EARLIER_BOOKS_FILE).exists() and not any(self.of_kind("conversion")):
+            self._add_earlier((files.root / EARLIER_BOOKS_FILE).read_bytes(), findings)
+
+    def _add_line(self, line: bytes) -> None:
+        where = f"{BOOKS_LOG_FILE}, line {len(self.lines) + 1}"
+        stated, _, body = line.partition(b" ")
+        self.hashes.append(sha256("".join(self.hashes[-1:]).encode() + body).hexdigest())
+        self.lines.append(body)
+        if stated != self.hashes[-1].encode():
+            raise StoreDamaged("the line was changed, moved or removed", where=where)
+        try:
+            entries = msgspec.json.decode(body, type=list[_StoredEntry])
+        except ValueError as error:
+            raise StoreDamaged("the line cannot be read", where=where, actual=str(error)) from None
+        self.entries += (LogEntry(where, one.kind, one.time_ms, one.actor, one.partner, one.data) for one in entries)
+
+    def _add_earlier(self, data: bytes, findings: Findings) -> None:
+        """Add the books of an earlier release, which the service copies to the log with their next change."""
+        try:
+            books = msgspec.json.decode(data, type=_EarlierBooks)
+        except ValueError:
+            raise StoreDamaged("the file cannot be read", where=EARLIER_BOOKS_FILE) from None
+        if books.format != _EARLIER_FORMAT:
+            findings.withhold_verdict(f"{EARLIER_BOOKS_FILE} has format {books.format}, and is not in the log yet")
+            return
+        findings.skip(f"That {EARLIER_BOOKS_FILE} is unchanged; it enters the log with the next entry")
+        for kind, items in (("period", books.periods), ("record", books.log)):
+            self.entries += (LogEntry(EARLIER_BOOKS_FILE, kind, 0, "", "", item) for item in items)
+
+    def of_kind(self, *kinds: str) -> Iterator[LogEntry]:
+        """Yield some entries, the earliest first."""
+        return (entry for entry in self.entries if entry.kind in kinds)
+
+    def periods(self) -> dict[tuple[str, str, str], tuple[LogEntry, _Period]]:
+        """Return the last entry for each statement and currency, by partner, digest and currency."""
+        decoded = ((entry, entry.decode(_Period)) for entry in self.of_kind("period"))
+        return {(period.partner, period.digest, period.currency): (entry, period) for entry, period in decoded}
+
+    def postings(self) -> Iterator[tuple[LogEntry, Posting]]:
+        """Yield the entries that change a balance, including reversed ones."""
+        records = (entry for entry in self.of_kind("record") if entry.decode(_Record).type == "entry")
+        return ((entry, entry.decode(Posting)) for entry in records)
+
+    def reversals(self) -> Iterator[tuple[LogEntry, _Record]]:
+        """Yield the entries that cancel another."""
+        records = ((entry, entry.decode(_Record)) for entry in self.of_kind("record"))
+        return ((entry, record) for entry, record in records if record.type == "reversal")
+
+    def lost_accounts(self) -> set[str]:
+        """Return the partners whose whole account a person has confirmed as lost."""
+        return {entry.partner for entry in self.of_kind("loss") if entry.decode(int) == 0}
+
+
+def check_steps(books: Books, accounts: Mapping[str, Account], stored: Collection[str], findings: Findings) -> None:
+    """Report the steps in the log that the accounts lack. stored: the partners that have a directory."""
+    logged = defaultdict[str, list[LogEntry]](list)
+    for entry in books.of_kind("step", "loss"):
+        if entry.kind == "step":
+            logged[entry.partner].append(entry)
+        else:
+            del logged[entry.partner][entry.decode(int) :]
+    for partner, entries in logged.items():
+        if partner in stored and partner not in accounts:
+            continue
+        hashes = accounts[partner].hashes if partner in accounts else []
+        for number, entry in enumerate(entries, 1):
+            step = entry.decode(_LoggedStep)
+            if step.number != number or hashes[number - 1 : number] != [step.sha256]:
+                what = f"the step is missing, or differs from {entry.where}"
+                findings.fail("accounts", f"account {partner}, step {number}", what)
+                break
+    unlogged = sum(max(len(account.steps) - len(logged[partner]), 0) for partner, account in accounts.items())
+    findings.skip("That the newest steps of accounts are unchanged; the log does not name them yet", unlogged)
+
+
+def check_periods(books: Books, accounts: Mapping[str, Account], agreed: Collection[str], findings: Findings) -> None:
+    """Report booked periods that differ from their statements. agreed: the digests that two members have signed."""
+    closings = {
+        (name, each.closing.digest.hex()): each for name, account in accounts.items() for each in account.closed
+    }
+    for entry, period in books.periods().values():
+        where = f"{entry.where}, {period.partner} {format_days(period.days)}"
+        if (closed := closings.get((period.partner, period.digest))) is not None:
+            charges, side = closed.closing.charges().get(period.currency, (0, 0)), accounts[period.partner].own_side
+            due, booked = (charges[side], charges[1 - side]), (period.revenue, period.cost)
+            if (due, closed.closing.days, None) != (booked, period.days, period.superseded_day):
+                expected, actual = (" and ".join(map(format_amount, pair)) for pair in (due, booked))
+                what = f"the revenue, cost or days differ from statement {closed.number}"
+                findings.fail("books", where, what, expected=expected, actual=actual)
+        elif period.superseded_day is not None:
+            continue
+        elif period.digest in agreed:
+            findings.skip("The booked amounts of statements that a partner has signed on a chain", 1)
+        elif period.partner in accounts and not any(step.handover for step in accounts[period.partner].steps):
+            findings.fail("books", where, "the books have a period that no statement has closed")
+        else:
+            findings.skip("Booked periods whose chain or account is not among the files", 1)
+
+
+def check_postings(books: Books, findings: Findings) -> None:
+    """Report repeated entries, payments that do not add up, and reversals of nothing."""
+    known = set[str]()
+    for entry, posting in books.postings():
+        if posting.id in known:
+            findings.fail("books", entry.where, "the entry is repeated", actual=posting.id)
+        if posting.kind == "payment" and abs(posting.amount) != posting.face_amount:
+            expected, actual = (format_amount(abs(units)) for units in (posting.face_amount, posting.amount))
+            findings.fail(
+                "books", entry.where, "the shares of a payment do not add up", expected=expected, actual=actual
+            )
+        known.add(posting.id)
+    for entry, reversal in books.reversals():
+        if reversal.entry_id not in known:
+            findings.fail("books", entry.where, "it reverses an entry that is missing", actual=reversal.entry_id)
+
+
+class Balance(msgspec.Struct, frozen=True):
+    """What a partner owes at the end of the audited period; negative if it is owed."""
+
+    partner: str
+    currency: str
+    statements: str
+    other_entries: str
+    payments: str
+    balance: str
+
+
+def list_balances(books: Books, accounts: Mapping[str, Account], last_day: int) -> list[Balance]:
+    """Return the balances from the periods and entries up to a day, without those that were reversed."""
+    billed = {
+        key: period.revenue - period.cost
+        for key, (_, period) in books.periods().items()
+        if period.superseded_day is None and period.days[1] <= last_day
+    }
+    # The service books a closing only when it next reads the account.
+    for partner, account in accounts.items():
+        for closing in (each.closing for each in account.closed if each.closing.days[1] <= last_day):
+            for currency, charges in closing.charges().items():
+                billed[partner, closing.digest.hex(), currency] = (
+                    charges[account.own_side] - charges[1 - account.own_side]
+                )
+    sums = defaultdict[tuple[str, str], Counter[str]](Counter)
+    for (partner, _, currency), units in billed.items():
+        sums[partner, currency]["statements"] += units
+    reversed_ids = {reversal.entry_id for _, reversal in books.reversals()}
+    for _, posting in books.postings():
+        if posting.day <= last_day and posting.id not in reversed_ids:
+            column = "payments" if posting.kind == "payment" else "other_entries"
+            sums[posting.partner, posting.currency][column] += posting.amount
+    return [
+        Balance(
+            *key,
+            **{column: format_amount(parts[column]) for column in ("statements", "other_entries", "payments")},
+            balance=format_amount(parts.total()),
+        )
+        for key, parts in sorted(sums.items())
+        if key[1] != _NO_CURRENCY
+    ]

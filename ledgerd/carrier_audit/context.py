@@ -1,0 +1,101 @@
+"""What all parts of one audit share, and the report that they fill in."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Literal
+
+import duckdb
+import msgspec
+
+from ledger.errors import StoreDamaged
+from ledgerd.carrier_audit.books import Balance
+from ledgerd.carrier_audit.chains import ChainReader, ChainSummary, FinalTransaction, ShowProgress
+from ledgerd.carrier_audit.checkpoints import Anchoring
+from ledgerd.carrier_audit.evidence import BooksHead, Confirmation, Evidence
+from ledgerd.carrier_audit.figures import AccountFigures, Change, RecordFigures
+from ledgerd.carrier_audit.findings import Check, Findings, Problem
+from ledgerd.carrier_audit.sources import CarrierFiles, ChainFiles, SourceKind
+from ledgerd.carrier_audit.units import Days
+
+
+class Unchecked(msgspec.Struct, frozen=True):
+    """Something that the audit did not check."""
+
+    what: str
+    count: int | None
+
+
+class Report(msgspec.Struct, kw_only=True):
+    """The result of an audit. docs/audit/carrier-audit.md describes the fields."""
+
+    ok: bool = False
+    verdict: Literal["consistent", "failed", "undecided"] = "undecided"
+    carrier: str
+    source: SourceKind
+    period: str
+    problems: list[Problem] = []
+    problem_counts: dict[Check, int] = {}
+    undecided: list[str] = []
+    evidence: list[Confirmation] = []
+    not_checked: list[Unchecked] = []
+    accounts: list[AccountFigures] = []
+    records: list[RecordFigures] = []
+    rows: dict[str, int] = {}
+    counts: dict[str, int] = {}
+    statements: int = 0
+    balances: list[Balance] = []
+    changes: list[Change] = []
+    anchoring: Anchoring | None = None
+    chains: list[ChainSummary] = []
+    books: BooksHead | None = None
+
+
+@dataclass(frozen=True)
+class AuditContext:
+    """One audit.
+
+    Attributes:
+        uses_vault: whether destinations are compared with the rated numbers.
+        jobs: the processes that verify a chain; None for one on each core.
+    """
+
+    files: CarrierFiles
+    period: Days
+    evidence: Evidence
+    uses_vault: bool
+    jobs: int | None
+    show: ShowProgress
+    findings: Findings
+    report: Report
+
+    def read_chain(self, chain: ChainFiles, *users: Callable[[FinalTransaction], None]) -> ChainSummary | None:
+        """Verify a chain, and pass each transaction to some functions; return None if it is invalid."""
+        reader = ChainReader(chain, self.findings, self.show, self.jobs, users, [self.evidence.note_block])
+        if (summary := reader.read()) is not None:
+            self.report.chains.append(summary)
+        return summary
+
+    @contextmanager
+    def reporting_damage(self, check: Check, chain: ChainFiles | None = None) -> Iterator[None]:
+        """Make a file that cannot be read a problem, and continue. chain: whose database may be such a file."""
+        try:
+            yield
+        except StoreDamaged as error:
+            self.findings.fail(check, self.files.name_of(error.where), error.what, actual=error.actual)
+        except FileNotFoundError as error:
+            self.findings.fail(check, self.files.name_of(error.filename), "the file is missing")
+        except duckdb.Error as error:
+            reason = str(error).partition("\n")[0]
+            if (
+                chain is None
+                or isinstance(error, duckdb.OutOfMemoryException)
+                or str(self.files.scratch / "tmp") in reason
+            ):
+                self.findings.withhold_verdict(f"the temporary database failed: {reason}")
+            elif "set lock" in reason:
+                self.findings.withhold_verdict("the service is running. Stop it, or use a backup")
+            else:
+                self.findings.fail(check, self.files.name_of(chain.database), "cannot be read", actual=reason)

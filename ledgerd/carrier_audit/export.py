@@ -1,0 +1,160 @@
+"""Writes what an audit needs to a new directory, without any key and without the vaults.
+
+Only listed files and columns are copied, so that data which a later release adds does not leak into an export.
+
+Source: docs/audit/carrier-audit.md, "Export for an auditor".
+"""
+
+# ruff: noqa: S608 - the SQL is made of constants
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+import duckdb
+import msgspec
+
+from ledger.codec import encode
+from ledger.errors import ConfigError, StoreError
+from ledger.genesis import chain_id_of
+from ledgerd.audit.chain.export import FrameType, export_block, export_finality, make_preamble
+from ledgerd.audit.frames import make_frame
+from ledgerd.backup.books_gap import BOOKS_GAP_FILE
+from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE, SCHEDULE_FILE
+from ledgerd.carrier.own_chains import PARTNER_FILE
+from ledgerd.carrier_audit.accounts import Account
+from ledgerd.carrier_audit.books import EARLIER_BOOKS_FILE
+from ledgerd.carrier_audit.evidence import STAMPS_DIRECTORY
+from ledgerd.carrier_audit.manifests import open_manifests
+from ledgerd.carrier_audit.references import LinkDays, References
+from ledgerd.carrier_audit.sources import (
+    EXPORT_FILE,
+    EXPORT_FORMAT,
+    EXPORTED_CHAIN,
+    EXPORTED_MANIFESTS,
+    CarrierFiles,
+    ChainFiles,
+    ExportInfo,
+    open_source,
+    read_sqlite,
+)
+from ledgerd.carrier_audit.workspace import MEMORY_LIMIT, sql_text
+
+_ACCOUNT_FILES: Final = (
+    "[0-9]" * 8,
+    "statement-",
+    "calls-",
+    "rates-",
+    "records-",
+    "prices-",
+    "erased-calls-",
+    "moved-calls-",
+)
+"""The beginnings of their names."""
+_COLUMNS: Final = {
+    "about": "format, chain_id, member, height, reread_height",
+    "leg": """partner, outcome, tx, index, call_key, number_key, height, start_ms, recorded_ring_ms, recorded_talk_ms,
+        corrected_talk_ms, shift_ms, is_corrected, direction, product, origin, prefix, destination, price, currency,
+        if(facts IS NULL, NULL, struct_pack(facts.mos_milli, facts.energy_mj, facts.co2_ug)) AS facts""",
+    "settled": """partner, outcome, direction, start_ms, talk_ms_ours, talk_ms_theirs, price_ours, price_theirs,
+        currency, record_ours, record_theirs, is_corrected""",
+    "record": "partner, is_ours, place, start_ms, talk_ms, direction, price, currency, standing, is_corrected",
+    "ported": "partner, place, dialled, lrn",
+    "calendar": "partner, agreement, first_day, zone",
+    "applied": "partner, key",
+    "reread": "partner",
+    "closed_day": "partner, day, sums",
+    "dropped_day": "partner, day",
+}
+
+
+def write_export(source: Path, target: Path) -> None:
+    """Export a carrier's directory or backup. The target is removed if that fails. Raises LedgerError, OSError."""
+    if target.exists():
+        raise ConfigError("already exists", where=str(target), hint="Choose a new directory")
+    with open_source(source) as files:
+        if files.kind == "export" or target.resolve().is_relative_to(files.root.resolve()):
+            raise ConfigError("expected a carrier's directory or backup, and a target outside it", where=str(source))
+        target.mkdir(mode=0o700)
+        try:
+            for chain in files.chains:
+                _export_chain(files, chain, target / "chains" / chain.name)
+            for name in (BOOKS_LOG_FILE, BOOKS_HEAD_FILE, BOOKS_GAP_FILE, EARLIER_BOOKS_FILE):
+                if (files.root / name).exists():
+                    shutil.copyfile(files.root / name, target / name)
+            with open_manifests(files) as db:
+                if db is not None:
+                    _copy_manifests(db, target / EXPORTED_MANIFESTS)
+            (target / EXPORT_FILE).write_bytes(msgspec.json.encode(ExportInfo(EXPORT_FORMAT, files.name)))
+        except BaseException:
+            shutil.rmtree(target, ignore_errors=True)
+            raise
+
+
+def _export_chain(files: CarrierFiles, chain: ChainFiles, target: Path) -> None:
+    copy = ChainFiles(target, is_export=True)
+    copy.settlement.mkdir(parents=True)
+    shutil.copyfile(chain.path / "genesis.json", target / "genesis.json")
+    if chain.has_blocks:
+        _write_blocks(chain, target / EXPORTED_CHAIN)
+    links = [LinkDays(partner, number, day) for (partner, number), day in References(chain).days.items()]
+    (copy.settlement / "links").write_bytes(msgspec.json.Encoder().encode_lines(links))
+    for stamp in (chain.settlement / STAMPS_DIRECTORY).glob("*.json"):
+        (copy.settlement / STAMPS_DIRECTORY).mkdir(exist_ok=True)
+        shutil.copyfile(stamp, copy.settlement / STAMPS_DIRECTORY / stamp.name)
+    for partner, folder in chain.account_folders.items():
+        account = Account(folder, chain.secret, carrier=files.name, partner=partner)
+        _export_account(account, target / account.path.relative_to(chain.path))
+    is_former = files.own_chain is not None and chain.single_partner in files.own_chain.account_folders
+    if chain.database.exists() and not is_former:
+        _copy_database(chain.database, copy.database)
+
+
+def _write_blocks(chain: ChainFiles, target: Path) -> None:
+    with closing(chain.open_blocks()) as source, target.open("xb") as file:
+        source.open(chain_id_of(chain.genesis))
+        file.write(make_preamble() + make_frame(FrameType.GENESIS, encode(chain.genesis)))
+        file.write(make_frame(FrameType.HEAD, encode(source.head)))
+        for block in source.blocks():
+            file.writelines(export_block(block))
+        file.writelines(export_finality(source.finality()))
+
+
+def _export_account(account: Account, target: Path) -> None:
+    target.mkdir(parents=True)
+    (target / PARTNER_FILE).write_text(f"{account.partner}\n")
+    for name in (name for beginning in _ACCOUNT_FILES for name in account.names(beginning)):
+        with (target / name).open("xb") as file:
+            account.copy(name, file)
+    if account.has(SCHEDULE_FILE):
+        try:
+            with (
+                read_sqlite(account.path / SCHEDULE_FILE) as db,
+                closing(sqlite3.connect(target / SCHEDULE_FILE)) as copy,
+            ):
+                db.backup(copy)
+        except sqlite3.Error as error:
+            raise StoreError(f"cannot copy the rates: {error}", where=str(account.path / SCHEDULE_FILE)) from None
+
+
+def _copy_database(source: Path, target: Path) -> None:
+    try:
+        with duckdb.connect(target, config={"memory_limit": MEMORY_LIMIT}) as db:
+            db.execute(f"SET enable_progress_bar = false; ATTACH {sql_text(source)} AS book (READ_ONLY)")
+            query = "SELECT table_name FROM duckdb_tables() WHERE database_name = 'book'"
+            for table in sorted(_COLUMNS.keys() & {name for (name,) in db.execute(query).fetchall()}):
+                db.execute(f"CREATE TABLE {table} AS SELECT {_COLUMNS[table]} FROM book.{table}")
+    except duckdb.Error as error:
+        raise StoreError(f"cannot copy the database: {str(error).splitlines()[0]}", where=str(source)) from None
+
+
+def _copy_manifests(db: sqlite3.Connection, target: Path) -> None:
+    with closing(sqlite3.connect(target)) as copy, copy:
+        copy.execute("CREATE TABLE manifest (number INTEGER PRIMARY KEY, time_ms INTEGER NOT NULL, body BLOB NOT NULL)")
+        copy.executemany(
+            "INSERT INTO manifest VALUES (?, ?, ?)", db.execute("SELECT number, time_ms, body FROM manifest")
+        )

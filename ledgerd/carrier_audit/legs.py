@@ -1,0 +1,210 @@
+"""Joins each record with its leg in the table ``call``, and checks that they are equal, apart from logged changes.
+
+In ``call``, ``record`` is what the chain and the vault say, ``change`` the present corrections, ``leg`` what the
+settlement database has, and ``billed`` the call's last row on a statement. The other columns follow from these.
+"""
+
+# ruff: noqa: S608 - the SQL is made of constants
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.carrier_audit.accounts import NOW, Account
+from ledgerd.carrier_audit.destinations import KeptNumber, read_kept_numbers
+from ledgerd.carrier_audit.record_rows import ABSENT, ERASED, FORGED, INCOMING, OUTGOING, PROVEN
+from ledgerd.carrier_audit.records import DUPLICATE_MS
+from ledgerd.carrier_audit.scope import SHIFT_DAYS, Scope, within_sql
+from ledgerd.carrier_audit.workspace import Workspace
+
+LEG_PLACES: Final = "SELECT tx || '/' || index AS place, key_of(partner, place) AS key FROM book.leg"
+
+
+class AccountState(msgspec.Struct, gc=False):
+    """Which calls of an account need not have a leg."""
+
+    partner: str
+    read_height: int
+    """The last block that the settlement database has read, as the account counts it."""
+    keys_from_ms: int
+    """The link keys of earlier days were deleted, so their calls cannot be read again."""
+    was_lost: bool
+    """The account was lost and added again, so its present keys do not open all records with its tag."""
+
+
+class _Day(msgspec.Struct, gc=False):
+    partner: str
+    day: int
+    start_ms: int
+    end_ms: int
+    incoming_currency: str | None
+    outgoing_currency: str | None
+
+
+_LEGS: Final = """CREATE TABLE leg AS
+    SELECT key_of(partner, tx || '/' || index) AS key, partner, outcome, height, start_ms,
+        start_ms + recorded_ring_ms AS answer_ms, recorded_talk_ms,
+        coalesce(corrected_talk_ms, recorded_talk_ms) AS talk_ms, coalesce(shift_ms, 0) AS shift_ms, is_corrected,
+        direction, coalesce(product, '') AS product, origin, prefix, coalesce(destination, '') AS destination,
+        units_of(price) AS units, currency, coalesce(call_key, number_key) AS token, facts IS NOT NULL AS has_facts,
+        coalesce(facts.mos_milli, 0) AS mos_milli, coalesce(facts.energy_mj, 0) AS energy_mj,
+        coalesce(facts.co2_ug, 0) AS co2_ug
+    FROM book.leg WHERE start_ms IS NULL OR start_ms BETWEEN {first_ms} AND {last_ms};
+CREATE TABLE ported AS
+    SELECT key_of(partner, place) AS key, any_value(dialled) AS dialled, any_value(lrn) AS lrn
+    FROM book.ported GROUP BY ALL"""
+
+_PAIRS: Final = f"""
+SELECT key, coalesce(r.partner, l.partner) AS partner, r.key IS NOT NULL AS has_record, l.key IS NOT NULL AS has_leg,
+    r, l, c, k, p, b.billed, b.key IS NOT NULL AS is_listed,
+    coalesce(r.start_ms + coalesce(c.shift_ms, 0), l.start_ms) AS start_ms, coalesce(c.talk_ms, r.talk_ms) AS talk_ms
+FROM (FROM record WHERE partner <> '' AND {{part}}) r
+    FULL JOIN (FROM leg WHERE {{part}}) l USING (key)
+    LEFT JOIN (FROM change WHERE until_step = {NOW} AND {{part}}) c USING (key)
+    LEFT JOIN kept k USING (key)
+    LEFT JOIN ported p USING (key)
+    LEFT JOIN (
+        SELECT key, arg_max(struct_pack(seconds, units, is_incoming), step) AS billed
+        FROM billed WHERE {{part}} GROUP BY key
+    ) b USING (key)"""
+
+_DIFFERENCE: Final = f"""CASE
+    WHEN NOT has_record THEN fault('the leg has no record on the chain that belongs to this account')
+    WHEN r.in_vault = '{FORGED}' THEN fault('the called number in the vault is not the one that the record commits to')
+    WHEN NOT has_leg
+        THEN if(is_read AND NOT (is_dropped OR is_frozen OR was_lost), fault('the record has no leg'), NULL)
+    WHEN NOT is_read THEN fault('the leg is of a block that the database has yet to read, and would be added twice')
+    WHEN coalesce(l.outcome, '') NOT IN ('matched', 'duplicate')
+        THEN difference('invalid outcome', 'matched', l.outcome)
+    WHEN l.start_ms IS DISTINCT FROM start_ms
+        THEN difference('the start differs from the record', time_text(start_ms), time_text(l.start_ms))
+    WHEN l.shift_ms <> coalesce(c.shift_ms, 0)
+        THEN difference('the time shift is not the logged one', duration_text(c.shift_ms), duration_text(l.shift_ms))
+    WHEN l.answer_ms IS DISTINCT FROM r.answer_ms + l.shift_ms THEN difference(
+        'the answer time differs from the record', time_text(r.answer_ms + l.shift_ms), time_text(l.answer_ms))
+    WHEN l.recorded_talk_ms IS DISTINCT FROM r.talk_ms THEN difference(
+        'the duration differs from the record', duration_text(r.talk_ms), duration_text(l.recorded_talk_ms))
+    WHEN l.outcome = 'duplicate' THEN NULL
+    WHEN l.talk_ms IS DISTINCT FROM talk_ms THEN difference(
+        'the billed duration does not follow from the corrections', duration_text(talk_ms), duration_text(l.talk_ms))
+    WHEN coalesce(l.is_corrected, false) <> (c.key IS NOT NULL)
+        THEN difference('the mark of a correction differs from the log', c.key IS NOT NULL, l.is_corrected)
+    WHEN l.height IS DISTINCT FROM due_height THEN difference('the leg names another block', due_height, l.height)
+    WHEN coalesce(l.direction, '') NOT IN ('{INCOMING}', '{OUTGOING}')
+        OR l.direction <> coalesce(c.direction, r.direction)
+        THEN difference('the direction differs from the route', coalesce(c.direction, r.direction), l.direction)
+    WHEN l.product <> r.product THEN difference('the product differs from the route', r.product, l.product)
+    WHEN r.is_renumbered AND c.direction IS NULL AND NOT coalesce(r.is_former, false)
+        THEN fault('the route changes the called number, but no correction is logged')
+    WHEN l.origin <> r.origin
+        THEN difference('the first digits of the caller differ from the record', r.origin, l.origin)
+    WHEN (talk_ms > 0 OR l.units > 0) AND l.currency IS DISTINCT FROM currency
+        THEN difference('the currency differs from the terms', currency, l.currency)
+    WHEN NOT is_answered AND l.units <> 0 THEN difference('an unanswered call has a price', 0, l.units / 10000)
+    WHEN l.has_facts AND l.mos_milli <> coalesce(r.mos_milli, 0)
+        THEN difference('the MOS differs from the record', r.mos_milli / 1000, l.mos_milli / 1000)
+    WHEN l.has_facts AND (l.energy_mj <> coalesce(r.energy_mj, 0) OR l.co2_ug <> coalesce(r.co2_ug, 0))
+        THEN fault('the energy or the CO2e differs from the record')
+    END"""
+
+_CALLS: Final = f"""
+WITH dated AS (
+    SELECT pair.*, was_lost, coalesce(r.is_former OR r.height <= read_height, false) AS is_read,
+        pair.start_ms < keys_from_ms AS is_frozen, dropped.day IS NOT NULL AND NOT has_leg AS is_dropped,
+        utc.day + (pair.start_ms >= utc.end_ms)::INT - (pair.start_ms < utc.start_ms)::INT AS day,
+        if(c.talk_ms IS NULL, r.answer_ms IS NOT NULL, c.talk_ms > 0) AS is_answered,
+        greatest(coalesce(c.shift_height, r.height), c.correction_height) AS due_height,
+        if(has_leg, l.direction = '{INCOMING}', billed.is_incoming) AS is_incoming
+    FROM ({_PAIRS}) pair
+        LEFT JOIN account USING (partner)
+        LEFT JOIN day utc ON utc.partner = pair.partner AND utc.day = pair.start_ms // {DAY_MS}
+        LEFT JOIN (SELECT DISTINCT partner, day FROM book.dropped_day) dropped
+            ON dropped.partner = pair.partner AND dropped.day = pair.start_ms // {DAY_MS}
+    WHERE pair.start_ms IS NULL OR {{is_checked}}
+), priced AS (
+    SELECT dated.*, if(is_incoming, incoming_currency, outgoing_currency) AS currency
+    FROM dated LEFT JOIN (SELECT partner, day, incoming_currency, outgoing_currency FROM day) USING (partner, day)
+)
+SELECT key, partner, has_record, has_leg, is_read, is_frozen, is_dropped, is_listed, is_answered, is_incoming, day,
+    start_ms, talk_ms, due_height, currency, billed, c.from_step AS changed_step, r.height AS recorded_height,
+    r.start_ms AS recorded_start_ms, r.answer_ms AS recorded_answer_ms, r.talk_ms AS recorded_talk_ms,
+    coalesce(r.first_step, 0) AS first_step, r.in_vault, r.origin IS NOT NULL AS is_opened,
+    coalesce(r.direction, if(c.direction IS NULL, l.direction, NULL)) AS first_direction,
+    if(has_leg, l.outcome = 'duplicate', is_dropped AND NOT is_listed AND talk_ms > 0) AS is_duplicate,
+    if(has_leg, l.units, if(is_answered, billed.units, 0)) AS units, l.product, l.prefix, l.destination,
+    coalesce(r.origin, l.origin, 0) AS origin, coalesce(r.call_key, r.number_key, l.token) AS token,
+    k.key IS NOT NULL AS is_kept, coalesce(r.number, k.dialled, p.dialled, l.prefix, '') AS dialled,
+    CASE WHEN r.lrn <> '' OR r.lrn IS NULL AND r.product IS NOT NULL THEN r.lrn
+        ELSE coalesce(k.lrn, p.lrn, r.lrn) END AS lrn,
+    {_DIFFERENCE} AS found
+FROM priced"""
+
+_REPEATED: Final = """SELECT key, any_value(partner) AS partner,
+        difference('the record has several legs', 1, count(*)) AS found
+    FROM leg WHERE {part} GROUP BY key HAVING count(*) > 1"""
+
+# The twin of a duplicate is billed, or is an earlier duplicate itself.
+_FALSE_DUPLICATES: Final = f"""
+SELECT key, partner, fault(if(is_dropped, 'the call was dropped, but no statement has it',
+    'the leg is marked as a duplicate, but no other record is of the same call')) AS found
+FROM call WHERE is_duplicate AND has_record AND key NOT IN (
+    SELECT copy.key
+    FROM (SELECT *, unnest([-1, 0, 1]) + start_ms // {DUPLICATE_MS} AS slot FROM call WHERE is_duplicate) copy
+        JOIN call twin ON twin.partner = copy.partner AND twin.start_ms // {DUPLICATE_MS} = slot
+    WHERE twin.has_record AND abs(twin.start_ms - copy.start_ms) <= {DUPLICATE_MS}
+        AND (copy.is_dropped OR twin.token = copy.token)
+        AND (NOT twin.is_duplicate OR (twin.start_ms, twin.key) < (copy.start_ms, copy.key))
+)"""
+
+_COUNTED: Final = {
+    "Calls that the service has yet to price": "has_record AND NOT is_read AND is_answered",
+    "Calls with a corrected duration, direction or time": "changed_step IS NOT NULL",
+    "Calls whose number was erased": f"is_answered AND (in_vault = '{ERASED}' OR is_kept AND in_vault IS NULL)",
+    "Calls of dropped days, checked against their statements": "is_dropped AND is_answered",
+    "Records that repeat another, and are not billed": "is_duplicate",
+}
+_SKIPPED: Final = {
+    "The destinations of erased calls whose digits were not kept": f"in_vault = '{ERASED}' AND NOT is_kept",
+    "The destinations of calls that the vault lacks": f"in_vault = '{ABSENT}' AND has_leg",
+    "The directions and products of calls without a route": f"in_vault = '{PROVEN}' AND first_direction IS NULL",
+    "The prices of calls whose link keys were deleted": "is_frozen AND is_answered",
+    "Records without a leg in an account that was lost and added again": (
+        "is_read AND NOT (has_leg OR is_dropped OR is_frozen) AND found IS NULL"
+    ),
+    "The Call-IDs of duplicates": "is_duplicate AND NOT is_opened",
+}
+
+
+def check_legs(work: Workspace, accounts: Sequence[Account], states: Sequence[AccountState], scope: Scope) -> None:
+    """Create the table ``call`` from ``record``, ``change`` and ``billed``, and report differences."""
+    read_ms = scope.read_ms(0)
+    work.db.execute(_LEGS.format(first_ms=read_ms.start, last_ms=read_ms.stop - 1))
+    work.load("account", AccountState, states)
+    work.load("kept", KeptNumber, (kept for account in accounts for kept in read_kept_numbers(account)))
+    work.load("day", _Day, _list_days(work, {account.partner: account for account in accounts}))
+    is_checked = within_sql("pair.start_ms", scope.checked)
+    for part in work.parts("record", "leg"):
+        work.fill("call", _CALLS.replace("{part}", part).replace("{is_checked}", is_checked))
+        work.report("legs", _REPEATED.format(part=part))
+    work.report("legs", "SELECT key, partner, found FROM call")
+    work.report("legs", _FALSE_DUPLICATES)
+    for texts, note in ((_COUNTED, work.findings.count), (_SKIPPED, work.findings.skip)):
+        counts = ", ".join(f"count(*) FILTER ({condition})" for condition in texts.values())
+        (numbers,) = work.rows(f"SELECT {counts} FROM call WHERE {within_sql('start_ms', scope.period)}")
+        for text, number in zip(texts, numbers, strict=True):
+            note(text, number)
+
+
+def _list_days(work: Workspace, accounts: Mapping[str, Account]) -> Iterator[_Day]:
+    """Yield the billing days near any record."""
+    near = f"SELECT DISTINCT partner, start_ms // {DAY_MS} AS day FROM record WHERE partner <> ''"
+    reach = SHIFT_DAYS + 1
+    for partner, day in work.rows(f"SELECT DISTINCT partner, day + unnest(range(-{reach}, {reach + 1})) FROM ({near})"):
+        account = accounts[partner]
+        start_ms = account.day_start_ms(day)
+        currencies = (account.currency_at(start_ms, is_incoming=is_incoming) for is_incoming in (True, False))
+        yield _Day(partner, day, start_ms, account.day_start_ms(day + 1), *currencies)

@@ -1,0 +1,78 @@
+"""Prices every answered leg again by the rates that are in force now."""
+
+# ruff: noqa: S608 - the SQL is made of constants
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from itertools import chain, groupby
+from operator import itemgetter
+from typing import Any, Final
+
+from ledgerd.carrier_audit.accounts import Account
+from ledgerd.carrier_audit.chains import ShowProgress
+from ledgerd.carrier_audit.rates import NO_RATE, Tariff, open_schedule
+from ledgerd.carrier_audit.record_rows import INCOMING, OUTGOING
+from ledgerd.carrier_audit.units import format_amount
+from ledgerd.carrier_audit.workspace import FETCHED_ROWS, Workspace
+
+NORTH_AMERICA: Final = "1"
+_IS_PRICED: Final = "has_leg AND is_answered AND NOT (is_duplicate OR is_frozen) AND found IS NULL"
+# Calls to one prefix follow each other, so that its rates are read once.
+_LEGS: Final = f"""SELECT partner, is_incoming, product, key, dialled, lrn, origin,
+        coalesce(recorded_answer_ms, recorded_start_ms) + start_ms - recorded_start_ms, seconds_of(talk_ms),
+        coalesce(prefix, ''), units, destination
+    FROM call WHERE {_IS_PRICED} ORDER BY partner, is_incoming, product, dialled"""
+# After an erasure by an earlier release or by retention, a call keeps the price at which it was billed.
+_WITHOUT_NUMBER: Final = f"""FROM call WHERE {_IS_PRICED} AND units IS NOT NULL AND (dialled = '' OR lrn = '')"""
+_IS_AS_BILLED: Final = "(seconds_of(talk_ms), is_incoming) = (billed.seconds, billed.is_incoming)"
+
+
+def rated_digits(tariff: Tariff, dialled: str, lrn: str | None, answer_ms: int) -> str:
+    """Return the digits that rate a call; empty if they are unknown. lrn: None unless its number is ported."""
+    return lrn if lrn is not None and dialled.startswith(NORTH_AMERICA) and tariff.rates_by_lrn(answer_ms) else dialled
+
+
+def check_prices(work: Workspace, accounts: Mapping[str, Account], show: ShowProgress) -> None:
+    """Report the legs whose price or destination does not follow from the rates. Raises StoreDamaged."""
+    total, done = work.value(f"SELECT count(*) FROM call WHERE {_IS_PRICED}"), 0
+
+    def count(batch: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+        nonlocal done
+        show("prices", done := min(done + FETCHED_ROWS, total), total)
+        return batch
+
+    for partner, legs in groupby(chain.from_iterable(map(count, work.stream(_LEGS))), itemgetter(0)):
+        account = accounts[partner]
+        with open_schedule(account) as schedule:
+            for (is_incoming, product), alike in groupby(legs, itemgetter(1, 2)):
+                tariff = schedule.tariff(account.rate_steps(), INCOMING if is_incoming else OUTGOING, product)
+                _check_tariff(work, tariff, alike)
+    work.report(
+        "prices",
+        f"""SELECT key, partner, CASE
+            WHEN NOT is_listed THEN if(dialled = '', fault('the leg has a price, but no destination'), NULL)
+            WHEN {_IS_AS_BILLED} AND units IS DISTINCT FROM billed.units AND dialled = '' THEN
+                difference('the price of an erased call is not the billed one', billed.units / 10000, units / 10000)
+            END AS found {_WITHOUT_NUMBER}""",
+    )
+    unknown = work.value(f"SELECT count(*) {_WITHOUT_NUMBER} AND (dialled <> '' OR NOT {_IS_AS_BILLED})")
+    work.findings.skip("The prices of calls that were corrected or rated after their numbers were erased", unknown)
+
+
+def _check_tariff(work: Workspace, tariff: Tariff, legs: Iterable[tuple[Any, ...]]) -> None:
+    for partner, _, _, key, dialled, lrn, origin, answer_ms, seconds, prefix, units, destination in legs:
+        digits = dialled if lrn is None else rated_digits(tariff, dialled, lrn, answer_ms)
+        if not (digits or dialled).startswith(prefix):
+            what = "the destination differs from the rated number"
+            work.fail("prices", key, partner, what, expected=digits[: len(prefix)], actual=prefix)
+        elif digits:
+            quote = tariff.quote(digits, dialled=dialled, origin=origin, answer_ms=answer_ms, seconds=seconds)
+            if quote.units != units:
+                what = "the price does not follow from the rates"
+                work.fail(
+                    "prices", key, partner, what, expected=format_amount(quote.units), actual=format_amount(units)
+                )
+            elif quote.destination != destination and quote is not NO_RATE:
+                what = "the destination's name differs from the rate deck"
+                work.fail("prices", key, partner, what, expected=quote.destination, actual=destination)
