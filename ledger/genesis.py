@@ -20,8 +20,10 @@ from ledger.errors import ConfigError, FieldError, LedgerError
 from ledger.readable_json import from_readable, parse_json, to_readable
 from ledger.util.time_units import DAY_MS
 
-VERSION_NEWEST = 3
+VERSION_NEWEST = 4
 """The newest version of the protocol that this program knows; ``ledger.state.protocol_versions`` says what each has."""
+VERSION_SHARED = 3
+"""The version for chains with other carriers. They need no later one, so nodes of release 1.3 can join them."""
 GENESIS_BYTES_MAX = 1024 * 1024
 MEMBERS_MAX = 1_000
 KEYS_MAX = 64

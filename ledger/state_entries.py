@@ -407,6 +407,35 @@ class DailyUsageEntry(Wire, frozen=True):
     """Size of its other transactions."""
 
 
+class LogRange(Wire, frozen=True):
+    """The digest of some items of a log that a member keeps off the chain."""
+
+    restarts: Count
+    """How often the log has failed to continue its previous range."""
+    first: Count
+    last: Count
+    time_ms: TimeMs
+    digest: Bytes32
+
+
+class CarrierCheckpoint(Wire, frozen=True):
+    """Payload of an ``anchor`` transaction."""
+
+    number: Count
+    previous: Bytes32
+    """Digest of the member's previous checkpoint."""
+    books: LogRange
+    batches: LogRange
+
+
+class AnchorEntry(Wire, frozen=True):
+    """What a member has anchored. Key in the state: ``["anchor", member_id]``."""
+
+    latest: CarrierCheckpoint
+    first_books: LogRange
+    """Of its first checkpoint."""
+
+
 ADDED_ENTRIES: Final[Mapping[str, Any]] = MappingProxyType(
     {
         "protocol": ProtocolEntry,
@@ -424,6 +453,7 @@ ADDED_ENTRIES: Final[Mapping[str, Any]] = MappingProxyType(
         "warning": WarningsEntry,
         "allowance": AllowanceEntry,
         "usage": DailyUsageEntry,
+        "anchor": AnchorEntry,
     }
 )
 """The type of each kind of entry that was added after version 1; they are in ``State.added``."""

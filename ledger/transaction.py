@@ -50,6 +50,7 @@ class Kind(IntEnum):
     ANNOUNCING = 16
     POINTS = 17
     WARNING = 18
+    ANCHOR = 19
 
 
 class Envelope(Wire, frozen=True):

@@ -329,7 +329,7 @@ def _remove(state: State, member_id: str) -> State:
     if member_id in state.struck:
         changes["struck", member_id] = None
     changes |= {("delegation", *pair): None for pair in state.delegations if member_id in pair}
-    for kind in ("mailbox", "points", "warning", "wishes", "allowance", "usage"):
+    for kind in ("mailbox", "points", "warning", "wishes", "allowance", "usage", "anchor"):
         changes |= {(kind, name): None for name in state.entries_of(kind) if name == member_id}
     for kind in ("agreement", "statement", "dispute"):
         changes |= {(kind, *pair): None for pair in state.entries_of(kind) if member_id in pair}

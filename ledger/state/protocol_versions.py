@@ -34,6 +34,7 @@ from ledger.state.agreements import (
     check_mailbox,
     without_contents,
 )
+from ledger.state.anchors import ANCHORS_SINCE, apply_checkpoint, check_checkpoint
 from ledger.state.decision import SignedDecision, apply_signed_decision, check_signed_decision
 from ledger.state.disputes import DisputeStep, apply_step, check_step
 from ledger.state.erasures import ErasureNotes, apply_erasures, check_erasures
@@ -54,7 +55,7 @@ from ledger.state.numbering import (
 )
 from ledger.state.state import State
 from ledger.state.statements import StatementDigest, apply_statement, check_statement
-from ledger.state_entries import Proposal, ProposalAction
+from ledger.state_entries import CarrierCheckpoint, Proposal, ProposalAction
 from ledger.texts import Command, Text
 from ledger.transaction import Kind
 
@@ -97,6 +98,7 @@ ADDED_KINDS: Final[Mapping[Kind, AddedKind]] = MappingProxyType(
         Kind.POINTS: AddedKind(2, InterconnectionChange, Role.GOVERN, check_interconnection, apply_interconnection),
         # Programs warn, as soon as they see an attack.
         Kind.WARNING: AddedKind(2, WarningChange, Role.SUBMIT, None, apply_warning),
+        Kind.ANCHOR: AddedKind(ANCHORS_SINCE, CarrierCheckpoint, Role.SUBMIT, check_checkpoint, apply_checkpoint),
     }
 )
 """Every kind of transaction that was added after version 1."""

@@ -5,11 +5,16 @@ Source: docs/operate/upkeep.md, "After a restore".
 
 from __future__ import annotations
 
+from typing import Final
+
 from ledger.storage.durable_files import store_error_of, sync_directory
 from ledgerd.backup.books_gap import BOOKS_GAP_FILE, BooksGap, read_books_gap
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.directory import Carrier
 from ledgerd.runtime.spool_gap import GAP_FILE, read_gap
+
+CONFIRMATION: Final = "Confirmed that the books are complete"
+"""Begins the entry in the log. Carrier checkpoints rely on these words."""
 
 
 def confirm_books(carrier: Carrier) -> BooksGap | None:
@@ -17,7 +22,7 @@ def confirm_books(carrier: Carrier) -> BooksGap | None:
     gap = read_books_gap(carrier.path)
     if gap is None:
         return None
-    record_activity(carrier, "books", f"Confirmed that the books are complete {gap.interval}")
+    record_activity(carrier, "books", f"{CONFIRMATION} {gap.interval}")
     try:
         # CDRs that were lost with a damaged file are of another interval.
         if (cdrs := read_gap(carrier.spool)) is not None and not (cdrs.lost_file or gap.is_of_trunks):

@@ -1,7 +1,8 @@
 """The file ``books.log``: everything that was entered in the carrier's books, in order, and who entered it.
 
 Each line is one commit: a hash, a space, and a JSON list of entries. The hash covers the previous line's hash and the
-list. ``books.head`` repeats the last hash, which reveals a log that has lost its end.
+list. ``books.head`` repeats the last hash, which reveals a log that has lost its end. A keyed seal in each list
+shows that ledgerd wrote the line.
 
 Source: docs/settle/books.md, "Storage".
 """
@@ -9,6 +10,7 @@ Source: docs/settle/books.md, "Storage".
 from __future__ import annotations
 
 import fcntl
+import hmac
 import os
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -25,10 +27,14 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory, write_all
 from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
+from ledgerd.runtime.keyfile import read_secret
+from ledgerd.vault.key_files import derive_key
 
 EntryKind = Literal["record", "period", "conversion", "step", "loss", "activity"]
 T = TypeVar("T")
 _RESTORE_HINT: Final = f"Restore {BOOKS_LOG_FILE} and {BOOKS_HEAD_FILE} from the same backup"
+_SEALED: Final = b'[{"seal":"'
+_SEALED_BYTES: Final = len(_SEALED) + 64 + len('",')
 
 
 class LogEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -88,6 +94,11 @@ def _next_hash(hashes: Sequence[bytes], body: bytes) -> bytes:
     return sha256(previous + body).hexdigest().encode()
 
 
+def _with_seal(key: bytes, previous_hash: bytes, body: bytes) -> bytes:
+    seal = hmac.new(key, previous_hash + body, "sha256").hexdigest().encode()
+    return _SEALED + seal + b'",' + body.removeprefix(b"[{")
+
+
 def _parse(text: bytes, head: bytes | None, known: LogContents) -> LogContents:
     """Verify the log. known: earlier contents, which are not parsed again if the text still begins with them."""
     if not text.startswith(known.text):
@@ -116,7 +127,7 @@ def _parse(text: bytes, head: bytes | None, known: LogContents) -> LogContents:
 
 
 class BooksLog:
-    """Reads and extends the log. Any thread can use it, and so can several processes. Methods raise StoreError."""
+    """Reads and extends the log. Any thread can use it, and so can several processes. Methods raise LedgerError."""
 
     def __init__(self, home: Path) -> None:
         self.path, self._head = home / BOOKS_LOG_FILE, home / BOOKS_HEAD_FILE
@@ -163,7 +174,22 @@ class BooksLog:
         except OSError as error:
             raise store_error_of(error, self.path) from None
 
+    def check_seals(self, contents: LogContents, after: int) -> dict[int, bool | None]:
+        """Return by number whether each line after some has a valid seal; None if it has none. Raises ConfigError."""
+        hashes, key, seals = contents.hashes, self._read_key(), dict[int, bool | None]()
+        count = max(len(hashes) - after, 0)
+        for index, line in enumerate(contents.text.rsplit(b"\n", count + 1)[-count - 1 : -1], after):
+            body, previous_hash = line.partition(b" ")[2], hashes[index - 1] if index else b""
+            is_valid = hmac.compare_digest(body, _with_seal(key, previous_hash, b"[{" + body[_SEALED_BYTES:]))
+            seals[index + 1] = is_valid if body.startswith(_SEALED) else None
+        return seals
+
+    def _read_key(self) -> bytes:
+        return derive_key(read_secret(self.path.with_name("secret")), "books")
+
     def _write(self, handle: int, contents: LogContents, body: bytes) -> None:
+        if self.path.with_name("secret").exists():
+            body = _with_seal(self._read_key(), contents.hashes[-1] if contents.hashes else b"", body)
         line_hash, size = _next_hash(contents.hashes, body), len(contents.text)
         try:
             # A crash may have left an unfinished line.

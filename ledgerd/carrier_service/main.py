@@ -24,6 +24,7 @@ from ledgerd.carrier.last_run import check_clock, keep_noting_run
 from ledgerd.carrier.location import is_standby, is_worker
 from ledgerd.carrier_service.access.auth_proxy import HEADER_BYTES_MAX
 from ledgerd.carrier_service.alarms.routes import ALARMS
+from ledgerd.carrier_service.books.anchoring import anchoring
 from ledgerd.carrier_service.chain_settings import node_options, settlement_options
 from ledgerd.carrier_service.extensions import peer_routes
 from ledgerd.carrier_service.gateway import make_gateway
@@ -187,4 +188,5 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
         await stack.enter_async_context(sending_notifications(service, gateway[MONEY], gateway[ALARMS]))
         await stack.enter_async_context(gateway[OVERVIEW].refreshing())
         await stack.enter_async_context(completing_moves(service))
+        await stack.enter_async_context(anchoring(service))
         yield service

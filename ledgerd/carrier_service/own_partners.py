@@ -18,6 +18,8 @@ import msgspec
 
 from ledger.codec import MemberId
 from ledger.errors import ConfigError
+from ledger.genesis import VERSION_SHARED
+from ledger.state.anchors import ANCHORS_SINCE
 from ledger.storage.durable_files import sync_directory
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
@@ -88,7 +90,8 @@ def found_own_chain(carrier: Carrier, name: str, keys: ChainKeys, settlement: Pa
     founder = Founder(
         carrier.name, 100, keys.node.public_key, keys.submit.public_key, carrier.read_govern_public_key(), ""
     )
-    genesis = make_genesis(name[:32], [founder], genesis_time_ms=now_ms(), parameters=PARAMETERS)
+    version = ANCHORS_SINCE if name == carrier.own_chain.name else VERSION_SHARED
+    genesis = make_genesis(name[:32], [founder], genesis_time_ms=now_ms(), parameters=PARAMETERS, version=version)
     return carrier.add_chain(name, genesis, keys, ChainSettings(), settlement)
 
 

@@ -29,6 +29,7 @@ from ledgerd.carrier.move_gate import MoveGate
 from ledgerd.carrier.own_chains import (
     OWN_SUFFIX,
 )
+from ledgerd.carrier.service_status import ServiceTask
 from ledgerd.carrier.trunks_file import check_for_older_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.chain_settings import read_platform, read_routing
@@ -91,6 +92,7 @@ class CarrierService:
         self.disk: DiskMonitor | None = None
         self.outbox: MailOutbox | None = None
         self._mail_server = read_mail_server(carrier)
+        self.anchor_task: ServiceTask | None = None
         self.dead_calls = DeadCallFinder()
         self.routes_changed = asyncio.Event()
         self.local_api = LocalApi("service", ["transactions", "private", "settle"])

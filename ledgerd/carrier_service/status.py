@@ -141,6 +141,8 @@ def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
     for chain, reason in sorted(service.former.failures.items()):
         text = f"The account on {chain} could not be moved to the carrier's chain: {reason}"
         tasks.append(ServiceTask("upgrade", text, "Its calls are still billed. The move is retried every ten minutes."))
+    if service.anchor_task is not None:
+        tasks.append(service.anchor_task)
     return tasks
 
 

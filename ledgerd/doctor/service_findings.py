@@ -109,6 +109,10 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
             yield warn("token", "service", task.text, task.remedy.removesuffix("."))
         elif task.kind == "upgrade":
             yield warn("chain", "service", task.text, task.remedy.removesuffix("."))
+        elif task.kind == "anchor":
+            yield warn("chain", "service", task.text, "Run ledgerctl books anchor")
+        elif task.kind in {"books", "stamp"}:
+            yield (bad if task.kind == "books" else warn)("books", "service", task.text, task.remedy.removesuffix("."))
     for partner in status.without_trunks:
         todo = (
             f"Assign one on the service's web page, or with ledgerctl trunks assign {partner} TRUNK. If you had "

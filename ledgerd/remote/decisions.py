@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError, LedgerError
-from ledger.genesis import VERSION_NEWEST, Parameters, RuleSetPin
+from ledger.genesis import VERSION_NEWEST, VERSION_SHARED, Parameters, RuleSetPin
 from ledger.readable_json import from_readable
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.state.decision import Decision, KeySignature, check_decision, decision_id_of, withdrawal_digest
@@ -38,7 +38,7 @@ class RuleChangeRequest(NamedTuple):
     """The change of rules that a member requests."""
 
     version: int
-    """Version of the protocol; 0: the newest that this program knows."""
+    """Version of the protocol; 0: the newest that a shared chain needs."""
     rules: str
     """``keep``: the chain keeps its rule set; ``newest``: it gets the newest one that this program knows."""
     parameters: tuple[str, ...]
@@ -70,7 +70,7 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     if changed.carbon_basis != parameters.carbon_basis and request.rules != "newest":
         what = "changing the carbon basis requires rules with matching emission factors"
         raise ConfigError(what, where="--set carbon_basis", hint="Add --rules newest")
-    version = request.version or max(VERSION_NEWEST, protocol["version"], 2)
+    version = request.version or max(VERSION_SHARED, protocol["version"])
     pin = default_rule_set_pin(changed.carbon_basis, version) if request.rules == "newest" else None
     if pin == from_readable(state["rules"], RuleSetPin):
         pin = None

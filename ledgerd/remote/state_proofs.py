@@ -95,6 +95,7 @@ PARTS: Final = {
     "warning": 1,
     "allowance": 1,
     "usage": 1,
+    "anchor": 1,
 }
 """For each kind of entry, how many parts follow the kind in its key: 2 for ``delegation/PART/PART``."""
 BYTES_PARTS: Final = {"key": 20, "proposal": 32, "counted": 4, "spent": 8}

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from ledger.crypto import PrivateKey
-from ledger.genesis import VERSION_NEWEST, Role, genesis_to_json
+from ledger.genesis import VERSION_SHARED, Role, genesis_to_json
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.state.decision import Decision, KeySignature, decision_id_of
 from ledger.state.state import State
@@ -103,12 +103,12 @@ def newest_version_decision(home: Path, state: State, chain_id: bytes) -> list[D
     The list is empty if the chain is up to date, or if ``home`` lacks the key that may decide for this chain.
     """
     path = home / "dev" / "govern.pem"
-    if state.protocol.version >= VERSION_NEWEST or not path.exists():
+    if state.protocol.version >= VERSION_SHARED or not path.exists():
         return []
     key, epoch = read_key(path, is_dev=True), state.epoch.epoch
     if state.key_with_role(key.key_id, Role.GOVERN) is None:
         return []
-    rules = default_rule_set_pin(state.parameters.carbon_basis, VERSION_NEWEST)
-    decision = Decision(state.protocol.decisions + 1, VERSION_NEWEST, None, rules, epoch, epoch + DECISION_EPOCHS)
+    rules = default_rule_set_pin(state.parameters.carbon_basis, VERSION_SHARED)
+    decision = Decision(state.protocol.decisions + 1, VERSION_SHARED, None, rules, epoch, epoch + DECISION_EPOCHS)
     consent = KeySignature(key.key_id, key.sign(decision_id_of(chain_id, decision)))
     return [DecisionConsents(decision, [consent], [], 1)]

@@ -15,7 +15,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import (
     GENESIS_BYTES_MAX,
     PRODUCERS_MAX,
-    VERSION_NEWEST,
+    VERSION_SHARED,
     Candidate,
     Delegation,
     Genesis,
@@ -71,17 +71,18 @@ def make_genesis(
     *,
     genesis_time_ms: int,
     parameters: Parameters = DEFAULT_PARAMETERS,
+    version: int = VERSION_SHARED,
 ) -> Genesis:
     """Return the validated genesis of a new chain. Raises ConfigError naming the invalid value."""
     ordered = sorted(founders, key=lambda founder: founder.member_id)
     genesis = Genesis(
-        VERSION_NEWEST,
+        version,
         name,
         genesis_time_ms,
         parameters,
         [_make_member(founder) for founder in ordered],
         [Delegation(f.member_id, f.member_id, f.weight) for f in ordered if f.stands],
-        default_rule_set_pin(parameters.carbon_basis, VERSION_NEWEST),
+        default_rule_set_pin(parameters.carbon_basis, version),
     )
     try:
         # Decode it again, to check types and limits as every node does when it reads the file.

@@ -229,6 +229,7 @@ GOVERNING = (
     "agreements.json",
     "disputes.json",
     "numbers.json",
+    "anchors.json",
     "allowances.json",
 )
 

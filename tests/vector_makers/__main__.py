@@ -20,6 +20,7 @@ from tests.p2p.message_vectors import message_vectors
 from tests.vector_makers import (
     agreement_vectors,
     allowance_vectors,
+    anchor_vectors,
     call_vectors,
     governance_vectors,
     horizon_vectors,
@@ -37,6 +38,7 @@ FILES: dict[str, Callable[[], dict[str, Any]]] = {
     **agreement_vectors.MAKERS,
     **allowance_vectors.MAKERS,
     **number_vectors.MAKERS,
+    **anchor_vectors.MAKERS,
     **call_vectors.MAKERS,
     **horizon_vectors.MAKERS,
     **receipt_vectors.MAKERS,

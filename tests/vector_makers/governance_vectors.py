@@ -35,7 +35,7 @@ from ledger.state.numbering import AnnouncingChange, Grant, InterconnectionChang
 from ledger.state.protocol_versions import TransactionContext, apply_non_record_payload, read_payload
 from ledger.state.state import State, state_changes, state_path
 from ledger.state.statements import StatementDigest
-from ledger.state_entries import Proposal, ProposalAction, RuleEffect, WrittenRule
+from ledger.state_entries import CarrierCheckpoint, Proposal, ProposalAction, RuleEffect, WrittenRule
 from ledger.transaction import Kind, make_transaction, tx_id_of
 from ledger.util.time_units import DAY_MS
 from tests.vector_makers.ledger_vectors import GENESIS_MS, NODE_KEYS, SUBMIT_KEY, sample_genesis
@@ -67,6 +67,7 @@ KINDS = {
     AnnouncingChange: Kind.ANNOUNCING,
     InterconnectionChange: Kind.POINTS,
     WarningChange: Kind.WARNING,
+    CarrierCheckpoint: Kind.ANCHOR,
 }
 AnyPayload = (
     Payload
@@ -81,6 +82,7 @@ AnyPayload = (
     | AnnouncingChange
     | InterconnectionChange
     | WarningChange
+    | CarrierCheckpoint
 )
 
 

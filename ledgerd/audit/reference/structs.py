@@ -149,6 +149,9 @@ WARNED = Struct("WarnedPrefix", prefix=PREFIX, reason=WARNING_REASON, until_ms=T
 WARNINGS_ENTRY = Struct("WarningsEntry", warnings=Array(WARNED, 1, 64))
 ALLOWANCE_ENTRY = Struct("AllowanceEntry", megabytes=Number(10, 10**9))
 USAGE_ENTRY = Struct("DailyUsageEntry", day=Number(0, 47_481), record_bytes=COUNT, other_bytes=COUNT)
+LOG_RANGE = Struct("LogRange", restarts=COUNT, first=COUNT, last=COUNT, time_ms=TIME_MS, digest=BYTES32)
+CARRIER_CHECKPOINT = Struct("CarrierCheckpoint", number=COUNT, previous=BYTES32, books=LOG_RANGE, batches=LOG_RANGE)
+ANCHOR_ENTRY = Struct("AnchorEntry", latest=CARRIER_CHECKPOINT, first_books=LOG_RANGE)
 
 # -- records -------------------------------------------------------------------------------------------------------
 
@@ -305,7 +308,7 @@ ENVELOPE = Struct(
     kind=Choice(
         1,
         "records key candidate delegate propose approve evidence amend erasure agreement letter mailbox "
-        "statement dispute grant announcing points warning",
+        "statement dispute grant announcing points warning anchor",
     ),
     member_id=MEMBER_ID,
     key_id=BYTES20,
@@ -451,6 +454,7 @@ PAYLOADS = {
     16: Struct("Announcing", prefixes=PREFIXES, announces_all=Number(0, 1)),
     17: Struct("PointsOf", points=POINTS),
     18: Struct("WarningChange", prefix=PREFIX, reason=WARNING_REASON, until_ms=Maybe(TIME_MS)),
+    19: CARRIER_CHECKPOINT,
 }
 """The type of the payload by kind of transaction, for transactions without records."""
 

@@ -21,6 +21,7 @@ from ledgerd.audit.reference.agreements import (
     check_settlement_fields,
     messages_fit_in_block,
 )
+from ledgerd.audit.reference.anchors import ANCHOR, apply_anchor, check_ranges
 from ledgerd.audit.reference.daily_counts import Allowances, add_counted_records, drop_old_days, earliest_setup_minute
 from ledgerd.audit.reference.decisions import AMEND, apply_amendment, check_amendment
 from ledgerd.audit.reference.hashes import is_signature_valid, key_id_of, load_key, merkle_root, tagged_hash, vote_hash
@@ -63,14 +64,14 @@ class CheckedTransaction(NamedTuple):
 
 def signing_role_of(kind: int) -> int:
     """Return the role of the keys that may sign a kind of transaction."""
-    if kind in {1, ERASURE, LETTER, STATEMENT, DISPUTE, WARNING}:
+    if kind in {1, ERASURE, LETTER, STATEMENT, DISPUTE, WARNING, ANCHOR}:
         return SUBMIT
     return NODE if kind in {7, AMEND} else GOVERN
 
 
 def is_kind_allowed(kind: int, version: int) -> bool:
     """Return whether a kind of transaction is allowed on a chain with this protocol version."""
-    return kind in {1, *PAYLOADS} and (version >= 2 or kind <= AMEND)
+    return kind in {1, *PAYLOADS} and version >= (4 if kind == ANCHOR else 2 if kind > AMEND else 1)
 
 
 def check_transaction(data: bytes, state: State, chain_id: bytes, check_record: CheckRecord) -> CheckedTransaction:
@@ -228,6 +229,8 @@ def read_payload(kind: int, items: list[bytes], chain_id: bytes, version: int = 
         check_settlement_fields(kind, payload)
     elif kind in {GRANT, ANNOUNCING, POINTS}:
         check_prefix_order(kind, payload)
+    elif kind == ANCHOR:
+        check_ranges(payload)
     return payload
 
 
@@ -292,6 +295,8 @@ def apply_transaction(state: State, tx: CheckedTransaction, height: int, time_ms
         apply_dispute_step(state, tx.envelope, tx.tx_id, payload, time_ms)
     elif kind in {GRANT, ANNOUNCING, POINTS, WARNING}:
         apply_numbers(state, tx.envelope, payload, time_ms)
+    elif kind == ANCHOR:
+        apply_anchor(state, tx.envelope.member_id, payload)
     else:
         apply_governance(state, tx.envelope, tx.tx_id, payload, height, time_ms)
 

@@ -9,6 +9,7 @@ Source: docs/operate/carrier-chain.md, "What is stored".
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import threading
 from collections.abc import Iterator
@@ -40,10 +41,14 @@ from ledgerd.carrier.books_log import LogContents, LogEntry, make_entry
 from ledgerd.carrier.own_chains import JOURNAL_DIRECTORY, MOVED_FILE, PARTNER_FILE, Standing
 from ledgerd.rating.schedule.database import damaged
 from ledgerd.rating.schedule.store import ScheduleStore
+from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.reference_secrets import replace_private_file
 
 _RESTORE_HINT: Final = "Restore the directory from a backup"
+_UPLOAD: Final = "upload-"
+_CLOSED_FILES: Final = "statement", "calls", "rates", "records", "prices"
+_CALL_FILES: Final = re.compile(r"erased-calls-[0-9a-f]{16}|moved-calls-[0-9]+")
 
 
 class Handover(msgspec.Struct, frozen=True):
@@ -99,6 +104,8 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """The hash of the step before it; empty in the first, and in those that are older than the log."""
     rates_sha256: str = ""
     """With ``rate_steps``, the hash of these steps."""
+    digests: dict[str, str] | None = None
+    """The SHA-256 of each upload and file that no earlier step names; None in the steps of earlier releases."""
     messages: list[bytes] = []
     """With ``closed``, what releases 1.2.0 and 1.3 wrote instead of terms, corrections and closings."""
     closed: StatementDigest | None = None
@@ -122,7 +129,7 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
             "move": self.move,
             "settings": self.listing,
         }
-        what = " and ".join(name for name, part in parts.items() if part)
+        what = " and ".join(name for name, part in parts.items() if part) or "digests"
         step = LoggedStep(number, digest, what, statement=self.closing.digest.hex() if self.closing else "")
         return make_entry("step", step, actor=self.actor, time_ms=self.time_ms, partner=partner)
 
@@ -135,7 +142,7 @@ class OwnJournal:
         self.path = folder / JOURNAL_DIRECTORY
         self._cipher = AESGCM(derive_key(member_secret, "own-records"))
         self._log, self._partner = log_of_account(folder), folder.name
-        self._rates = ScheduleStore(self.path / SCHEDULE_FILE)
+        self.rates = ScheduleStore(self.path / SCHEDULE_FILE, derive_key(member_secret, "rate-steps"))
         self._steps: tuple[list[JournalEntry], list[str]] = [], []
         """The steps that have been read, and their hashes."""
         self._unreadable_file = ""
@@ -180,16 +187,70 @@ class OwnJournal:
     def append(self, entry: JournalEntry) -> None:
         """Add a step durably. Raises LedgerError."""
         with self.changing():
-            _, hashes = self._read_steps()
+            entries, hashes = self._read_steps()
+            try:
+                digests = self._hash_new_uploads(entry) | self._hash_new_files([*entries, entry])
+            except StoreDamaged:
+                if entry.rate_steps:
+                    raise
+                # The rates of an earlier release are named once they have been restored.
+                digests = None
             linked = msgspec.structs.replace(
                 entry,
                 actor=entry.actor or present_actor(),
                 previous=hashes[-1] if hashes else "",
-                rates_sha256=self._rates.hash_steps(entry.rate_steps) if entry.rate_steps else "",
+                rates_sha256=self.rates.hash_steps(entry.rate_steps) if entry.rate_steps else "",
+                digests=digests,
             )
             # The step counts from here on. After a crash, the service enters it in the log when it starts.
             self.write_file(f"{len(hashes) + 1:08}", msgspec.msgpack.encode(linked))
             self.enter_in_log()
+
+    def name_earlier_data(self) -> None:
+        """Add a step with the digests of what an earlier release has stored, if there is none. Raises LedgerError."""
+        if self.entries() and not self._has_digests:
+            # Raises for a damaged schedule, so that no step is added in vain.
+            self.rates.hash_uploads(())
+            self.name_new_files()
+
+    def name_new_files(self) -> None:
+        """Add a step that has only digests. Raises LedgerError."""
+        with self.changing():
+            self.append(JournalEntry(now_ms(), self.next_height()))
+
+    @property
+    def _has_digests(self) -> bool:
+        return any(entry.digests is not None for entry in self.entries()[-1:])
+
+    @property
+    def _digests(self) -> dict[str, str]:
+        return {name: digest for entry in self.entries() for name, digest in (entry.digests or {}).items()}
+
+    def _hash_new_uploads(self, entry: JournalEntry) -> dict[str, str]:
+        counted, hashes = self.rate_steps, dict[int, str]()
+        if self._has_digests and entry.rate_steps:
+            sealed = self.rates.read_sealed(counted)[: entry.rate_steps - counted]
+            hashes = {number: digest for number, digest in sealed if digest}
+        elif not self._has_digests and (count := entry.rate_steps or counted):
+            numbers, named = {step.number for step in self.rates.read().steps[:count]}, self._digests
+            hashes = self.rates.hash_uploads([number for number in numbers if f"{_UPLOAD}{number}" not in named])
+        return {f"{_UPLOAD}{number}": digest for number, digest in sorted(hashes.items())}
+
+    def _hash_new_files(self, entries: list[JournalEntry]) -> dict[str, str]:
+        closed = {f"{kind}-{each.closing.digest.hex()}" for each in entries if each.closing for kind in _CLOSED_FILES}
+        digests = {}
+        for name in sorted(self._list_files() - self._digests.keys()):
+            if name in closed or _CALL_FILES.fullmatch(name):
+                # A damaged file is named once it has been restored.
+                with suppress(StoreDamaged):
+                    digests[name] = sha256(self.read_file(name)).hexdigest()
+        return digests
+
+    def _list_files(self) -> set[str]:
+        try:
+            return set(os.listdir(self.path))  # noqa: PTH208
+        except OSError as error:
+            raise store_error_of(error, self.path) from None
 
     def enter_in_log(self) -> None:
         """Enter the steps that the log of the books lacks. A failure is reported by ``check_for_closing``."""
@@ -200,23 +261,42 @@ class OwnJournal:
         """Read all steps again. Raises StoreError unless they and the rates are those that were entered."""
         self._read_checked([], [])
         self.check_rates()
+        self._check_digests()
+
+    def _check_digests(self) -> None:
+        """Raise StoreError unless the uploads are as the steps name them, and the files exist. These are encrypted."""
+        digests = self._digests
+        uploads = {
+            int(name.removeprefix(_UPLOAD)): digests.pop(name) for name in [*digests] if name.startswith(_UPLOAD)
+        }
+        if missing := digests.keys() - self._list_files():
+            self.read_file(min(missing))
+        stored = self.rates.hash_uploads(uploads) if uploads else {}
+        if changed := [number for number in uploads if stored[number] != uploads[number]]:
+            what = f"the rates of upload {min(changed)} for {self._partner} were changed outside ledgerd"
+            hint = f"Restore the account's {SCHEDULE_FILE} from a backup with all its uploads, or else its directory"
+            raise StoreDamaged(what, where=str(self.rates.path), hint=hint)
 
     def check_rates(self) -> None:
-        """Raise StoreError unless the rate schedule begins with the uploads that count."""
+        """Raise StoreError unless the rate schedule begins with the uploads that count, and any others are sealed."""
         latest = next((entry for entry in reversed(self.entries()) if entry.rates_sha256), None)
-        if latest is not None and self._rates.hash_steps(latest.rate_steps) != latest.rates_sha256:
-            raise damaged(self._rates.path)
+        if latest is not None and self.rates.hash_steps(latest.rate_steps) != latest.rates_sha256:
+            raise damaged(self.rates.path)
+        if self._has_digests and self.has_schedule:
+            self.rates.read_sealed(self.rate_steps)
 
     def check_for_closing(self) -> None:
         """Raise StoreError unless the log of the books is intact, and has exactly the steps of this account."""
         self.verify_with_log()
+        self._check_digests()
         self._enter_in_log()
 
     def verify_with_log(self) -> None:
         """Raise StoreError unless the log of the books and this account are intact. This changes no file."""
         if self._log is not None:
             check_no_account_is_lost(self._log.verify(), settlement=self.path.parents[2])
-        self.verify()
+        self._read_checked([], [])
+        self.check_rates()
 
     def find_lost_steps(self) -> list[LogEntry]:
         """Return the steps in the log from the first that the account lacks. Raises StoreError if a file is damaged."""
@@ -258,10 +338,7 @@ class OwnJournal:
 
     def _read_files(self, entries: list[JournalEntry], hashes: list[str]) -> tuple[list[JournalEntry], list[str]]:
         """Return the given steps and hashes, followed by those of all later files."""
-        try:
-            count = max((int(name) for name in os.listdir(self.path) if name.isdecimal()), default=0)  # noqa: PTH208
-        except OSError as error:
-            raise store_error_of(error, self.path) from None
+        count = max((int(name) for name in self._list_files() if name.isdecimal()), default=0)
         entries, hashes = list(entries), list(hashes)
         for number in range(len(entries) + 1, count + 1):
             data = self.read_file(name := f"{number:08}")

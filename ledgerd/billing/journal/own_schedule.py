@@ -13,12 +13,11 @@ from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from ledgerd.backup.installation import SCHEDULE_FILE
 from ledgerd.billing.journal.earlier_decks import copy_decks_to_schedule
 from ledgerd.billing.journal.own_journal import JournalEntry, OwnJournal
 from ledgerd.rating.schedule.database import damaged
 from ledgerd.rating.schedule.rates import Upload
-from ledgerd.rating.schedule.store import Schedule, ScheduleStore
+from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
 
 
@@ -27,7 +26,7 @@ class OwnSchedule:
 
     def __init__(self, journal: OwnJournal, own: str, partner: str) -> None:
         self.journal, self.own, self.partner = journal, own, partner
-        self.store = ScheduleStore(journal.path / SCHEDULE_FILE)
+        self.store = journal.rates
         self._schedule = Schedule(self.store.path)
         self._stored: tuple[object, int] = None, 0
         self._last_read: tuple[object, Sequence[Upload]] = None, ()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import secrets
 from collections import defaultdict
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -66,6 +67,9 @@ def keep_numbers(
     for partner, kept in by_partner.items():
         if (account := accounts.find(partner)) is not None:
             account.journal.write_file(FILE_PREFIX + secrets.token_hex(8), msgspec.msgpack.encode(kept))
+            # Nothing may stop an erasure. The account's next step names the file in any case.
+            with suppress(StoreError):
+                account.journal.name_new_files()
 
 
 def read_recorded_times(tables: DatabaseReader, places: Collection[str]) -> set[tuple[int, int]]:

@@ -15,6 +15,7 @@ from ledgerd.billing.accounts.views import Account, Gap, Obstacle
 from ledgerd.billing.formats.account_parts import StatementDetails, clean_actor
 from ledgerd.billing.formats.comments import normalize_comment
 from ledgerd.billing.formats.statement import StatementWithSecret, statement_digest
+from ledgerd.billing.journal.logged_steps import log_of_account
 from ledgerd.billing.journal.own_accounts import OwnAccount
 from ledgerd.billing.journal.own_journal import JournalEntry
 from ledgerd.billing.journal.own_steps import Closing
@@ -26,6 +27,7 @@ from ledgerd.billing.statements.closed_files import store_closed_files
 from ledgerd.billing.statements.statement_history import ClosingHistory
 from ledgerd.billing.statements.unshifted_calls import find_unshifted
 from ledgerd.billing.terms.own_account_terms import read_account_terms, read_own_corrections
+from ledgerd.carrier.checkpoints import BooksBehind, BooksChanged, next_books_range, read_anchor
 from ledgerd.carrier.reconciliation import OpenItem
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
@@ -71,8 +73,15 @@ class OwnAccountState(AccountState):
         """Yield an obstacle if the journal, the rates or the log of the books are damaged."""
         try:
             self._journal.verify_with_log()
+            self._check_anchored_books()
+        except (BooksChanged, BooksBehind) as error:
+            yield Obstacle("damaged", error.what, error.hint)
         except StoreDamaged as error:
             yield Obstacle("damaged", error.what, "Run the doctor to find the file, and restore it from a backup")
+
+    def _check_anchored_books(self) -> None:
+        if (log := log_of_account(self._journal.path.parent)) is not None:
+            next_books_range(log, read_anchor(self._client.signer))
 
     def find_doubts(self, days: Days | None = None) -> Iterator[Gap]:
         """Yield why the amount of an open period is in doubt; with None, why any amount of the account is."""
@@ -85,6 +94,7 @@ class OwnAccountState(AccountState):
         if self._journal.listing.standing == "removed":
             raise ConfigError("this partner has been removed", actual=self.partner, hint="Add it again")
         self._journal.check_for_closing()
+        self._check_anchored_books()
 
     def sign(
         self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]

@@ -409,6 +409,32 @@ def confirm(
     print_line("The books are confirmed. Close the missing periods again, and then record their payments.")
 
 
+@books_app.command()
+def anchor(
+    key: Annotated[
+        Path | None,
+        typer.Option("--governance-key", metavar="FILE", help="[default: govern.pem in the carrier's directory]"),
+    ] = None,
+    home: Home = None,
+) -> None:
+    """Anchor the books, rates and batches on a carrier's chain that an earlier release created.
+
+    The service must be running. Earlier releases cannot run the chain afterwards.
+
+    Example: ledgerctl books anchor --governance-key /media/keys/govern.pem
+    """
+    from ledgerd.carrier.checkpoints import adopt_anchors
+    from ledgerd.carrier.directory import Carrier
+    from ledgerd.runtime.keyfile import read_key
+
+    carrier = Carrier.open(home)
+    if not carrier.own_chain.path.exists():
+        print_line("There is nothing to anchor until you add a partner without ledgerd.")
+        return
+    latest = adopt_anchors(carrier, read_key(key or carrier.govern_key, is_dev=False))
+    print_line(f"The books, rates and batches are anchored on {carrier.own_chain.name} (checkpoint {latest.number}).")
+
+
 def _confirm_loss(carrier: Carrier, partner: str, *, is_confirmed: bool) -> None:
     from ledgerd.billing.journal.logged_steps import LoggedStep, confirm_loss
     from ledgerd.billing.journal.own_journal import OwnJournal

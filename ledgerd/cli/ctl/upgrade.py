@@ -36,7 +36,7 @@ def propose(
     key: KeyFile,
     version: Annotated[
         int,
-        typer.Option(help="Protocol version. [default: the newest that this release supports]", show_default=False),
+        typer.Option(help="Protocol version. [default: the newest that a shared chain needs]", show_default=False),
     ] = 0,
     rules: Annotated[
         str, typer.Option(help="keep | newest: keep the current rules and tables, or switch to those of this release.")

@@ -251,7 +251,8 @@ export const Envelope = struct("Envelope", {
   chain_id: bytes(32),
   kind: enumeration({
     records: 1, key: 2, candidate: 3, delegate: 4, propose: 5, approve: 6, evidence: 7, amend: 8, erasure: 9,
-    agreement: 10, letter: 11, mailbox: 12, statement: 13, dispute: 14,
+    agreement: 10, letter: 11, mailbox: 12, statement: 13, dispute: 14, grant: 15, announcing: 16, points: 17,
+    warning: 18, anchor: 19,
   }),
   member_id: memberId,
   key_id: bytes(20),

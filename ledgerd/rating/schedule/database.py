@@ -5,6 +5,7 @@
                   an empty list if only earlier decks have the prefix
     earlier_code  the rows that the decks from ``first_upload`` to ``last_upload`` had
     line_page     where an upload's file has the rows of some consecutive prefixes
+    seal          a keyed hash of each step, with the hash of the rows that it stored
 
 A series is the complete decks of one tariff, or its amendments, and has the number of its first upload. A deck stores
 only the prefixes in which it differs from the previous one of its series. What a deck listed never changes, so a reader

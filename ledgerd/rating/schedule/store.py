@@ -5,8 +5,9 @@ Source: docs/settle/rates.md, "How decks combine".
 
 from __future__ import annotations
 
+import hmac
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from hashlib import sha256
@@ -22,6 +23,7 @@ from ledgerd.rating.schedule.database import KeptConnection, create_database, da
 from ledgerd.rating.schedule.deck_files import STAGED, DeckFile, Series, checksum_of
 from ledgerd.rating.schedule.rates import Mode, RatingAnswer, Tariff, Upload
 from ledgerd.rating.schedule.stored_rates import StoredDeck, StoredRates
+from ledgerd.rating.schedule.upload_digests import has_stray_rows, hash_uploads
 
 
 @dataclass(frozen=True)
@@ -85,8 +87,9 @@ class Schedule:
 class ScheduleStore:
     """The file of a schedule. Any thread can use it, and so can several processes. All methods raise StoreError."""
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
+    def __init__(self, path: Path, seal_key: bytes = b"") -> None:
+        """seal_key: shows which steps were stored through this class."""
+        self.path, self._seal_key = path, seal_key
 
     def create(self) -> None:
         """Create an empty schedule."""
@@ -103,6 +106,37 @@ class ScheduleStore:
             rows = db.execute("SELECT upload FROM main.step ORDER BY revision LIMIT ?", [count]).fetchall()
         return sha256("\n".join(str(text) for (text,) in rows).encode()).hexdigest()
 
+    def hash_uploads(self, numbers: Collection[int]) -> dict[int, str]:
+        """Return the SHA-256 of the rows of some uploads as they are stored. This reads the whole schedule."""
+        with open_database(self.path) as db:
+            db.execute("BEGIN")
+            if has_stray_rows(db):
+                raise damaged(self.path)
+            return hash_uploads(db, numbers)
+
+    def read_sealed(self, after: int) -> list[tuple[int, str]]:
+        """Return the upload of each step after some, and the hash of any rows that it stored. Each must be sealed."""
+        with open_database(self.path) as db:
+            query = "SELECT revision, upload FROM main.step ORDER BY revision LIMIT -1 OFFSET ?"
+            if not (steps := db.execute(query, [after]).fetchall()):
+                return []
+            has_seals = db.execute("SELECT 1 FROM main.sqlite_master WHERE name = 'seal'").fetchone()
+            seals = {row[0]: row[1:] for row in db.execute("SELECT * FROM main.seal")} if has_seals else {}
+        for revision, text in steps:
+            if revision not in seals or seals[revision][1] != self._seal(revision, text, seals[revision][0]):
+                raise damaged(self.path)
+        return [(msgspec.json.decode(text, type=Upload).number, seals[revision][0]) for revision, text in steps]
+
+    def _seal(self, revision: int | None, text: str, rows_sha256: str) -> str:
+        return hmac.new(self._seal_key, f"{revision}\n{text}\n{rows_sha256}".encode(), "sha256").hexdigest()
+
+    def _add_step(self, db: sqlite3.Connection, upload: Upload, rows_sha256: str = "") -> None:
+        text = msgspec.json.encode(upload).decode()
+        added = db.execute("INSERT INTO main.step (upload, checksum) VALUES (?, ?)", [text, checksum_of(text)])
+        seal = self._seal(added.lastrowid, text, rows_sha256)
+        db.execute("CREATE TABLE IF NOT EXISTS main.seal (revision INTEGER PRIMARY KEY, rows_sha256 TEXT, seal TEXT)")
+        db.execute("INSERT OR REPLACE INTO main.seal VALUES (?, ?, ?)", [added.lastrowid, rows_sha256, seal])
+
     def apply(self, decks: Sequence[tuple[Upload, DeckFile]]) -> list[Upload]:
         """Store a few decks durably, all or none; return their uploads with the numbers that they were given."""
         stored = []
@@ -114,7 +148,7 @@ class ScheduleStore:
                 schedule = self._read(db)
                 upload = replace(draft, number=len(schedule.uploads) + 1)
                 _store_differences(db, f"deck{index}", schedule.series_of(upload).number, upload.number)
-                _add_step(db, upload)
+                self._add_step(db, upload, hash_uploads(db, [upload.number])[upload.number])
                 stored.append(upload)
             db.execute("COMMIT")
         return stored
@@ -130,7 +164,7 @@ class ScheduleStore:
             if upload.undone_ms is not None:
                 raise ConfigError("this upload has already been undone", where=where, actual=number)
             undone = replace(upload, undone_ms=time_ms, undone_by=actor)
-            _add_step(db, undone)
+            self._add_step(db, undone)
             db.execute("COMMIT")
         return undone
 
@@ -140,7 +174,7 @@ class ScheduleStore:
             _begin(db)
             for upload in self._read(db).uploads:
                 if upload.tariff.direction == direction and upload.terms.currency != currency:
-                    _add_step(db, replace(upload, terms=replace(upload.terms, currency=currency)))
+                    self._add_step(db, replace(upload, terms=replace(upload.terms, currency=currency)))
             db.execute("COMMIT")
 
     def set_answer(self, tariff: Tariff, answer: RatingAnswer) -> None:
@@ -149,7 +183,7 @@ class ScheduleStore:
             _begin(db)
             for upload in self._read(db).rates(tariff).uploads.values():
                 if upload.answer is None or upload.answer.rate_by != answer.rate_by:
-                    _add_step(db, replace(upload, answer=answer))
+                    self._add_step(db, replace(upload, answer=answer))
             db.execute("COMMIT")
 
     def _read(self, db: sqlite3.Connection) -> Schedule:
@@ -162,11 +196,6 @@ class ScheduleStore:
 def _begin(db: sqlite3.Connection) -> None:
     # EXTRA also syncs the deletion of the rollback journal, which is the moment of the commit.
     db.executescript("PRAGMA main.synchronous = EXTRA; BEGIN IMMEDIATE")
-
-
-def _add_step(db: sqlite3.Connection, upload: Upload) -> None:
-    text = msgspec.json.encode(upload).decode()
-    db.execute("INSERT INTO main.step (upload, checksum) VALUES (?, ?)", [text, checksum_of(text)])
 
 
 def _store_differences(db: sqlite3.Connection, deck: str, series: int, upload: int) -> None:

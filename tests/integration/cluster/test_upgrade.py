@@ -15,7 +15,7 @@ from harness.warm_start import run_program
 
 from ledger.block import Header, SealedHeader
 from ledger.codec import decode
-from ledger.genesis import VERSION_NEWEST, genesis_to_json
+from ledger.genesis import VERSION_SHARED, genesis_to_json
 from ledgerd.audit.chain.source import NodeSource
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.audit.reference.chain import verify_export
@@ -78,7 +78,7 @@ def founded(
     tmp_path: Path, first_program: WarmRelease, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[tuple[Feeder, list[LocalNode], list[LocalNode]]]:
     """Return a chain of four nodes that run the first program, and the same nodes as they are to be."""
-    monkeypatch.setattr(founding, "VERSION_NEWEST", 1)
+    monkeypatch.setitem(founding.make_genesis.__kwdefaults__, "version", 1)
     with running_cluster(tmp_path, asleep=4, slot_ms=1_000, epoch_slots=20) as (cluster, nodes):
         for node in nodes:
             # The first program refuses options that it does not know.
@@ -150,7 +150,7 @@ def test_rolling_upgrade_and_protocol_switch_lose_no_record(
         ledgerctl(nodes[1], "approve", decision[:12], "--key", str(nodes[1].place.home / "govern.pem"))
         assert "waiting for consents" in ledgerctl(nodes[3], "status")
         ledgerctl(nodes[2], "approve", decision, "--key", str(nodes[2].place.home / "govern.pem"))
-        wait_until("switched everywhere", lambda: {version_of(node) for node in nodes} == {VERSION_NEWEST}, 120)
+        wait_until("switched everywhere", lambda: {version_of(node) for node in nodes} == {VERSION_SHARED}, 120)
         time.sleep(3)
     wait_until("all final", lambda: all(is_final(nodes[0], tx_id) for tx_id in feeder.sent), 60)
     switched, horizon = (get(nodes[1], f"/v1/state?key={key}")["value"] for key in ("protocol", "horizon"))

@@ -145,7 +145,8 @@ class Chain:
                 return {"keys": [{"roles": ["node"], "standing": "active"}]}
         kind, *names = dict(parse_qsl(parts.query))["key"].split("/")
         entries = self._state.members if kind == "member" else self._state.entries_of(kind)
-        return {"value": to_readable(entries.get(names[0] if len(names) == 1 else tuple(names)))}
+        entry = entries.get(names[0] if len(names) == 1 else tuple(names))
+        return {"value": to_readable(entry), "value_encoded": entry and encode(entry).hex()}
 
     def post(self, _path: str, _body: bytes, *, content_type: str) -> Any:
         raise ApiFault("no such route", status=404)

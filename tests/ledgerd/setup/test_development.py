@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from consensus.election import founding_state
-from ledger.genesis import VERSION_NEWEST, chain_id_of, genesis_from_json
+from ledger.genesis import VERSION_SHARED, chain_id_of, genesis_from_json
 from ledger.rules.ruleset import default_rule_set_pin
 from ledgerd.config.options import NodeConfig
 from ledgerd.setup.development import make_development_chain, newest_version_decision
@@ -25,4 +25,4 @@ def test_version_upgrade_is_decided_only_for_the_own_dev_chain(tmp_path: Path) -
         old = replace(genesis, version=1, rules=default_rule_set_pin(genesis.parameters.carbon_basis))
         wanted = newest_version_decision(tmp_path, founding_state(old), chain_id_of(old))
         decided.append([one.decision.version for one in wanted])
-    assert decided == [[VERSION_NEWEST], []]
+    assert decided == [[VERSION_SHARED], []]

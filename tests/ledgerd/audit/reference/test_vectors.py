@@ -226,7 +226,7 @@ def test_votes_and_certificate_match_the_vectors() -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["governance", "decisions", "erasures", "agreements", "disputes", "numbers", "allowances"]
+    "name", ["governance", "decisions", "erasures", "agreements", "disputes", "numbers", "allowances", "anchors"]
 )
 def test_governance_state_changes_match_the_vectors(name: str) -> None:
     present, chain_id = state(), raw(vectors("genesis")["chain_id"])

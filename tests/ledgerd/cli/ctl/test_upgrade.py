@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from ledger.codec import INT_MAX, encode
 from ledger.errors import ConfigError
-from ledger.genesis import VERSION_NEWEST, Genesis, RuleParameter, RuleSetPin
+from ledger.genesis import VERSION_NEWEST, VERSION_SHARED, Genesis, RuleParameter, RuleSetPin
 from ledger.readable_json import to_readable
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.state.decision import Decision, KeySignature, decision_id_of, withdrawal_digest
@@ -42,9 +42,9 @@ def state_of(genesis: Genesis = WORLD.genesis, *, version: int = 1, decisions: i
 
 def test_decision_defaults_to_the_newest_version_and_current_epoch() -> None:
     """Epochs are ten seconds here."""
-    assert make_decision(state_of(), NOTHING) == Decision(1, VERSION_NEWEST, None, None, 40, 40 + 8_640)
+    assert make_decision(state_of(), NOTHING) == Decision(1, VERSION_SHARED, None, None, 40, 40 + 8_640)
     later = NOTHING._replace(after_ms=15_000, open_ms=10_000)
-    assert make_decision(state_of(), later) == Decision(1, VERSION_NEWEST, None, None, 42, 43)
+    assert make_decision(state_of(), later) == Decision(1, VERSION_SHARED, None, None, 42, 43)
 
 
 def test_decision_includes_the_requested_rules_and_parameters() -> None:
