@@ -30,6 +30,7 @@ from ledgerd.billing.service.metrics import SettlementMetrics, serve_metrics
 from ledgerd.billing.service.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.billing.service.timestamping import Timestamper
 from ledgerd.billing.statements.issuer_keys import IssuerKeys
+from ledgerd.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.move_gate import MoveGate
 from ledgerd.programs.settlement_settings import SettleSettings, open_follower
 from ledgerd.remote import ApiFault, Client
@@ -217,6 +218,8 @@ def _statement_tasks(settings: SettleSettings, following: AccountFollower) -> It
     yield PeriodicTask(
         lambda: keys.endorse_active_keys(list(journals().values())), KEYS_INTERVAL_S, "settlement: reading calls failed"
     )
+    if isinstance(settlement, OwnAccountLog):
+        yield PeriodicTask(settlement.final_records.release_if_unused, 60.0, "settlement: reading calls failed")
     if settings.timestamps is not None:
         stamper = Timestamper(settings.timestamps, following.tables)
         yield PeriodicTask(lambda: stamper.stamp_due(journals()), 2.0, "time stamps: request failed")

@@ -185,3 +185,10 @@ def _json(values: Iterable[int]) -> str:
 def is_other_number(doubts: Sequence[int], minutes: Sequence[int]) -> bool:
     """Return whether one of our records that may be a repeat went to another number. doubts: from ``Repeats``."""
     return bool(doubts and minutes) and set(doubts).isdisjoint(minutes)
+
+
+def find_repeats_among(legs: Sequence[Leg]) -> set[str]:
+    """Return the places of the legs that repeat an earlier one of them."""
+    earlier, counts = defaultdict[_Name, list[_Seen]](list), Counter(leg.call_key or leg.number_key for leg in legs)
+    found = ((leg, _repeated(leg, earlier)) for leg in legs if counts[leg.call_key or leg.number_key] > 1)
+    return {leg.place for leg, doubts in found if doubts is not None and not is_other_number(doubts, leg.minutes)}

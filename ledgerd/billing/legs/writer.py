@@ -128,7 +128,7 @@ class LegWriter:
                 made = self.maker.make(linked, numbers)
                 self.unreadable |= made.unreadable
                 pairs = zip(made.legs, numbers, strict=True)
-                self._restore_billed([leg for leg, called in pairs if _lacks_number(leg, called, moved)])
+                self._restore_billed([leg for leg, called in pairs if lacks_number(leg, called, moved)])
         except (duckdb.Error, OSError) as error:
             reason = str(error).partition("\n")[0]
             raise StoreError(f"cannot write to the settlement database: {reason}") from None
@@ -143,15 +143,10 @@ class LegWriter:
         places = [(record.partner, record.place) for record in records]
         directed = list(map(settle_known_direction, records, map(known.get, places)))
         numbers = self.maker.look_up(directed, self._look_up_numbers)
-        for index, (record, place) in enumerate(zip(directed, places, strict=True)):
-            called, before, ported_before = numbers[index], known.get(place), ported.get(place)
-            if before is not None:
-                called = with_known_number(called, record, before)
-            if (not called.prefix or called.lrn == "") and (kept := self._kept_number(record)) is not None:
-                called = with_known_number(called, record, kept.known)
-                ported_before = ported_before or kept.ported
-            numbers[index] = called if ported_before is None else _with_known_lrn(called, ported_before)
-        return numbers
+        return [
+            complete_number(called, record, known.get(place), ported.get(place), self._kept_number)
+            for called, record, place in zip(numbers, directed, places, strict=True)
+        ]
 
     def _kept_number(self, record: RecordToMatch) -> KeptNumber | None:
         return None if record.partner in self.unreadable else self._find_kept(record.partner).get(record.place)
@@ -168,7 +163,22 @@ class LegWriter:
                 warn_of_missing_prices(own[0], error.sentence())
 
 
-def _lacks_number(leg: Leg, called: HashedCalledNumber, moved: Mapping[_Place, KnownNumber]) -> bool:
+def complete_number(
+    called: HashedCalledNumber,
+    record: RecordToMatch,
+    before: KnownNumber | None,
+    ported: PortedNumber | None,
+    find_kept: Callable[[RecordToMatch], KeptNumber | None],
+) -> HashedCalledNumber:
+    """Add to the vault's answer what was known of a number before, or else what an erasure has kept."""
+    if before is not None:
+        called = with_known_number(called, record, before)
+    if (not called.prefix or called.lrn == "") and (kept := find_kept(record)) is not None:
+        called, ported = with_known_number(called, record, kept.known), ported or kept.ported
+    return called if ported is None else _with_known_lrn(called, ported)
+
+
+def lacks_number(leg: Leg, called: HashedCalledNumber, moved: Mapping[_Place, KnownNumber]) -> bool:
     """Return whether a call lacks the digits that price it, or has only those needed when its account moved."""
     if called.lrn == "" and leg.units is None:
         return True

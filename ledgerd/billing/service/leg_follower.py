@@ -14,6 +14,7 @@ from ledger.partner_references import ReferenceSecret
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.billing.journal.own_journal import Move
+from ledgerd.billing.legs.agent_queries import AgentQueries
 from ledgerd.billing.legs.erased_calls import read_kept_numbers
 from ledgerd.billing.legs.moved_calls import read_moved_calls, with_account_heights
 from ledgerd.billing.legs.new_legs import NewLegs
@@ -52,7 +53,8 @@ class LegFollower(AccountFollower):
         keep_days: the age at which billed calls are dropped; 0: never.
         """
         super().__init__(log, settings, has_other_nodes=False)
-        self._new_legs, self._billed = new_legs, BilledPrices(log, self.tables)
+        self._new_legs, self._billed = new_legs, BilledPrices(log.member_id, log.journal_of, self.tables.db)
+        log.final_records.agents = AgentQueries(settings.agents, local=settings.local_agent)
         self._moves: dict[str, Move] = {}
         """By partner, for the accounts that began on another chain."""
         self._kept = cache(lambda partner: read_kept_numbers(log.journal_of(partner)))

@@ -7,17 +7,15 @@ Source: docs/settle/own-statements.md, "Billed prices".
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from itertools import chain, islice
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.audit.statements.amounts import compute_price
 from ledgerd.audit.statements.files import Row
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.bulk_insert import create_table
-from ledgerd.billing.legs.call_database import CallDatabase
 from ledgerd.billing.legs.leg import Leg
 from ledgerd.billing.legs.making import BilledCall
 from ledgerd.billing.statements.closed_files import (
@@ -27,10 +25,15 @@ from ledgerd.billing.statements.closed_files import (
     read_repriced_calls,
     repriced_periods,
 )
-from ledgerd.billing.statements.own_account_log import OwnAccountLog
-from ledgerd.rating.money import to_call_units
+from ledgerd.rating.decks.increments import CallRounding
+from ledgerd.rating.money import RATE_PLACES, to_call_units
 from ledgerd.rating.periods import format_period, overlaps
-from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
+from ledgerd.rating.schedule.met_conditions import PriceError
+from ledgerd.rating.schedule.pricer import charge_for
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Rate
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
 
 _BATCH_ROWS: Final = 20_000
 _COLUMNS: Final = {
@@ -40,16 +43,16 @@ _COLUMNS: Final = {
 
 
 class BilledPrices:
-    """Loads closed statements into a temporary table when they are first needed. Only for the database's writer."""
+    """Loads closed statements into a temporary table when they are first needed. For one thread at a time."""
 
-    def __init__(self, log: OwnAccountLog, tables: CallDatabase) -> None:
-        self._log, self._db = log, tables.db
+    def __init__(self, own: str, journal_of: Callable[[str], OwnJournal], db: DuckDBPyConnection) -> None:
+        self._own, self._journal_of, self._db = own, journal_of, db
         self._loaded = dict[str, dict[str, Row]]()
         """The rates of each loaded statement."""
 
     def find(self, partner: str, legs: Sequence[Leg]) -> dict[str, BilledCall]:
         """Return by record how calls were last billed, with present durations. Raises StoreError, duckdb.Error."""
-        journal, starts = self._log.journal_of(partner), [leg.start_ms for leg in legs]
+        journal, starts = self._journal_of(partner), [leg.start_ms for leg in legs]
         # A billing day is at most one day from that in UTC.
         days = min(starts) // DAY_MS - 1, max(starts) // DAY_MS + 1
         billed = dict[str, tuple[str, BilledCall]]()
@@ -97,7 +100,7 @@ class BilledPrices:
             yield {
                 "place": place,
                 "period": row["period"],
-                "direction": INCOMING if row["charged_by"] == self._log.member_id else OUTGOING,
+                "direction": INCOMING if row["charged_by"] == self._own else OUTGOING,
                 "seconds": int(row["seconds"]),
                 "units": to_call_units(Decimal(row["price"])) if row["price"] else None,
                 "destination": row["destination"].removeprefix("'"),
@@ -109,6 +112,18 @@ def _with_duration(call: BilledCall, seconds: int, rates: Sequence[Row]) -> Bill
     """Return a call with another duration if the rates that explain its billed price agree on the new one."""
     if seconds == call.seconds:
         return call
-    applied = [rate for rate in rates if to_call_units(compute_price(rate, call.seconds)) == call.units]
-    prices = {to_call_units(compute_price(rate, seconds)) for rate in applied}
+    applied = [rate for rate in rates if _charge(rate, call.seconds) == call.units]
+    prices = {_charge(rate, seconds) for rate in applied}
     return call._replace(seconds=seconds, units=prices.pop()) if len(prices) == 1 else call
+
+
+def _charge(row: Row, seconds: int) -> int | None:
+    """Return the price of a call by a row of a statement's rates; None if it is too large."""
+    names = {"rate": "rate", "first_rate": "first_rate", "fee": "fee", "least": "minimum_charge"}
+    amounts = {field: int(Decimal(row[name]).scaleb(RATE_PLACES)) for field, name in names.items()}
+    durations = {name: int(row[name]) for name in ("minimum_s", "increment_s", "grace_s", "included_s")}
+    rate = Rate(row["prefix"], row["condition"], 0, 0, destination=row["destination"], **amounts, **durations)
+    try:
+        return charge_for(rate, 1000 * seconds, CallRounding(int(row["decimals"]), row["rounding"] == "up"))
+    except PriceError:
+        return None

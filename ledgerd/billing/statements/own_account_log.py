@@ -20,6 +20,7 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.legs.partner_records import ChainEvent
 from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.account_state import AccountState
+from ledgerd.billing.statements.final_records import FinalRecords
 from ledgerd.billing.statements.own_state import OwnAccountState
 from ledgerd.billing.statements.statement_history import ClosingHistory, StatementHistory
 from ledgerd.billing.statements.unshifted_calls import may_arrive_later
@@ -38,6 +39,7 @@ class OwnAccountLog(AccountLog):
     ) -> None:
         super().__init__(signer, submit_signer, folder, member_secret)
         self.accounts = OwnAccounts(folder, member_secret, self.member_id)
+        self.final_records = FinalRecords(self, self.accounts)
 
     def partners(self) -> set[str]:
         """Return the partners that have an account."""
@@ -109,7 +111,7 @@ class OwnAccountLog(AccountLog):
 
     def open_state(self, tables: DatabaseReader, partner: str, final_height: int) -> AccountState:
         """Return an account with its present steps, and the calls of a snapshot."""
-        return OwnAccountState(self, self.accounts.of(partner), tables, final_height)
+        return OwnAccountState(self, self.accounts.of(partner), tables, final_height, self.final_records)
 
     def changing(self, partner: str) -> AbstractContextManager[None]:
         """Return the lock of an account's journal."""

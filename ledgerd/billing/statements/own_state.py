@@ -23,7 +23,9 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.member_client import MemberClient
 from ledgerd.billing.statements.account_doubts import find_assumed_directions, find_missing_lrns
 from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
+from ledgerd.billing.statements.chain_comparison import compare_with_chain
 from ledgerd.billing.statements.closed_files import store_closed_files
+from ledgerd.billing.statements.final_records import FinalRecords
 from ledgerd.billing.statements.statement_history import ClosingHistory
 from ledgerd.billing.statements.unshifted_calls import find_unshifted
 from ledgerd.billing.terms.own_account_terms import read_account_terms, read_own_corrections
@@ -36,8 +38,16 @@ from ledgerd.runtime.clock import now_ms
 class OwnAccountState(AccountState):
     """The account with a partner that does not run ledgerd."""
 
-    def __init__(self, client: MemberClient, account: OwnAccount, tables: DatabaseReader, final_height: int) -> None:
+    def __init__(
+        self,
+        client: MemberClient,
+        account: OwnAccount,
+        tables: DatabaseReader,
+        final_height: int,
+        records: FinalRecords,
+    ) -> None:
         """Raises LedgerError."""
+        self._records = records
         self._journal, history = account.journal, ClosingHistory(account.own, account.journal)
         self._schedule, self._corrections = account.schedule.read(), read_own_corrections(account)
         self._links = [link for link in client.key_store.read_reference_keys() if link.member_id == account.partner]
@@ -90,11 +100,12 @@ class OwnAccountState(AccountState):
         yield from find_missing_lrns(self, self._schedule, days or open_days)
 
     def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> None:  # noqa: ARG002
-        """Raise LedgerError if the partner was removed, or the books are damaged."""
+        """Raise LedgerError if the partner was removed, the books are damaged, or the calls differ from the chain."""
         if self._journal.listing.standing == "removed":
             raise ConfigError("this partner has been removed", actual=self.partner, hint="Add it again")
         self._journal.check_for_closing()
         self._check_anchored_books()
+        compare_with_chain(self, self._journal, self._records, [days, *(entry.days for entry in draft.entries)])
 
     def sign(
         self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]

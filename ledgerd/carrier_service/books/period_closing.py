@@ -124,7 +124,9 @@ class _ChainCloser:
         while response.task_id:
             response = self._pages.answer(WebPageRequest("task", task_id=response.task_id))
         if response.fault is not None:
-            raise LedgerError(response.fault.what)
+            fault = response.fault
+            # The preview does not show why a signature is refused, so the report must have the repair.
+            raise LedgerError(f"{fault.what}. {fault.hint}" if request.balance and fault.hint else fault.what)
         return msgspec.json.decode(response.document, type=kind)
 
 

@@ -73,9 +73,12 @@ def test_changes_are_anchored_within_a_minute_and_an_idle_carrier_writes_nothing
     assert alpha.close_day() == amounts_of(CALLS)
     alpha.advance(10)
     assert alpha.has_anchored_books()
+    # The periods are booked a little later.
+    alpha.advance(70)
     last = alpha.checkpoint()
     assert alpha.has_anchored_batches()
     alpha.advance(70)
+    print(alpha.lines()[-3:], last, alpha.checkpoint())
     assert (alpha.checkpoint(), alpha.tasks()) == (last, [])
 
 

@@ -42,6 +42,7 @@ from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.billing.corrections import reassignment
 from ledgerd.billing.formats.price_lists import PriceRow, price_list_digest
 from ledgerd.billing.service import follower
+from ledgerd.billing.statements import final_records
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.programs.settlement_settings import SettleSettings, open_follower
 from ledgerd.rating.periods import parse_period_days
@@ -267,7 +268,7 @@ class Carriers:
     def __init__(self, folder: Path, now_ms: int) -> None:
         self.chain, self._patch = Chain(now_ms), pytest.MonkeyPatch()
         self._patch.setattr(time, "time_ns", lambda: self.chain.now_ms * 1_000_000)
-        for module in (follower, reassignment):
+        for module in (follower, reassignment, final_records):
             self._patch.setattr(module, "open_export", _open_export)
         self.both = [Carrier(name, self.chain, folder / name) for name in NAMES]
         self.alpha, self.beta = self.both
