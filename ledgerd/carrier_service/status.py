@@ -143,6 +143,10 @@ def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
         tasks.append(ServiceTask("upgrade", text, "Its calls are still billed. The move is retried every ten minutes."))
     if service.anchor_task is not None:
         tasks.append(service.anchor_task)
+    followers = (runner.settlement.follower for runner in service.chains.values())
+    for failure in sorted({each.stamper.failure for each in followers if each and each.stamper} - {""}):
+        remedy = "Ask your operator to check the authority's address. The request is repeated every five minutes."
+        tasks.append(ServiceTask("stamp", f"Time stamps keep failing: {failure}", remedy))
     return tasks
 
 

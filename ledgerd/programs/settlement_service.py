@@ -221,7 +221,7 @@ def _statement_tasks(settings: SettleSettings, following: AccountFollower) -> It
     if isinstance(settlement, OwnAccountLog):
         yield PeriodicTask(settlement.final_records.release_if_unused, 60.0, "settlement: reading calls failed")
     if settings.timestamps is not None:
-        stamper = Timestamper(settings.timestamps, following.tables)
+        following.stamper = stamper = Timestamper(settings.timestamps, following.tables, settlement)
         yield PeriodicTask(lambda: stamper.stamp_due(journals()), 2.0, "time stamps: request failed")
 
 

@@ -33,13 +33,27 @@ class StatedRecord(NamedTuple):
         return merkle.leaf_hash(f"{self.id},{self.start_ms},{self.answer_ms},{self.talk_ms}".encode())
 
 
-class StampedGroup(msgspec.Struct, frozen=True):
+class StampedRoute(NamedTuple):
+    """What a call was rated as when it was time-stamped."""
+
+    destination: str
+    product: str
+
+    def leaf(self, record: str) -> bytes:
+        """Return its hash in the tree of routes. record: the call's ID."""
+        return merkle.leaf_hash(f"{record},{len(self.product.encode())},{self.product},{self.destination}".encode())
+
+
+class StampedGroup(msgspec.Struct, frozen=True, omit_defaults=True):
     """Leads from a group of records to the hash that was time-stamped on a day."""
 
     day: int
     others: list[Bytes32]
     """The leaves of the group's records that are not on this statement. They are the same partner's."""
     path: list[Bytes32]
+    routes: list[StampedRoute] = []
+    """Of each record. With ``other_routes``, they lead to the first hash of the path. Earlier stamps have none."""
+    other_routes: list[Bytes32] = []
 
 
 class RecordGroup(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -25,7 +25,7 @@ from ledgerd.audit.statements.files import (
     format_utc,
     records_timestamp_file,
 )
-from ledgerd.audit.statements.record_tree import RecordGroup, follow_path, root_of_set
+from ledgerd.audit.statements.record_tree import RecordGroup, StampedRoute, follow_path, root_of_set
 
 
 class ProvenCall(NamedTuple):
@@ -35,6 +35,8 @@ class ProvenCall(NamedTuple):
     answer_ms: int
     """The start, if only a correction says that it was answered."""
     seconds: int
+    route: StampedRoute | None = None
+    """What the daily time stamp has of it."""
 
 
 class ProvenGroup(NamedTuple):
@@ -69,6 +71,12 @@ def read_tree_proof(lines: Iterable[str], statement: ClosedStatement) -> Iterato
             root = follow_path(root_of_set([*leaves, *group.stamped.others]), group.stamped.path)
             stamp = records_timestamp_file(group.stamped.day), root
         calls = [(record.id, _make_call(record.start_ms, record.answer_ms, record.talk_ms)) for record in group.records]
+        if group.stamped is not None and group.stamped.routes:
+            routes = list(zip(calls, group.stamped.routes, strict=True))
+            route_leaves = [route.leaf(record) for (record, _), route in routes]
+            if [root_of_set([*route_leaves, *group.stamped.other_routes])] != group.stamped.path[:1]:
+                raise InvalidProof("the destinations are not those that were time-stamped", where=PROOF_FILE)
+            calls = [(record, call._replace(route=route)) for (record, call), route in routes]
         yield ProvenGroup(statement.issuer, statement.closed_utc, calls, stamp)
     if root_of_set(all_leaves).hex() != statement.records_root:
         raise InvalidProof("the records were changed after the period was closed", where=PROOF_FILE)

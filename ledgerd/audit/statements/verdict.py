@@ -22,7 +22,7 @@ UNSIGNED: Final = (
 def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned: bool) -> Iterator[str]:
     """Yield the verdict, then its details. is_pinned: the recipient supplied the issuer's genesis."""
     if (statement := facts.statement) is None:
-        yield "AMOUNT NOT PROVEN: only the start and duration of the listed calls were verified"
+        yield "AMOUNT NOT PROVEN: only the start and duration of the listed calls were checked"
         yield UNSIGNED
     else:
         period = f"{statement.first_day} to {statement.last_day} ({statement.time_zone})"
@@ -31,7 +31,9 @@ def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned:
         for charge in facts.not_recomputed:
             yield f"Signed, but not recomputed (adjustments and calls without a rate): {charge}"
         yield f"All {'other ' * bool(facts.not_recomputed)}prices match the rates in rates.csv."
-    yield f"Calls with a verified record: {facts.calls:,}. The issuer's chain ID is {facts.chain_id}"
+    yield f"Calls that match the issuer's own records: {facts.calls:,}. The issuer's chain ID is {facts.chain_id}"
+    if unstamped := facts.calls - facts.stamped_calls:
+        yield f"Records that are not verified, because the issuer could have rewritten them: {unstamped:,}"
     if facts.corrected:
         yield f"Calls with a corrected duration, which is not proven: {facts.corrected:,}"
     if series.earlier:
@@ -55,5 +57,8 @@ def _describe_times(facts: StatementFacts) -> Iterator[str]:
     if facts.stamped_calls:
         hours = facts.stamp_delay_ms // HOUR_MS + 1
         yield f"Calls time-stamped within {hours:,} h of their start: {facts.stamped_calls:,} of {facts.calls:,}"
+        yield f"Calls with the destination and product of their daily time stamp: {facts.stamped_routes:,}"
+        if facts.changed_routes:
+            yield f"Calls whose destination or product was changed since that time stamp: {facts.changed_routes:,}"
     elif facts.has_timestamps and not facts.stamped_utc:
         yield "The file has time stamps. To verify them, use --timestamp-ca."

@@ -62,6 +62,10 @@ class StatementFacts:
     stamped_calls: int = 0
     stamp_delay_ms: int = 0
     """The longest time from the start of one of these calls to its first time stamp."""
+    stamped_routes: int = 0
+    """How many calls have the destination and product that a trusted authority saw on their day."""
+    changed_routes: int = 0
+    """How many have others."""
 
 
 class VerifiedStatement(NamedTuple):
@@ -137,7 +141,7 @@ def _prove_calls(
         if is_repeated or facts.member_id not in {"", group.member_id}:
             raise InvalidProof("a record is repeated, or is not the issuer's", where=files.PROOF_FILE)
         facts.member_id, facts.recorded_by = group.member_id, max(facts.recorded_by, group.recorded_by)
-        proven |= calls
+        proven |= calls if authorities else {record: call._replace(route=None) for record, call in calls.items()}
         times = list(statement_times)
         if authorities and group.stamp is not None:
             times.append(stamp_time_ms(*group.stamp))
@@ -161,6 +165,11 @@ def _check_calls(archive: ZipFile, proven: dict[str, ProvenCall], facts: Stateme
             rate_ids = row.get("rate_ids", "").split()
             for rate_id in rate_ids:
                 check_price(row, call, rates[rate_id], where)
+            if call.route is not None:
+                products = {rates[rate_id]["product"] for rate_id in rate_ids}
+                is_same = call.route.destination == row["destination"] and products <= {call.route.product}
+                facts.stamped_routes += is_same
+                facts.changed_routes += not is_same
         if parse_units(row["price"] or "0", PRICE_PLACES) and not rate_ids:
             not_recomputed[row["charged_by"], row["currency"]] += Decimal(row["price"])
     if proven:

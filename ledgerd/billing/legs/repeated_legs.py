@@ -28,13 +28,13 @@ class RepeatedLegs:
 
     def find(self, legs: Sequence[Leg], *, is_rereading: bool) -> set[int]:
         """Return the indexes of those new legs that are repeats. Raises duckdb.Error."""
+        if not legs:
+            return set()
         if self._opened_ms is None:
             ((last_start_ms,),) = self._tables.db.execute("SELECT max(start_ms) FROM book.leg").fetchall()
             self._opened_ms = now_ms()
             # Records of an earlier release may still be on their way to the chain.
             self._last_start_ms = max(last_start_ms, self._opened_ms) if last_start_ms else 0
-        if not legs:
-            return set()
         is_catching_up = self._tables.read_position().time_ms < self._opened_ms
         starts_ms = [leg.start_ms for leg in legs if is_catching_up or _is_beyond_router(leg)]
         self._last_start_ms = max([self._last_start_ms, *starts_ms])

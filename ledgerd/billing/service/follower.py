@@ -38,6 +38,7 @@ from ledgerd.billing.service.account_reader import AccountReader
 from ledgerd.billing.service.block_steps import Block, BlockStep, divide_into_steps
 from ledgerd.billing.service.metrics import ServiceStatus
 from ledgerd.billing.service.restored_calls import RestoredCalls
+from ledgerd.billing.service.timestamping import Timestamper
 from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.day_closing import DayCloser
 from ledgerd.billing.statements.own_calls import OwnCallCounter, OwnCalls
@@ -80,9 +81,11 @@ class AccountFollower(ABC):
         tables: the results; thread-safe.
         accounts: reads the accounts; thread-safe.
         starts: when each agreement whose keys were read begins.
+        stamper: obtains time stamps, if an authority is configured.
     """
 
     accounts: AccountReader
+    stamper: Timestamper | None = None
 
     def __init__(self, log: AccountLog, settings: FollowerSettings, *, has_other_nodes: bool) -> None:
         """Open the tables. Raises ConfigError, StoreError, ApiFault.

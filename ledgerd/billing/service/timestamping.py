@@ -5,21 +5,27 @@ Source: docs/settle/own-statements.md, "Time stamps".
 
 from __future__ import annotations
 
+import secrets
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import closing
 from http import HTTPStatus
+from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
 
 from ledger.errors import ConfigError, LedgerError
+from ledger.merkle import HASH_BYTES
+from ledger.state.anchors import checkpoint_digest
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.audit.statements.record_tree import follow_path
 from ledgerd.audit.statements.timestamp_responses import decode_response
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.legs.rereading import reread_height
+from ledgerd.billing.member_client import MemberClient, create_folder
 from ledgerd.billing.statements.closed_files import closed_digests, read_closed_statement
 from ledgerd.billing.statements.stamped_records import (
     AccountStamp,
@@ -31,14 +37,18 @@ from ledgerd.billing.statements.stamped_records import (
     stamped_days,
     store_stamp,
 )
+from ledgerd.carrier.checkpoints import read_anchor
 from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.node_requests import Request
 from ledgerd.client.nodes import base_url
 from ledgerd.remote import Client
 from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.vault.reference_secrets import replace_private_file
 
 RETRY_DELAY_MS: Final = 5 * MINUTE_MS
+FAILURES_FOR_TASK: Final = 3
+STAMPS_FOLDER: Final = "time-stamps"
 TIMEOUT_S: Final = 20.0
 RESPONSE_BYTES_MAX: Final = 65_536
 _QUERY_TYPE: Final = "application/timestamp-query"
@@ -102,13 +112,29 @@ class TimestampAuthority:
         return LedgerError(f"the time-stamping authority {what}", where=self._server, actual=actual)
 
 
-class Timestamper:
-    """Stamps each statement once, and all accounts' new records once per day in UTC. Nothing else waits for it."""
+class CheckpointStamp(msgspec.Struct, frozen=True):
+    """A day's time stamp, with what leads to it from a carrier checkpoint."""
 
-    def __init__(self, authority: TimestampAuthority, tables: DatabaseReader) -> None:
-        self._authority, self._tables = authority, tables
-        self._retry_at_ms = self._stamped_day = 0
+    checkpoint: int
+    digest: bytes
+    records: bytes
+    response: bytes
+
+
+class Timestamper:
+    """Stamps each statement once, and the new records and the latest checkpoint once per day in UTC.
+
+    Nothing else waits for it.
+
+    Attributes:
+        failure: why the last attempts have failed, once several have in a row.
+    """
+
+    def __init__(self, authority: TimestampAuthority, tables: DatabaseReader, client: MemberClient) -> None:
+        self._authority, self._tables, self._client = authority, tables, client
+        self._retry_at_ms = self._stamped_day = self._failures = 0
         self._statements_done = Counter[str]()
+        self.failure = ""
 
     def stamp_due(self, journals: Mapping[str, OwnJournal]) -> None:
         """Obtain the time stamps that are missing. Raises LedgerError, and then does nothing for some minutes.
@@ -118,6 +144,15 @@ class Timestamper:
         if steady_ms() < self._retry_at_ms:
             return
         self._retry_at_ms = steady_ms() + RETRY_DELAY_MS
+        try:
+            self._stamp_due(journals)
+        except LedgerError as error:
+            self._failures += 1
+            self.failure = error.what if self._failures >= FAILURES_FOR_TASK else ""
+            raise
+        self._retry_at_ms, self._failures, self.failure = 0, 0, ""
+
+    def _stamp_due(self, journals: Mapping[str, OwnJournal]) -> None:
         if journals and (today := now_ms() // DAY_MS) != self._stamped_day:
             with self._tables.snapshot() as tables:
                 if reread_height(tables) is None:
@@ -129,7 +164,6 @@ class Timestamper:
                 if closed and not read_statement_stamp(journal, digest):
                     journal.write_file(_STATEMENT_PREFIX + digest, self._authority.stamp(closed))
                 self._statements_done[partner] += 1
-        self._retry_at_ms = 0
 
     def _stamp_records(self, tables: DatabaseReader, journals: Mapping[str, OwnJournal], today: int) -> None:
         after_ms, roots = dict[str, int](), dict[str, bytes]()
@@ -137,16 +171,33 @@ class Timestamper:
             last_day = max((day for day in stamped_days(journal) if day <= today), default=0)
             if last_day < today:
                 after_ms[partner] = read_stamp(journal, last_day).until_ms if last_day else 0
-                if group_roots := [group_root(group) for group in read_new_groups(tables, partner, after_ms[partner])]:
+                if group_roots := [group_root(*group) for group in read_new_groups(tables, partner, after_ms[partner])]:
                     roots[partner], _ = build_tree(group_roots)
-        if not roots:
+        checkpoint, file = (
+            read_anchor(self._client.signer).latest,
+            self._client.folder / STAMPS_FOLDER / f"{today}.json",
+        )
+        digest = checkpoint_digest(checkpoint)
+        is_checkpoint_due = checkpoint.number > 0 and not file.exists() and digest != _last_stamped_digest(file.parent)
+        if not roots and not is_checkpoint_due:
             return
-        root, paths = join_accounts(list(roots.values()))
-        response, until_ms = self._authority.stamp(root), tables.read_position().time_ms
+        root, paths = join_accounts(list(roots.values())) if roots else (secrets.token_bytes(HASH_BYTES), [])
+        last_step = [digest] if checkpoint.number else []
+        response, until_ms = self._authority.stamp(follow_path(root, last_step)), tables.read_position().time_ms
+        if checkpoint.number and not file.exists():
+            create_folder(file.parent)
+            replace_private_file(file, msgspec.json.encode(CheckpointStamp(checkpoint.number, digest, root, response)))
         for partner, path in zip(roots, paths, strict=True):
             # The leaves are read again, so that only one account's are in memory.
-            groups = list(read_new_groups(tables, partner, after_ms[partner]))
-            store_stamp(journals[partner], today, AccountStamp(until_ms, groups, path, response))
+            groups, routes = map(list, zip(*read_new_groups(tables, partner, after_ms[partner]), strict=True))
+            store_stamp(journals[partner], today, AccountStamp(until_ms, groups, [*path, *last_step], response, routes))
+
+
+def _last_stamped_digest(folder: Path) -> bytes | None:
+    try:
+        return msgspec.json.decode(max(folder.glob("?????.json")).read_bytes(), type=CheckpointStamp).digest
+    except (OSError, ValueError, msgspec.DecodeError):
+        return None
 
 
 def _read_history_root(client: Client, size: int) -> bytes:

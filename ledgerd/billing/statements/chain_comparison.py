@@ -186,7 +186,9 @@ class _Comparison:
         for hour, records in self._read_hours(
             range((from_ms - margin_ms) // HOUR_MS, (until_ms + margin_ms) // HOUR_MS + 1)
         ):
-            billable = [each for each in records if each.answer_ms or each.talk_ms or each.place in self._amended]
+            # A correction can make a failed call billable, unless it repeats another that began at the same time.
+            amended_ms = {each.start_ms for each in records if each.place in self._amended}
+            billable = [each for each in records if each.answer_ms or each.talk_ms or each.start_ms in amended_ms]
             pending += (record for record in self._maker.shifts.apply(billable) if record.start_ms in wanted)
             end_ms = (hour + 1) * HOUR_MS - margin_ms
             if len(pending) >= WINDOW_LEGS and from_ms < end_ms < until_ms:
@@ -225,6 +227,7 @@ class _Comparison:
         marked = {place for place, row in stored.items() if row.is_duplicate}
         # Which of two repeats is billed depends on the order in which they were read.
         repeats = find_repeats_among(sorted(legs, key=lambda leg: leg.place in marked) if marked else legs)
+        repeats -= {leg.place for leg in legs if leg.answer_ms is None} - marked if repeats else set()
         starts_ms, closed = self._day_starts(window), self._account.books.closed_by
         for leg in legs:
             row = stored.pop(leg.place, None)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterator, Sequence
+from itertools import zip_longest
 from typing import Final
 
 import msgspec
@@ -15,6 +16,7 @@ from ledger.merkle import HASH_BYTES
 from ledgerd.audit.statements.record_tree import (
     RecordGroup,
     StampedGroup,
+    StampedRoute,
     StatedRecord,
     follow_path,
     record_id,
@@ -22,11 +24,21 @@ from ledgerd.audit.statements.record_tree import (
 )
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import DatabaseReader
-from ledgerd.billing.sums.account_calls import IS_ANSWERED
+from ledgerd.billing.sums.account_calls import IS_ANSWERED, NAME_SQL
+from ledgerd.tables.workbooks import escape_formula
 
 ACCOUNT_LEVELS: Final = 16
 """The length of the path from an account to the stamped hash. It is fixed, to hide the number of accounts."""
 _PREFIX: Final = "timestamp-records-"
+
+
+class GroupRoutes(msgspec.Struct, frozen=True, array_like=True):
+    """The destinations and products of a group's calls."""
+
+    leaves: bytes
+    distinct: list[StampedRoute]
+    indexes: list[int]
+    """For each call, which of ``distinct`` it has."""
 
 
 class AccountStamp(msgspec.Struct, frozen=True):
@@ -39,21 +51,30 @@ class AccountStamp(msgspec.Struct, frozen=True):
     path: list[bytes]
     """From the root over the groups to the stamped hash."""
     response: bytes
+    routes: list[GroupRoutes] = []
+    """For each group; empty in the stamps of earlier releases."""
 
 
-def read_new_groups(tables: DatabaseReader, partner: str, after_ms: int) -> Iterator[bytes]:
-    """Yield the leaves of the answered calls that were recorded after a time, in groups."""
-    query = f"""SELECT place, start_ms, coalesce(answer_ms, 0), talk_ms FROM book.seen
-        SEMI JOIN (SELECT record_ours AS place, start_ms FROM book.call_row
-            WHERE partner = $partner AND arrived_ms > {after_ms} AND {IS_ANSWERED}) USING (place, start_ms)
+def read_new_groups(tables: DatabaseReader, partner: str, after_ms: int) -> Iterator[tuple[bytes, GroupRoutes]]:
+    """Yield the leaves and routes of the answered calls that were recorded after a time, in groups."""
+    query = f"""SELECT place, destination, product, start_ms, coalesce(answer_ms, 0), talk_ms FROM book.seen
+        JOIN (SELECT DISTINCT record_ours AS place, start_ms, {NAME_SQL} AS destination,
+                coalesce(product, '') AS product
+            FROM book.call_row WHERE partner = $partner AND arrived_ms > {after_ms} AND {IS_ANSWERED}
+        ) USING (place, start_ms)
         WHERE partner = $partner ORDER BY start_ms, place"""
     for rows in tables.fetch_batches(query, {"partner": partner}):
-        yield b"".join(StatedRecord(record_id(place), *times).leaf() for place, *times in rows)
+        records = [StatedRecord(record_id(place), *times) for place, _, _, *times in rows]
+        routes = [StampedRoute(escape_formula(name), escape_formula(product)) for _, name, product, *_ in rows]
+        distinct = {route: index for index, route in enumerate(dict.fromkeys(routes))}
+        leaves = b"".join(route.leaf(record.id) for route, record in zip(routes, records, strict=True))
+        group = b"".join(record.leaf() for record in records)
+        yield group, GroupRoutes(leaves, list(distinct), [distinct[route] for route in routes])
 
 
-def group_root(group: bytes) -> bytes:
-    """Return the root over the leaves of a group."""
-    return root_of_set(_split(group))
+def group_root(group: bytes, routes: GroupRoutes | None) -> bytes:
+    """Return the root over the leaves of a group and of its routes."""
+    return follow_path(root_of_set(_split(group)), [] if routes is None else [root_of_set(_split(routes.leaves))])
 
 
 def _split(group: bytes) -> list[bytes]:
@@ -95,9 +116,20 @@ def store_stamp(journal: OwnJournal, day: int, stamp: AccountStamp) -> None:
 
 def take_stamped(stamp: AccountStamp, day: int, records: dict[bytes, StatedRecord]) -> Iterator[RecordGroup]:
     """Yield the records that a time stamp covers, and remove them from ``records``, which has them by leaf."""
-    _, paths = build_tree([group_root(group) for group in stamp.groups])
-    for group, path in zip(stamp.groups, paths, strict=True):
+    groups = list(zip_longest(stamp.groups, stamp.routes))
+    _, paths = build_tree([group_root(*group) for group in groups])
+    for (group, routes), path in zip(groups, paths, strict=True):
         leaves = _split(group)
-        others = [leaf for leaf in leaves if leaf not in records]
-        if taken := [records.pop(leaf) for leaf in leaves if leaf in records]:
-            yield RecordGroup(taken, StampedGroup(day, others, [*path, *stamp.path]))
+        others = {index: leaf for index, leaf in enumerate(leaves) if leaf not in records}
+        taken = {index: records.pop(leaf) for index, leaf in enumerate(leaves) if leaf in records}
+        stamped = StampedGroup(day, list(others.values()), [*path, *stamp.path])
+        if taken and routes is not None:
+            route_leaves = _split(routes.leaves)
+            stamped = msgspec.structs.replace(
+                stamped,
+                path=[root_of_set(route_leaves), *stamped.path],
+                routes=[routes.distinct[routes.indexes[index]] for index in taken],
+                other_routes=[route_leaves[index] for index in others],
+            )
+        if taken:
+            yield RecordGroup(list(taken.values()), stamped)

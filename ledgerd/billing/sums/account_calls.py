@@ -31,7 +31,7 @@ from ledgerd.rating.schedule.rates import INCOMING
 
 IS_INCOMING: Final = f"coalesce(direction = '{INCOMING}', FALSE)"
 """SQL condition: we charge for the call. The direction of the partner's unmatched record is unknown until reported."""
-_NAME: Final = "coalesce(nullif(destination, ''), left(prefix, 6), '')"
+NAME_SQL: Final = "coalesce(nullif(destination, ''), left(prefix, 6), '')"
 
 
 def is_answered_sql(side: str) -> str:
@@ -165,7 +165,7 @@ class ChargedCalls:
         record, seconds, price = (_counted_sql(column, own, basis) for column in ("record", "seconds", "price"))
         self._tables, self._values, self._first_day = tables, {"partner": partner}, days[0]
         self._calls = f"""(SELECT {day_sql(calendar, days[1])} AS day, start_ms,
-                CASE WHEN {IS_INCOMING} THEN {own} ELSE {1 - own} END AS side, {record} AS record, {_NAME} AS name,
+                CASE WHEN {IS_INCOMING} THEN {own} ELSE {1 - own} END AS side, {record} AS record, {NAME_SQL} AS name,
                 {seconds} AS seconds, {units_sql(price)} AS amount
             FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0)
                 AND {chosen})"""
@@ -200,7 +200,7 @@ def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tup
     calendar = read_calendar(tables, partner)
     require_calls(tables, partner, calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1))
     for day in range(days[0], days[1] + 1):
-        query = f"""SELECT coalesce(greatest(height_ours, height_theirs), 0), billed_ms, {IS_INCOMING}, {_NAME},
+        query = f"""SELECT coalesce(greatest(height_ours, height_theirs), 0), billed_ms, {IS_INCOMING}, {NAME_SQL},
                 outcome, coalesce(currency, ''), record_ours, seconds_ours, price_ours,
                 record_theirs, seconds_theirs, price_theirs
             FROM book.call_row WHERE {billable_sql(tables, partner, (day, day))}
@@ -235,7 +235,7 @@ def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_heigh
     for day in range(days[0], days[1] + 1):
         recorded = f"""SELECT place, answer_ms, talk_ms FROM book.seen
             WHERE partner = $partner AND {_near_sql(calendar.start_ms(day), calendar.start_ms(day + 1))}"""
-        query = f"""SELECT start_ms, {IS_INCOMING}, {_NAME}, seconds_ours, CAST(price_ours * 10000 AS BIGINT),
+        query = f"""SELECT start_ms, {IS_INCOMING}, {NAME_SQL}, seconds_ours, CAST(price_ours * 10000 AS BIGINT),
                 coalesce(currency, ''), record_ours, is_corrected, ltrim(coalesce(prefix, ''), '0'),
                 coalesce(product, ''), coalesce(answer_ms, 0), talk_ms
             FROM book.call_row JOIN ({recorded}) ON place = record_ours

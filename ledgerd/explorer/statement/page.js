@@ -18,7 +18,7 @@ function show({ tone, lines }) {
 
 function* describeAmount({ statement, notRecomputed }) {
   if (!statement) {
-    yield "Amount not proven: only the start and duration of the listed calls were verified";
+    yield "Amount not proven: only the start and duration of the listed calls were checked";
     yield "This statement has the unsigned format of ledgerd 1.2.0. Anyone could have changed its prices, totals, parties and PDF, or removed calls.";
     return;
   }
@@ -32,7 +32,8 @@ function* describeAmount({ statement, notRecomputed }) {
 function* describe(facts, series, isPinned) {
   yield* describeAmount(facts);
   if (!isPinned) yield "The issuer's identity is not verified. Confirm the chain ID below with it, or add an earlier statement.";
-  yield `Calls with a verified record: ${count(facts.billed.size)}. The issuer's chain ID is ${facts.chainId}`;
+  yield `Calls that match the issuer's own records: ${count(facts.billed.size)}. The issuer's chain ID is ${facts.chainId}`;
+  if (facts.billed.size) yield `Records that are not verified, because the issuer could have rewritten them: ${count(facts.billed.size)}`;
   if (facts.corrected) yield `Calls with a corrected duration, which is not proven: ${count(facts.corrected)}`;
   if (series.earlier) yield `Earlier statements checked for gaps and double billing: ${count(series.earlier)}`;
   if (series.billedAgain) yield `Calls billed again as corrections, which the adjustments should credit: ${count(series.billedAgain)}`;

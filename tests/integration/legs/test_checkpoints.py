@@ -78,7 +78,6 @@ def test_changes_are_anchored_within_a_minute_and_an_idle_carrier_writes_nothing
     last = alpha.checkpoint()
     assert alpha.has_anchored_batches()
     alpha.advance(70)
-    print(alpha.lines()[-3:], last, alpha.checkpoint())
     assert (alpha.checkpoint(), alpha.tasks()) == (last, [])
 
 

@@ -69,7 +69,7 @@ def test_statement_has_only_the_rates_that_give_its_prices(issued, check):
 def test_earlier_statements_confirm_the_issuer_and_show_corrections(issued, check, tmp_path):
     first, second, third = issued.statements
     (genesis := tmp_path / "genesis.json").write_bytes(unzip(first)["genesis.json"])
-    assert "not verified" not in check(second, "--genesis", genesis)
+    assert "identity is not verified" not in check(second, "--genesis", genesis)
     output = check(third, earlier=[second, first])
     assert "without a rate): alpha charges -0.6000 EUR" in output
     assert "should credit: 1" in output
@@ -167,22 +167,27 @@ def test_exports_claim_no_records_of_the_partner(issued):
 def test_authority_vouches_for_records_and_statements_after_an_outage(issued, check, tmp_path, monkeypatch):
     alpha, trust = issued.alpha, f"--timestamp-ca={tmp_path}/root.pem"
     monkeypatch.setattr("ledgerd.billing.service.timestamping.RETRY_DELAY_MS", 0)
+    monkeypatch.setattr("ledgerd.billing.service.timestamping.FAILURES_FOR_TASK", 1)
     with running_authority(tmp_path) as authority:
         authority.fault = 503, b""
         restart(alpha, timestamp_url=authority.url)
-        until(lambda: authority.queries)
+        until(lambda: "stamp" in [task["kind"] for task in alpha.request("GET", "/v1/chains")["tasks"]])
         kit.send(alpha, 4, 10)
         assert "own claim" in check(kit.close(alpha, 4, "0.02"), trust, earlier=issued.statements)
         authority.fault = None
         until(lambda: "statement.tsr" in unzip(kit.download(alpha, 4)))
         first, second = kit.download(alpha, 0), kit.download(alpha, 1)
+        until(lambda: not alpha.request("GET", "/v1/chains")["tasks"])
         restart(alpha, timestamp_url="")
     files, output = unzip(second), check(second, trust, earlier=issued.statements[:1])
     assert max(map(len, authority.queries)) < 80
     assert any(sha256(files["statement.json"]).digest() in query for query in authority.queries)
     assert ("confirms that the statement existed" in output, "own claim" in output) == (True, False)
     assert 191 <= int(re.search(r"within (\d+) h of their start: 5 of 5", output)[1]) <= 218
+    assert ("daily time stamp: 5" in output, "not verified, because" in output) == (True, False)
     assert "own claim" in check(second)
+    assert "could have rewritten them: 5" in check(second)
+    check_stamped_checkpoint(alpha, tmp_path)
     assert "trusted authority" in check(second, f"--timestamp-ca={tmp_path}/other.pem", status=1)
     assert "statement.tsr" in check(signed(files, issued.key, closed_utc="2020-01-01 00:00:00"), trust, status=1)
     for name in "statement.json", "statement.tsr":
@@ -200,8 +205,18 @@ def check_daily_stamp(files, other, key, refuse, trust):
     stamped = json.loads(files["proof.jsonl"].splitlines()[0])["stamped"]
     name = f"records-{stamped['day']}.tsr"
     assert name in refuse(signed(files | {name: other["statement.tsr"]}, key), trust)
-    unrelated = files["proof.jsonl"].replace(stamped["path"][0].encode(), base64.b64encode(bytes(32)))
+    unrelated = files["proof.jsonl"].replace(stamped["path"][1].encode(), base64.b64encode(bytes(32)))
     assert name in refuse(signed(files | {"proof.jsonl": unrelated}, key), trust)
+    rerouted = files["proof.jsonl"].replace(b'"premium"', b'"basic"')
+    assert "not those that were time-stamped" in refuse(signed(files | {"proof.jsonl": rerouted}, key), trust)
+
+
+def check_stamped_checkpoint(alpha, folder):
+    stamp = json.loads(min((alpha.carrier.own_chain.settlement / "time-stamps").iterdir()).read_bytes())
+    digest, records, response = (base64.b64decode(stamp[name]) for name in ("digest", "records", "response"))
+    (folder / "day").write_bytes(sha256(b"\1" + b"".join(sorted([digest, records]))).digest())
+    (folder / "day.tsr").write_bytes(response)
+    assert b"OK" in openssl(folder, "ts -verify -data day -in day.tsr -CAfile root.pem")
 
 
 def restart(alpha, **settlement):
