@@ -20,7 +20,6 @@ from ledgerd.carrier_audit.sources import CarrierFiles
 from ledgerd.carrier_audit.units import Days, format_amount, format_days
 
 EARLIER_BOOKS_FILE: Final = "books.json"
-_EARLIER_FORMAT: Final = 2
 _NO_CURRENCY: Final = "XXX"
 T = TypeVar("T")
 
@@ -74,7 +73,6 @@ class _Record(msgspec.Struct, frozen=True):
     type: str
     entry_id: str = ""
     """Of a reversal."""
-    day: int = 0
 
 
 class Posting(msgspec.Struct, frozen=True):
@@ -94,9 +92,29 @@ class Posting(msgspec.Struct, frozen=True):
         return sum(share.amount for share in self.shares)
 
 
+class _EarlierPayment(msgspec.Struct, frozen=True):
+    id: str
+    partner: str
+    currency: str
+    amount: int
+    """Positive if it was received."""
+    day: int
+    reversal: Any = None
+
+    def records(self) -> Iterator[dict[str, Any]]:
+        """Yield it as the log has payments."""
+        amounts = {"shares": [{"amount": -self.amount}], "face_amount": abs(self.amount)}
+        yield msgspec.structs.asdict(self) | amounts | {"type": "entry", "kind": "payment"}
+        if self.reversal is not None:
+            yield {"type": "reversal", "entry_id": self.id}
+
+
 class _EarlierBooks(msgspec.Struct, frozen=True):
-    format: int = 1
+    """The books of release 1.2.0, which have ``payments``, or of 1.3, which have ``log``."""
+
+    moved_to: str = ""
     periods: list[Any] = []
+    payments: list[_EarlierPayment] = []
     log: list[Any] = []
 
 
@@ -139,11 +157,11 @@ class Books:
             books = msgspec.json.decode(data, type=_EarlierBooks)
         except ValueError:
             raise StoreDamaged("the file cannot be read", where=EARLIER_BOOKS_FILE) from None
-        if books.format != _EARLIER_FORMAT:
-            findings.withhold_verdict(f"{EARLIER_BOOKS_FILE} has format {books.format}, and is not in the log yet")
-            return
+        if books.moved_to:
+            raise StoreDamaged(f"the log lacks the entries that were moved from {EARLIER_BOOKS_FILE}", BOOKS_LOG_FILE)
+        payments = [record for payment in books.payments for record in payment.records()]
         findings.skip(f"That {EARLIER_BOOKS_FILE} is unchanged; it enters the log with the next entry")
-        for kind, items in (("period", books.periods), ("record", books.log)):
+        for kind, items in (("period", books.periods), ("record", [*books.log, *payments])):
             self.entries += (LogEntry(EARLIER_BOOKS_FILE, kind, 0, "", "", item) for item in items)
 
     def of_kind(self, *kinds: str) -> Iterator[LogEntry]:

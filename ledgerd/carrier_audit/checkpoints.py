@@ -111,7 +111,8 @@ class Checkpoints:
 def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, findings: Findings) -> None:
     """Report lines of the books that differ from their checkpoints, and say which are not anchored."""
     if (anchoring := checkpoints.describe()) is None:
-        findings.skip("That the books, the rates and the manifests are unchanged: the carrier's chain is not anchored")
+        reason = "the carrier's chain is not anchored" if files.own_chain else "no chain anchors them"
+        findings.skip(f"That the books, the rates and the manifests are unchanged: {reason}")
         return
     if anchoring.is_adopted:
         findings.skip(f"Changes of the books, rates and manifests before they were anchored at {anchoring.first_utc}")

@@ -17,6 +17,7 @@ from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.chains import ChainRecord
 from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.record_rows import ABSENT, ERASED, FORGED, PROVEN, RecordRow
+from ledgerd.carrier_audit.references import References
 from ledgerd.carrier_audit.sources import ChainFiles
 from ledgerd.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.cdr.ported_numbers import read_lrn_at
@@ -27,10 +28,11 @@ from ledgerd.vault.vault import Vault
 class VaultReader:
     """Opens a copy of a chain's vault, because opening a vault may complete an erasure or convert its format."""
 
-    def __init__(self, chain: ChainFiles, copy: Path, findings: Findings) -> None:
+    def __init__(self, chain: ChainFiles, copy: Path, references: References, findings: Findings) -> None:
         """Raises LedgerError, OSError."""
         assert chain.secret is not None
         self._name, self._copy, self._findings = f"chains/{chain.name}/data/vault", copy, findings
+        self._references = references
         copy.mkdir()
         for file in chain.vault.iterdir():
             if file.is_file():
@@ -51,7 +53,11 @@ class VaultReader:
                 route = next((each for each in decode_routes(routes.get(key, "")) if each.partner == row.partner), None)
                 if route is not None:
                     row.direction, row.product = route.direction(record.leg), route.product
-                _add_number(row, record, self._vault.private_view(key), route)
+                _add_number(row, record, view := self._vault.private_view(key), route)
+                # A CDR that is resent after the vault was restored gets new salts, but its first record counts.
+                callee = view.fields["callee"].value if view and row.in_vault == FORGED else None
+                if callee is not None and self._references.names_number(sender, row.partner, record, callee):
+                    row.in_vault = PROVEN
         except (LedgerError, ValueError) as error:
             reason = error.what if isinstance(error, LedgerError) else str(error)
             self._findings.fail("legs", self._name, f"cannot read the call of record {pairs[0][0].place}: {reason}")

@@ -126,7 +126,10 @@ WITH dated AS (
             ON dropped.partner = pair.partner AND dropped.day = pair.start_ms // {DAY_MS}
     WHERE pair.start_ms IS NULL OR {{is_checked}}
 ), priced AS (
-    SELECT dated.*, if(is_incoming, incoming_currency, outgoing_currency) AS currency
+    SELECT dated.*, if(is_incoming, incoming_currency, outgoing_currency) AS currency,
+        -- Once its number is erased, a call from a former chain has only the digits that it had at the move.
+        r.is_former AND r.number IS NULL AND k.key IS NULL
+            AND (l.units, seconds_of(talk_ms)) = (billed.units, billed.seconds) AS is_as_billed
     FROM dated LEFT JOIN (SELECT partner, day, incoming_currency, outgoing_currency FROM day) USING (partner, day)
 )
 SELECT key, partner, has_record, has_leg, is_read, is_frozen, is_dropped, is_listed, is_answered, is_incoming, day,
@@ -135,9 +138,10 @@ SELECT key, partner, has_record, has_leg, is_read, is_frozen, is_dropped, is_lis
     coalesce(r.first_step, 0) AS first_step, r.in_vault, r.origin IS NOT NULL AS is_opened,
     coalesce(r.direction, if(c.direction IS NULL, l.direction, NULL)) AS first_direction,
     if(has_leg, l.outcome = 'duplicate', is_dropped AND NOT is_listed AND talk_ms > 0) AS is_duplicate,
-    if(has_leg, l.units, if(is_answered, billed.units, 0)) AS units, l.product, l.prefix, l.destination,
+    if(has_leg, l.units, if(is_answered, billed.units, 0)) AS units, l.product, l.destination,
+    if(is_as_billed, NULL, l.prefix) AS prefix,
     coalesce(r.origin, l.origin, 0) AS origin, coalesce(r.call_key, r.number_key, l.token) AS token,
-    k.key IS NOT NULL AS is_kept, coalesce(r.number, k.dialled, p.dialled, l.prefix, '') AS dialled,
+    k.key IS NOT NULL AS is_kept, if(is_as_billed, '', coalesce(r.number, k.dialled, p.dialled, l.prefix, '')) AS dialled,
     CASE WHEN r.lrn <> '' OR r.lrn IS NULL AND r.product IS NOT NULL THEN r.lrn
         ELSE coalesce(k.lrn, p.lrn, r.lrn) END AS lrn,
     {_DIFFERENCE} AS found

@@ -154,7 +154,7 @@ class OwnChainAudit:
 
     def _open_vault(self, chain: ChainFiles) -> VaultReader | None:
         if self._context.uses_vault and (chain.vault / "vault.sqlite").exists():
-            return VaultReader(chain, self._work.folder / "vault", self._findings)
+            return VaultReader(chain, self._work.folder / "vault", self._references, self._findings)
         self._findings.skip("That each call's destination, direction and product are those in the vault")
         return None
 

@@ -4,19 +4,27 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.cdr import record_keys_of_calls
 from ledger.errors import ConfigError, StoreDamaged
-from ledger.partner_references import TAG_BYTES, ReferenceSecret, decrypt_references, reference_tags
-from ledger.util.time_units import DAY_MS
-from ledgerd.carrier_audit.chains import ChainRecord
+from ledger.partner_references import (
+    TAG_BYTES,
+    ReferenceSecret,
+    decrypt_references,
+    hash_called_numbers,
+    reference_tags,
+)
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.carrier_audit.chains import LINKED_VERSIONS, ChainRecord
 from ledgerd.carrier_audit.sources import ChainFiles
 from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES
 from ledgerd.cdr.day_keys import key_of_day
 from ledgerd.vault.reference_secrets import read_links_file, read_reference_secrets
+
+_TOKEN_BYTES: Final = 8
 
 
 class LinkDays(msgspec.Struct, frozen=True):
@@ -54,6 +62,14 @@ class References:
         except (ValueError, ConfigError):
             raise StoreDamaged("the link keys were changed or are damaged", where=str(path)) from None
         self.days = {(line.member_id, line.number): line.day for line in lines}
+
+    def names_number(self, sender: str, partner: str, record: ChainRecord, called: bytes) -> bool:
+        """Return whether the reference of a record has the hash of a called number."""
+        day, minute = record.setup_ms // DAY_MS, record.setup_ms // MINUTE_MS
+        keys = [key_of_day(link, day) for link in self._links[partner] if link.day <= day + 1]
+        hashes = {int.from_bytes(hash_called_numbers(key, [called], [minute], _TOKEN_BYTES)[0]) >> 1 for key in keys}
+        opened = self.open(sender, partner, [record] if record.version in LINKED_VERSIONS else [])
+        return any(reference.number_key in hashes for _, reference in opened)
 
     def open(self, sender: str, partner: str, records: Sequence[ChainRecord]) -> Iterator[tuple[int, Reference]]:
         """Yield the position and the contents of those of some references that were made for a partner."""

@@ -117,6 +117,11 @@ class ChainFiles:
             raise StoreLocked("the service is running", where=str(self.path.parents[1]), hint=hint) from None
 
 
+def list_chains(root: Path, *, is_export: bool) -> list[ChainFiles]:
+    """Return the chains in a carrier's directory or export, by name."""
+    return [ChainFiles(path, is_export) for path in sorted(root.glob("chains/[!.]*/"))]
+
+
 @dataclass(frozen=True)
 class CarrierFiles:
     """A carrier's files.
@@ -134,7 +139,7 @@ class CarrierFiles:
     @cached_property
     def chains(self) -> list[ChainFiles]:
         """All chains, including closed and former ones."""
-        return [ChainFiles(path, self.kind == "export") for path in sorted(self.root.glob("chains/[!.]*/"))]
+        return list_chains(self.root, is_export=self.kind == "export")
 
     @property
     def own_chain(self) -> ChainFiles | None:

@@ -108,15 +108,6 @@ def _was_signed(statement: StoredStatement) -> bool:
         raise StoreDamaged("the file cannot be read", where=str(account.path / name)) from None
 
 
-def find_incomplete(account: Account) -> Iterator[tuple[ClosedPeriod, StoreDamaged]]:
-    """Yield the closings that lack a file. This is quick enough for the doctor and for each backup."""
-    for closed in account.closed:
-        try:
-            read_statement(account, closed)
-        except StoreDamaged as error:
-            yield closed, error
-
-
 def check_sequence(account: Account, findings: Findings) -> list[StoredStatement]:
     """Return an account's statements, and report those that do not fit their closings. Raises StoreDamaged."""
     statements, previous = list[StoredStatement](), ""

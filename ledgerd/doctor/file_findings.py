@@ -21,6 +21,7 @@ from ledgerd.carrier.books_log import open_books_log
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.own_chains import account_names, keeps_own_accounts
 from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
+from ledgerd.carrier_audit.completeness import find_incomplete_statements
 from ledgerd.config.options import load_agent_config
 from ledgerd.doctor.findings import Finding, bad, warn
 from ledgerd.http.certificates import read_certificate
@@ -57,6 +58,8 @@ def examine_files(carrier: Carrier) -> Iterator[Finding]:
         except StoreDamaged as error:
             yield bad("files", str(error.where), error.summary(), error.hint)
     yield from _check_accounts(carrier)
+    for damage in find_incomplete_statements(carrier.path):
+        yield bad("files", damage.where, damage.what, "Restore this file from a backup that was made after the closing")
     yield from _check_link_keys(carrier.own_chain)
     yield from _check_watches(carrier)
     if (gap := read_books_gap(carrier.path)) is not None:

@@ -12,7 +12,7 @@ from typing import IO, Annotated
 
 import typer
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, StoreDamaged
 from ledger.storage.durable_files import store_error_of, sync_directory
 from ledgerd.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.backup.backup_file import BackupReader
@@ -62,12 +62,24 @@ def backup(
         if destination == "-":
             write(sys.stdout.buffer)
             typer.echo(f"{contents}: written, but not verified", err=True)
+            _check_statements(directories)
             return
         path = Path(destination)
         files = _write_and_check(path, write, force=force)
     except OSError as error:
         raise store_error_of(error, error.filename or destination) from error
+    _check_statements(directories)
     typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, verified")
+
+
+def _check_statements(directories: list[Path]) -> None:
+    """Raise StoreDamaged if a statement lacks a file. The backup is kept, because it has everything else."""
+    from ledgerd.carrier_audit.completeness import find_incomplete_statements
+
+    for home in filter(is_initialised, directories):
+        for damage in find_incomplete_statements(home):
+            hint = "The backup was written without it. Keep your earlier backups, and restore the file from one of them"
+            raise StoreDamaged.from_error(damage, hint=hint)
 
 
 def _default_directories(home: Path | None) -> list[Path]:

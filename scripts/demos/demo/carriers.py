@@ -51,18 +51,22 @@ class Terminal:
 
     def settle(self, *arguments: object) -> str:
         """Run ``ledger-settle`` and return what it said; show both."""
+        return self.run_shown("ledger-settle", "ledgerd.cli.settle.settle", *arguments)
+
+    def run_shown(self, program: str, module: str, *arguments: object, status: int = 0) -> str:
+        """Run a command that must exit with a status, and return its output; show both."""
         words = [str(word) for word in arguments]
-        self._screen.say(f"{self.name}$ ledger-settle {self._shown(shlex.join(words))}")
-        said = self._run("ledgerd.cli.settle.settle", *words)
+        self._screen.say(f"{self.name}$ {program} {self._shown(shlex.join(words))}")
+        said = self._run(module, *words, status=status)
         for line in filter(None, said.splitlines()):
             self._screen.say(f"  {self._shown(line)}")
         return said
 
     def _shown(self, text: str) -> str:
         """Return a text without the long name of this carrier's folder."""
-        return text.replace(f"{self.home}/", "")
+        return text.replace(f"{self.home}/", "").replace(f"{self.home.parent}/", "")
 
-    def _run(self, module: str, *words: str) -> str:
+    def _run(self, module: str, *words: str, status: int = 0) -> str:
         done = subprocess.run(
             [sys.executable, "-m", module, *words],
             env={**os.environ, **self.environment, "COLUMNS": COLUMNS},
@@ -71,7 +75,7 @@ class Terminal:
             check=False,
             timeout=COMMAND_S,
         )
-        held(f"{self.name}: {' '.join(words)}: {done.stderr.strip()}", done.returncode == 0)
+        held(f"{self.name}: {' '.join(words)}: {done.stderr.strip() or done.stdout}", done.returncode == status)
         return done.stdout
 
 

@@ -17,7 +17,7 @@ from harness.reference_carrier.installation import add_partner
 from harness.reference_carrier.numbering import write_number
 from harness.stage import NotHeld, Screen, held, start, until
 
-from demos.demo import month
+from demos.demo import audit, month
 from demos.demo.calls import (
     ADDRESSES,
     CENT,
@@ -72,6 +72,7 @@ class Settlement:
         self.carry_on()
         self.close_periods()
         self.check_figures()
+        audit.show_audit(self.carriers[0], self.screen, self.transit)
         if self.options.keep:
             self.keep()
 

@@ -7,12 +7,13 @@ import os
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import pytest
 
 from tests.integration.fault_kit import fill, small_disk
 from tests.integration.legs.kit import DAY, amounts_of
-from tests.integration.legs.upgrade_kit import BETA, CALLS, ERASED, EVE, UpgradedCarrier
+from tests.integration.legs.upgrade_kit import BETA, CALLS, ERASED, EVE, EVE_CALLS, PAID, UpgradedCarrier
 from tests.integration.service.whole_way_kit import RefusedError
 
 DAYS = f"first_day={EVE}&last_day={DAY}"
@@ -112,6 +113,8 @@ def test_a_backup_is_restored(alpha):
         alpha.wait_until_upgraded()
         alpha.command("books", "confirm", "--yes")
         alpha.check_books()
+        (beta, _) = alpha.audit().balances
+        assert Decimal(beta.balance) == amounts_of([*EVE_CALLS, *CALLS])["beta"] - PAID
 
 
 def test_an_export_that_overlaps_the_earlier_calls_adds_only_the_others(alpha):

@@ -245,6 +245,7 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     reroute = {"partner": "gamma", "period": str(DAYS[1]), "reason": "wrong trunk"}
     assert until(lambda: alpha.request("POST", f"{gamma.path}/corrections/reroute", reroute))["passed_on"] == 2
     until_equal(gamma.total, 0)
+    alpha.audit()
 
 
 def rebuild_with_damaged_calls(alpha, gamma):

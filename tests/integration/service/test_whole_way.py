@@ -276,6 +276,8 @@ def test_every_call_of_a_history_is_signed_for_once(two, seed):
     if seed % 2 == 0:
         history.carry_over()
     history.sign_everything()
+    for one in two.both:
+        one.audit()
 
 
 def test_calls_that_were_lost_between_the_stages_are_billed(two):

@@ -399,6 +399,7 @@ def alpha(tmp_path, monkeypatch, stage_once):
 def run_histories(company, steps):
     company.run(["set_up", *steps, "ensure_calls", "close"])
     company.check_numbers()
+    company.alpha.audit()
 
 
 @pytest.mark.timeout(1_200)

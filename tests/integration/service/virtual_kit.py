@@ -2,8 +2,11 @@
 
 Time passes only while the test waits: in ``advance``, ``until``, or for a response. It begins at the present. Child
 processes, which read imported files and spreadsheets, are real and see the real time.
+
+``LEDGERD_AUDIT=all`` audits each carrier at the end of its test. Those that a test leaves damaged then fail.
 """
 
+import os
 import time
 from contextlib import contextmanager
 
@@ -59,5 +62,7 @@ def virtual_carrier(folder, *, agent_config="", kind=VirtualCarrier):
         carrier.start()
         try:
             yield carrier
+            if os.environ.get("LEDGERD_AUDIT"):
+                carrier.audit()
         finally:
             carrier.stop()

@@ -24,6 +24,8 @@ from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import ChainKeys, ChainSettings
 from ledgerd.carrier.trunks_file import write_trunks
+from ledgerd.carrier_audit.audit import audit_carrier
+from ledgerd.carrier_audit.text_report import describe_report
 from ledgerd.carrier_service.main import THREADS_MAX, serve_carrier
 from ledgerd.cli import ledgerctl
 from ledgerd.runtime.clock import now_ms
@@ -256,6 +258,13 @@ class Service:
 
     def sign(self, period, step, **accepted):
         return self.settlement("/balances", {"partner": self.partner, "period": str(period), "step": step, **accepted})
+
+    def audit(self):
+        """Stop the service, and return the report of an audit, which must pass."""
+        self.stop()
+        report = audit_carrier(self.carrier.path)
+        assert report.ok, "\n".join(describe_report(report))
+        return report
 
     def rebuild(self):
         self.stop()
