@@ -18,6 +18,7 @@ from ledgerd.carrier_audit.manifests import check_rows, open_manifests
 from ledgerd.carrier_audit.own_accounts import OwnAccounts, OwnChainAudit, read_accounts
 from ledgerd.carrier_audit.shared_chains import SharedChainAudit
 from ledgerd.carrier_audit.sources import ChainFiles, open_source
+from ledgerd.carrier_audit.steps import Closing
 from ledgerd.carrier_audit.units import ALL_DAYS, Days, format_days
 from ledgerd.carrier_audit.workspace import Workspace
 
@@ -85,7 +86,7 @@ class _CarrierAudit:
     def __init__(self, context: AuditContext) -> None:
         self._context, self._files, self._findings = context, context.files, context.findings
         self._books: Books | None = None
-        self._checkpoints, self._own, self._agreed = Checkpoints(), list[OwnAccounts](), set[str]()
+        self._checkpoints, self._own, self._agreed = Checkpoints(), list[OwnAccounts](), dict[str, Closing | None]()
         self._own_summary: ChainSummary | None = None
 
     def run(self) -> None:
@@ -126,7 +127,7 @@ class _CarrierAudit:
         else:
             shared = SharedChainAudit(self._context, chain, work)
             shared.run()
-            self._agreed |= shared.agreed
+            self._agreed |= shared.mail.agreed_statements()
 
     def _audit_own_chain(self, own: OwnAccounts, work: Workspace, former: dict[str, ChainFiles]) -> None:
         chain, is_carriers = own.chain, own.chain is self._files.own_chain
@@ -151,7 +152,7 @@ class _CarrierAudit:
         accounts = {partner: account for own in self._own for partner, account in own.accounts.items()}
         on_own_chain = next((own.accounts for own in self._own if own.chain is own_chain), {})
         check_steps(books, on_own_chain, own_chain.account_folders if own_chain else (), findings)
-        check_periods(books, accounts, self._agreed, findings)
+        check_periods(books, self._files.name, accounts, self._agreed, findings)
         check_postings(books, findings)
         if own_chain is None or self._own_summary is not None:
             check_books(self._checkpoints, books, self._files, findings)

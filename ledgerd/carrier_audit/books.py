@@ -17,6 +17,7 @@ from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.sources import CarrierFiles
+from ledgerd.carrier_audit.steps import Closing
 from ledgerd.carrier_audit.units import Days, format_amount, format_days
 
 EARLIER_BOOKS_FILE: Final = "books.json"
@@ -210,24 +211,30 @@ def check_steps(books: Books, accounts: Mapping[str, Account], stored: Collectio
     findings.skip("That the newest steps of accounts are unchanged; the log does not name them yet", unlogged)
 
 
-def check_periods(books: Books, accounts: Mapping[str, Account], agreed: Collection[str], findings: Findings) -> None:
-    """Report booked periods that differ from their statements. agreed: the digests that two members have signed."""
-    closings = {
-        (name, each.closing.digest.hex()): each for name, account in accounts.items() for each in account.closed
-    }
+def check_periods(
+    books: Books,
+    carrier: str,
+    accounts: Mapping[str, Account],
+    agreed: Mapping[str, Closing | None],
+    findings: Findings,
+) -> None:
+    """Report booked periods that differ from their statements. agreed: those that partners have signed, by digest."""
+    own = {(name, each.closing.digest.hex()): each.closing for name, one in accounts.items() for each in one.closed}
     for entry, period in books.periods().values():
-        where = f"{entry.where}, {period.partner} {format_days(period.days)}"
-        if (closed := closings.get((period.partner, period.digest))) is not None:
-            charges, side = closed.closing.charges().get(period.currency, (0, 0)), accounts[period.partner].own_side
+        where, name = f"{entry.where}, {period.partner} {format_days(period.days)}", (period.partner, period.digest)
+        if name in own and period.superseded_day is not None:
+            findings.fail("books", where, "the period is marked as superseded, but its statement is in force")
+        elif (closing := own.get(name) or agreed.get(period.digest)) is not None:
+            charges, side = closing.charges().get(period.currency, (0, 0)), int(carrier > period.partner)
             due, booked = (charges[side], charges[1 - side]), (period.revenue, period.cost)
-            if (due, closed.closing.days, None) != (booked, period.days, period.superseded_day):
+            if due != booked or closing.days != period.days or period.partner not in closing.statement.period.members:
                 expected, actual = (" and ".join(map(format_amount, pair)) for pair in (due, booked))
-                what = f"the revenue, cost or days differ from statement {closed.number}"
+                what = "the revenue, cost, days or partner differ from the statement"
                 findings.fail("books", where, what, expected=expected, actual=actual)
         elif period.superseded_day is not None:
             continue
         elif period.digest in agreed:
-            findings.skip("The booked amounts of statements that a partner has signed on a chain", 1)
+            findings.skip("The booked amounts of agreed statements whose lines cannot be read", 1)
         elif period.partner in accounts and not any(step.handover for step in accounts[period.partner].steps):
             findings.fail("books", where, "the books have a period that no statement has closed")
         else:

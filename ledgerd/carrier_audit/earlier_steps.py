@@ -14,6 +14,8 @@ from msgspec.structs import replace
 
 from ledger.codec import encode
 from ledgerd.carrier_audit.steps import (
+    CORRECTION_TAG,
+    STATEMENT_DIGEST_TAG,
     Array,
     Closing,
     Correction,
@@ -25,8 +27,6 @@ from ledgerd.carrier_audit.steps import (
     TermsVersion,
 )
 
-_CORRECTION_TAG: Final = 3
-_STATEMENT_DIGEST_TAG: Final = b"ledgerd/settlement/statement/1\0"
 _NULL: Final = msgspec.Raw(b"\xc0")
 
 
@@ -92,10 +92,10 @@ def _convert(number: int, step: Step, closed: set[bytes]) -> Step:
             offer, billing = message.offered.offer, msgspec.convert(parts[index - 1], _BillingTerms)
             version = Terms(offer.first_day, billing.zone, billing.currencies)
             terms.append(TermsVersion(offer.terms_digest, offer.number, version))
-        elif message.account and message.account[0] == _CORRECTION_TAG:
+        elif message.account and message.account[0] == CORRECTION_TAG:
             correction_id = sha256(encode([number, index, data])).digest()
             corrections.append(RecordedCorrection(correction_id, msgspec.convert(message.account, Correction)))
-        elif message.stated and (digest := sha256(_STATEMENT_DIGEST_TAG + bytes(message.stated[0])).digest()) in closed:
+        elif message.stated and (digest := sha256(STATEMENT_DIGEST_TAG + bytes(message.stated[0])).digest()) in closed:
             closed.remove(digest)
             statement = msgspec.msgpack.decode(message.stated[0], type=Statement)
             details, signed = msgspec.convert(parts[index - 1], Details), msgspec.convert(parts[index + 1], _SignedStep)

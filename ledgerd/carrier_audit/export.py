@@ -31,6 +31,7 @@ from ledgerd.carrier_audit.books import EARLIER_BOOKS_FILE
 from ledgerd.carrier_audit.evidence import STAMPS_DIRECTORY
 from ledgerd.carrier_audit.manifests import open_manifests
 from ledgerd.carrier_audit.references import LinkDays, References
+from ledgerd.carrier_audit.shared_chains import FIRST_READABLE_FORMAT
 from ledgerd.carrier_audit.sources import (
     EXPORT_FILE,
     EXPORT_FORMAT,
@@ -56,13 +57,14 @@ _ACCOUNT_FILES: Final = (
 )
 """The beginnings of their names."""
 _COLUMNS: Final = {
-    "about": "format, chain_id, member, height, reread_height",
     "leg": """partner, outcome, tx, index, call_key, number_key, height, start_ms, recorded_ring_ms, recorded_talk_ms,
         corrected_talk_ms, shift_ms, is_corrected, direction, product, origin, prefix, destination, price, currency,
-        if(facts IS NULL, NULL, struct_pack(facts.mos_milli, facts.energy_mj, facts.co2_ug)) AS facts""",
+        if(facts IS NULL, NULL,
+            {'mos_milli': facts.mos_milli, 'energy_mj': facts.energy_mj, 'co2_ug': facts.co2_ug}) AS facts""",
     "settled": """partner, outcome, direction, start_ms, talk_ms_ours, talk_ms_theirs, price_ours, price_theirs,
-        currency, record_ours, record_theirs, is_corrected""",
-    "record": "partner, is_ours, place, start_ms, talk_ms, direction, price, currency, standing, is_corrected",
+        currency, record_ours, record_theirs, is_corrected, prefix, product""",
+    "record": """partner, is_ours, place, start_ms, talk_ms, direction, price, currency, standing, is_corrected,
+        prefix, product""",
     "ported": "partner, place, dialled, lrn",
     "calendar": "partner, agreement, first_day, zone",
     "applied": "partner, key",
@@ -146,7 +148,10 @@ def _copy_database(source: Path, target: Path) -> None:
         with duckdb.connect(target, config={"memory_limit": MEMORY_LIMIT}) as db:
             db.execute(f"SET enable_progress_bar = false; ATTACH {sql_text(source)} AS book (READ_ONLY)")
             query = "SELECT table_name FROM duckdb_tables() WHERE database_name = 'book'"
-            for table in sorted(_COLUMNS.keys() & {name for (name,) in db.execute(query).fetchall()}):
+            ((form,),) = db.execute("SELECT min(format) FROM book.about").fetchall()
+            tables = {name for (name,) in db.execute(query).fetchall()} if form >= FIRST_READABLE_FORMAT else set()
+            db.execute("CREATE TABLE about AS SELECT format, chain_id, member, height FROM book.about")
+            for table in sorted(_COLUMNS.keys() & tables):
                 db.execute(f"CREATE TABLE {table} AS SELECT {_COLUMNS[table]} FROM book.{table}")
     except duckdb.Error as error:
         raise StoreError(f"cannot copy the database: {str(error).splitlines()[0]}", where=str(source)) from None

@@ -14,7 +14,7 @@ from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.books import Books
 from ledgerd.carrier_audit.rates import Upload
 from ledgerd.carrier_audit.scope import within_sql
-from ledgerd.carrier_audit.steps import CorrectionKind, Step
+from ledgerd.carrier_audit.steps import Correction, CorrectionKind, Step, TimeShift
 from ledgerd.carrier_audit.units import Days, date_of, format_amount, format_days, format_time, overlaps
 from ledgerd.carrier_audit.workspace import Workspace
 
@@ -120,14 +120,24 @@ def list_account_changes(account: Account, uploads: Sequence[Upload], period: Da
 
 
 def _describe_corrections(step: Step, period: Days) -> Iterator[tuple[str, str]]:
-    for correction in (recorded.correction for recorded in step.corrections):
-        if overlaps(days := (correction.first_day, correction.last_day), period):
-            calls = f"{len(correction.records):,} call{'s' * (len(correction.records) != 1)}"
-            yield correction.actor, f"{_VERBS[correction.kind]} {calls} of {format_days(days)}: {correction.reason}"
+    changes = [(each.correction.actor, describe_correction(each.correction, period)) for each in step.corrections]
     if step.shift is not None:
-        shift = step.shift.shift
-        if overlaps(days := (shift.from_ms // DAY_MS, (shift.until_ms - 1) // DAY_MS), period):
-            yield shift.actor, f"Shifted the calls of {format_days(days)} by {shift.minutes:+} min: {shift.reason}"
+        changes.append((step.shift.shift.actor, describe_shift(step.shift.shift, period)))
+    return (change for change in changes if change[1])
+
+
+def describe_correction(correction: Correction, period: Days) -> str:
+    """Return a sentence; empty if the correction is of other days."""
+    days, count = (correction.first_day, correction.last_day), len(correction.records)
+    what = f"{_VERBS[correction.kind]} {count:,} call{'s' * (count != 1)} of {format_days(days)}: {correction.reason}"
+    return what.replace(_DIGIT_JOINER, "") if overlaps(days, period) else ""
+
+
+def describe_shift(shift: TimeShift, period: Days) -> str:
+    """Return a sentence; empty if the shift is of other days."""
+    days = shift.from_ms // DAY_MS, (shift.until_ms - 1) // DAY_MS
+    what = f"Shifted the calls of {format_days(days)} by {shift.minutes:+} min: {shift.reason}"
+    return what.replace(_DIGIT_JOINER, "") if overlaps(days, period) else ""
 
 
 def _describe_upload(upload: Upload, time_ms: int, period: Days) -> Iterator[tuple[str, str]]:

@@ -96,7 +96,7 @@ class OwnChainAudit:
         if not database.exists():
             raise StoreDamaged("the file is missing; the service rebuilds it when it starts", where=str(database))
         tables = work.attach(database)
-        if "leg" not in tables and "settled" in tables:
+        if "leg" not in tables and ("settled" in tables or tables == {"about"}):
             return False
         if missing := sorted(_TABLES - tables):
             raise StoreDamaged(f"the table {missing[0]} is missing", where=str(database))

@@ -87,6 +87,10 @@ class Rate(msgspec.Struct, array_like=True, gc=False):
     is_prior: bool = False
     """The deck quotes it as the old rate. It applies only where no other does."""
 
+    def lasts_until(self, time_ms: int) -> bool:
+        """Return whether it has not expired at an instant."""
+        return self.until_ms is None or time_ms < self.until_ms
+
     def charge(self, seconds: int, rounding: Rounding) -> int | None:
         """Return the price of an answered call, as docs/spec/statement-file.md defines it."""
         if self.rate is None:
@@ -195,7 +199,8 @@ class Tariff:
                 for name in {rate.condition for rate in rates}:
                     own = [rate for rate in rates if rate.condition == name]
                     code.setdefault(name, []).append((series, first, last, own))
-        return code
+        # Of two conditions from different decks that a call meets equally well, the first by name applies.
+        return dict(sorted(code.items()))
 
     def _in_force(self, stated: Sequence[_Stated], time_ms: int) -> _Found | None:
         """Return the rate of one prefix and condition at an instant."""
@@ -209,10 +214,10 @@ class Tariff:
                         if rate.from_ms <= time_ms:
                             begun, begun_prior = (begun, rate) if rate.is_prior else (rate, begun_prior)
                     break
-            if prior is None and begun_prior is not None and _lasts(begun_prior, time_ms):
+            if prior is None and begun_prior is not None and begun_prior.lasts_until(time_ms):
                 prior = begun_prior, deck
             if begun is not None:
-                return (begun, deck) if _lasts(begun, time_ms) else prior
+                return (begun, deck) if begun.lasts_until(time_ms) else prior
             if not is_listed and deck.mode == "replace":
                 break
         return prior
@@ -252,10 +257,6 @@ class Tariff:
         """Price a call by exactly one prefix and condition."""
         found = self._in_force(self._code(prefix).get(condition, ()), time_ms)
         return NO_RATE if found is None else _quote_by(found, seconds)
-
-
-def _lasts(rate: Rate, time_ms: int) -> bool:
-    return rate.until_ms is None or time_ms < rate.until_ms
 
 
 def _quote_by(found: _Found, seconds: int) -> Quote:

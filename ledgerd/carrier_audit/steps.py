@@ -13,6 +13,9 @@ import msgspec
 
 from ledgerd.carrier_audit.units import USUAL_PLACES, Days, iso_places, round_amount
 
+CORRECTION_TAG: Final = 3
+SHIFT_TAG: Final = 9
+STATEMENT_DIGEST_TAG: Final = b"ledgerd/settlement/statement/1\0"
 _ISO_DETAILS_TAG: Final = 12
 
 

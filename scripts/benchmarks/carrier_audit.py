@@ -46,7 +46,7 @@ def run() -> list[Figure]:
 def record_calls(service: WholesaleService) -> None:
     """Spread the calls evenly over the past days, and wait until each batch is priced."""
     first_ms = 1000 * int(datetime.combine(AUDITED_SHAPE.first_day, datetime.min.time(), UTC).timestamp()) + DAY_MS
-    span_ms, answered = (AUDITED_SHAPE.days - 2) * DAY_MS, sum(call.talk_ms > 0 for call in service.calls)
+    span_ms, answered = AUDITED_SHAPE.days * DAY_MS, sum(call.talk_ms > 0 for call in service.calls)
 
     def is_priced() -> bool:
         outcomes = (day["outcomes"] for day in service.api.get("/v1/reconciliation")["days"])

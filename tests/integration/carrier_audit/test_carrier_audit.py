@@ -1,0 +1,214 @@
+"""``ledger-verify carrier`` passes an honest carrier, and names whatever was changed in its files.
+
+``LEDGERD_AUDIT_SEEDS=1-10`` makes every change with each of these seeds. By default, each is made once.
+"""
+
+import base64
+import json
+import os
+import random
+import shutil
+from decimal import Decimal
+from hashlib import sha256
+
+import pytest
+from typer.testing import CliRunner
+
+from ledger import merkle
+from ledgerd.billing.service.timestamping import TimestampAuthority
+from ledgerd.carrier_audit.audit import audit_carrier
+from ledgerd.carrier_audit.checkpoints import Checkpoints
+from ledgerd.carrier_audit.units import parse_period
+from ledgerd.cli import ledgerctl
+from ledgerd.cli.verify import verify
+from ledgerd.doctor.file_findings import examine_files
+from tests.integration.carrier_audit import kit
+from tests.integration.carrier_audit.kit import CHANGES, CLOSED_DAY, DAYS, DROPPED_DAY, OPEN_DAY
+from tests.integration.legs.kit import amounts_of
+from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.statements.authority import running_authority
+from tests.integration.statements.forgeries import unzip
+
+FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_AUDIT_SEEDS", "1").partition("-")
+pytestmark = pytest.mark.xdist_group("carrier_audit")
+
+
+@pytest.fixture(scope="module")
+def alpha(tmp_path_factory):
+    with virtual_carrier(tmp_path_factory.mktemp("audited"), kind=kit.AuditedCarrier) as carrier:
+        carrier.work()
+    carrier.command("audit-export", carrier.folder / "export")
+    return carrier
+
+
+@pytest.fixture
+def home(alpha, tmp_path):
+    return shutil.copytree(alpha.carrier.path, tmp_path / "alpha")
+
+
+@pytest.fixture
+def export(alpha, tmp_path):
+    return shutil.copytree(alpha.folder / "export", tmp_path / "export")
+
+
+def audit(*words):
+    result = CliRunner().invoke(verify.app, ["carrier", *map(str, words), "--jobs", "1"])
+    return result.exit_code, result.output or repr(result.exception)
+
+
+def snapshot(folder):
+    return {path: (path.stat().st_mtime_ns, path.is_file() and path.read_bytes()) for path in folder.rglob("*")}
+
+
+def test_an_honest_directory_passes_with_the_figures_of_the_model_and_stays_unchanged(alpha, home, tmp_path):
+    for path in (home, *home.rglob("*")):
+        path.chmod(0o500 if path.is_dir() else 0o400)
+    before = snapshot(home)
+    status, output = audit(home, "--json", tmp_path / "report.json")
+    assert snapshot(home) == before
+    for path in (home, *home.rglob("*")):
+        path.chmod(0o700)
+    assert status == 0, output
+    report, calls = json.loads((tmp_path / "report.json").read_bytes()), [*sum(alpha.calls.values(), [])]  # noqa: RUF017
+    beta, gamma = report["accounts"]
+    assert (beta["calls"], beta["open_calls"], Decimal(beta["revenue"])) == (12, 4, sum(map(alpha.revenue, DAYS)))
+    assert (gamma["seconds"], Decimal(gamma["cost"])) == (
+        sum(call.talk_s for call in calls),
+        amounts_of(calls)["gamma"],
+    )
+    (balance,) = report["balances"]
+    assert Decimal(balance["balance"]) == alpha.revenue(DROPPED_DAY) + alpha.revenue(CLOSED_DAY) - kit.PAID
+    assert sum(report["rows"].values()) == len(calls)
+    assert report["counts"]["Calls of dropped days, checked against their statements"] == 4
+    assert report["not_checked"] == []
+    changes = sorted((change["what"].split()[0], change["actor"]) for change in report["changes"])
+    assert changes == [(verb, "admin") for verb in "Applied Corrected Reversed Shifted Withdrew".split()]  # noqa: SIM905
+    assert "verified" not in output.lower()
+
+
+def test_a_period_has_only_its_own_calls_and_problems(alpha, home):
+    kit.drop_open_day(home, None)
+    report = audit_carrier(home, parse_period(str(DROPPED_DAY)))
+    assert report.ok, report.problems
+    assert (Decimal(report.accounts[0].revenue), report.changes) == (alpha.revenue(DROPPED_DAY), [])
+    assert not audit_carrier(home, parse_period(str(OPEN_DAY.year))).ok
+
+
+def test_an_export_passes_without_keys_and_numbers_and_says_what_it_lacks(alpha, export):
+    report = audit_carrier(export)
+    assert report.ok, report.problems
+    assert Decimal(report.accounts[0].revenue) == sum(map(alpha.revenue, DAYS))
+    assert ["vault" in each.what for each in report.not_checked] == [True]
+    stored = b"".join(data for _, data in snapshot(export).values() if data)
+    secrets = [path.read_bytes().strip() for path in alpha.carrier.path.rglob("secret")]
+    numbers = [call.called[1:].encode() for calls in alpha.calls.values() for call in calls]
+    for text in (b"PRIVATE KEY", b"wrapped", *secrets, *(bytes.fromhex(each.decode()) for each in secrets), *numbers):
+        assert text not in stored
+    assert {len(prefix) for (prefix,) in kit.run_sql(export / kit.DATABASE, "SELECT prefix FROM leg")} == {3}
+
+
+@pytest.mark.parametrize("seed", range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1))
+@pytest.mark.parametrize("name", CHANGES)
+def test_a_changed_dropped_or_repeated_value_fails_the_audit_which_names_it(home, name, seed):
+    place = CHANGES[name](home, random.Random(f"{name} {seed}"))
+    report = audit_carrier(home)
+    assert report.verdict == "failed"
+    assert any(place in str(problem) for problem in report.problems), (place, report.problems)
+
+
+def raise_price(rows):
+    rows[0][6] = str(Decimal(rows[0][6]) + 1)
+    return 10_000
+
+
+def repeat_call(rows):
+    rows.append(rows[0])
+    return int(Decimal(rows[0][6]) * 10_000)
+
+
+def keep_refund(rows):
+    assert rows[-1][0] == "adjustment"
+    rows[-1][6] = str(Decimal(rows[-1][6]) + 1)
+    return 10_000
+
+
+@pytest.mark.parametrize(
+    ("number", "change", "what"),
+    [
+        (2, raise_price, "the price on statement 2 does not follow from the rates of that time"),
+        (2, lambda rows: rows[0].__setitem__(5, "1") or 0, "the duration on a statement differs from the record"),
+        (2, repeat_call, "the call is billed twice"),
+        (2, lambda rows: -int(Decimal(rows.pop()[6]) * 10_000), f"alpha has charged for {CLOSED_DAY}"),
+        (3, keep_refund, f"alpha has charged for {CLOSED_DAY}"),
+    ],
+    ids=["price", "duration", "repeated", "dropped", "adjustment"],
+)
+def test_a_statement_that_was_wrong_when_it_was_closed_is_found_without_any_hash(export, number, change, what):
+    kit.rewrite_statement(export, number, change)
+    problems = [problem for problem in audit_carrier(export).problems if problem.check == "billing"]
+    assert any(what in problem.what for problem in problems), problems
+
+
+def test_a_change_that_the_database_has_yet_to_apply_gives_no_verdict(home):
+    kit.run_sql(
+        home / kit.DATABASE,
+        "DELETE FROM applied WHERE key LIKE 'upload%'",
+        "UPDATE leg SET price = 0 WHERE partner = 'beta'",
+    )
+    status, output = audit(home)
+    assert (status, "has not applied the latest changes of the account with beta" in output) == (2, True)
+
+
+def test_evidence_is_confirmed_and_reveals_a_history_that_was_put_back(alpha, tmp_path):
+    earlier, statement = alpha.folder / "earlier.backup", alpha.folder / "statement.zip"
+    reports = [tmp_path / name for name in ("earlier.json", "later.json")]
+    assert audit(earlier, "--json", reports[0])[0] == 0
+    status, output = audit(
+        alpha.folder / "export", "--evidence", reports[0], "--evidence", statement, "--json", reports[1]
+    )
+    assert status == 0, output
+    assert "Verified against the holder of the keys\n  chain alpha-own and all that it anchors" in output
+    assert "the statements for beta up to number 3" in output
+    status, output = audit(earlier, "--evidence", reports[1], "--evidence", statement)
+    assert status == 1
+    assert "later.json: chain alpha-own was rewritten or cut off" in output
+    assert "statement.zip: statement 3 from alpha to beta is missing" in output
+    assert "Verified" not in output
+    assert "unrecognised evidence" in audit(earlier, "--evidence", alpha.carrier.path / "books.head")[1]
+
+
+@pytest.mark.system("openssl")
+def test_time_stamps_are_evidence_of_checkpoints_and_statements(alpha, export, tmp_path, monkeypatch):
+    seen, describe = [], Checkpoints.describe
+    monkeypatch.setattr(Checkpoints, "describe", lambda self: seen.append(self.digests) or describe(self))
+    audit_carrier(export)
+    digest, records = seen[0][-1], sha256(b"records").digest()
+    with running_authority(tmp_path) as authority:
+        stamp = TimestampAuthority(authority.url, "").stamp
+        response = stamp(merkle.node_hash(*sorted((digest, records))))
+        (tmp_path / "statement.tsr").write_bytes(
+            stamp(unzip((alpha.folder / "statement.zip").read_bytes())["statement.json"])
+        )
+    values = {"digest": digest, "records": records, "response": response}
+    day = {"checkpoint": len(seen[0])} | {name: base64.b64encode(value).decode() for name, value in values.items()}
+    (tmp_path / "day.json").write_text(json.dumps(day))
+    evidence = "--evidence", tmp_path / "day.json", "--evidence", tmp_path / "statement.tsr", "--timestamp-ca"
+    status, output = audit(export, *evidence, tmp_path / "root.pem")
+    assert (status, output.count("as they were at")) == (0, 2), output
+    assert audit(export, *evidence, tmp_path / "other.pem")[1].count("not from the trusted authority") == 2
+    status, output = audit(alpha.folder / "earlier.backup", *evidence, tmp_path / "root.pem")
+    assert (status, output.count("lacks checkpoint"), output.count("none of the stored statements")) == (1, 1, 1)
+
+
+@pytest.mark.parametrize("kinds", [["statement"], ["calls"], ["statement", "rates", "records", "prices"]])
+def test_a_deleted_statement_file_passes_neither_the_doctor_nor_a_backup(alpha, home, tmp_path, kinds):
+    digest = min((home / kit.BETA).glob("statement-*")).name.partition("-")[2]
+    for kind in kinds:
+        (home / kit.BETA / f"{kind}-{digest}").unlink()
+    findings = examine_files(type(alpha.carrier).open(home))
+    assert any("is incomplete: the file is missing" in str(finding) for finding in findings)
+    if kinds == ["calls"]:
+        result = CliRunner().invoke(ledgerctl.app, ["backup", str(tmp_path / "new.backup"), "--home", str(home)])
+        assert (result.exit_code != 0, "verified" in result.output) == (True, False)
+        assert f"calls-{digest}" in result.output + str(result.exception)
+        assert (tmp_path / "new.backup").exists()
