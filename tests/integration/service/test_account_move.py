@@ -325,7 +325,9 @@ def read_and_erase_former_chain(alpha, first):
 
 def erase_without_keeping_digits(alpha):
     """Erase as release 1.3 did. Retention leaves the same."""
-    alpha.command("erase", f"+{ERASED}", "--reason", "request")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("ledgerd.billing.journal.own_journal.OwnJournal.name_new_files", lambda _: None)
+        alpha.command("erase", f"+{ERASED}", "--reason", "request")
     (kept,) = alpha.carrier.own_chain.settlement.rglob("erased-calls-*")
     kept.unlink()
 
