@@ -486,7 +486,7 @@ class Agent(SpoolService):
         for month in erasure.apply_retention(time_ms):
             self._log.info("retention: month deleted", month=month.what, records=month.records, held=month.held)
         reader = DocumentParser(self.adapters.by_kind, self._settings.profile.region)
-        if count := erase_expired_letters(self._settings.spool, reader, erasure, time_ms):
+        if count := erase_expired_letters(self._settings.spool, reader, self.vault, time_ms):
             self._log.info("retention: dead letters deleted", count=count)
 
     # -- state -------------------------------------------------------------------------------------------------------

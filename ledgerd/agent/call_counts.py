@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
@@ -29,6 +30,9 @@ DISCARDED: Final = "discarded"
 """Dead letters that were discarded before they were routed, and so are not counted as RECEIVED."""
 DISCARDED_UNDATED: Final = "discarded_undated"
 """Such dead letters with an unreadable time, by the day of their arrival."""
+ERASED_LETTER: Final = "erased_letter"
+ERASED_UNDATED: Final = "erased_undated"
+"""With ERASED_LETTER, the same for dead letters that were erased, on request or by retention."""
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS call_count (
     day INTEGER NOT NULL,       -- in UTC, on which the calls began
@@ -97,6 +101,13 @@ def read_call_counts(vault: Vault, first_day: int, last_day: int) -> list[CallCo
     """Return the counts of some days. Raises StoreError."""
     with vault.read_connection() as db:
         return select_call_counts(db, first_day, last_day)
+
+
+def read_counts_since(vault: Vault, first_day: int, outcomes: Sequence[str]) -> list[CallCount]:
+    """Return the counts of some outcomes from a day on. Raises StoreError."""
+    query = f"SELECT * FROM call_count WHERE day >= ? AND outcome IN ({', '.join('?' * len(outcomes))})"  # noqa: S608 - marks
+    with vault.read_connection() as db:
+        return [CallCount(*row) for row in db.execute(query, (first_day, *outcomes))] if _has_counts(db) else []
 
 
 def read_received_by_day(vault: Vault) -> dict[int, int]:

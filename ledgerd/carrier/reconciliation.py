@@ -43,6 +43,7 @@ ItemKind = Literal[
     "incomplete",
     "silent_days",
     "expired",
+    "erased",
     "lost",
     "unshifted",
     "unread_messages",

@@ -8,21 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from ledger.errors import LedgerError
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
+from ledgerd.agent.dead_letters.unbilled_calls import NOT_CALLS, answered_call_of, parse_letter
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.cdr.call_routes import decode_slip, talk_seconds
-from ledgerd.cdr.platforms.base import Adapter, DocumentKind
-from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall
-from ledgerd.cdr.sensitive_calls import parse_stored
-
-_NOT_CALLS: Final = frozenset({
-    DocumentKind.RTPENGINE, DocumentKind.CUCM_CMR, DocumentKind.VQ_REPORT, DocumentKind.RTCP_XR, DocumentKind.PLAYER,
-    DocumentKind.CMCD,
-})  # fmt: skip
+from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.parsed_calls import Source
 
 
 class DeadCall(NamedTuple):
@@ -67,12 +61,9 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
         slip = decode_slip(letter.slip)
         yield from (DeadCall(name, slip.setup_ms, Size(1, slip.seconds), is_routed=True) for name in slip.counted_for)
         return
-    if letter.kind in _NOT_CALLS:
+    if letter.kind in NOT_CALLS:
         return
-    try:
-        source = parse_stored(adapters[letter.kind], letter.data)
-    except (LedgerError, ArithmeticError, LookupError, TypeError, ValueError):
-        # This includes errors of the adapter, which may be the reason for the dead letter.
+    if (source := parse_letter(letter, adapters)) is None:
         yield DeadCall("", letter.time_ms, Size(1), has_time=False)
         return
     yield from calls_of(source, table, letter.time_ms)
@@ -80,10 +71,7 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
 
 def calls_of(source: Source, table: RoutingTable, default_ms: int) -> Iterator[DeadCall]:
     """Yield an answered call, or a part of one, once for each of its partners. default_ms: if it has no setup time."""
-    call = source if isinstance(source, SourceCall) else source.call
-    # Only the end of a call does not say whether it was answered.
-    is_end = not isinstance(source, SourceCall) and source.role is PartRole.END
-    if call is None or not (call.answer_ms or is_end):
+    if (call := answered_call_of(source)) is None:
         return
     ends = set(table.references.partners_of(call)[:2]) - {""}
     for partner in sorted(ends - {table.carrier}) or [table.carrier if ends and call is source else ""]:

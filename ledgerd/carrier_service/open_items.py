@@ -34,6 +34,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Assign each trunk to its partner or to {carrier} (“Not a partner”), and send the CDRs since {day} again",
         "ledger-agent feed PLATFORM < FILE",
     ),
+    "erased": (
+        "{size}{with_partner} erased before reaching an account",
+        "Settle them with a credit or debit note",
+        "",
+    ),
     "lost": (
         "an unknown number of calls that were lost with a restored or deleted file",
         "Resend the CDRs that the doctor names, including those of held calls, and then confirm that",

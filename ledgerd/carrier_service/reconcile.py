@@ -36,6 +36,7 @@ from ledgerd.carrier_service.call_flow import (
 )
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
+from ledgerd.carrier_service.erasure.unbilled import find_erased
 from ledgerd.carrier_service.intake.chain_counts import SYNC_WAIT_S, count_chain
 from ledgerd.carrier_service.intake.silent_days import find_silent_days
 from ledgerd.carrier_service.moves.completion import find_unexpected
@@ -108,6 +109,8 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
         doubts += await service.read_router(partial(_find_silent_days, days, settled_days))
         doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)
         doubts += await service.read_router(_find_lost)
+        doubts += await service.read_router(partial(find_erased, chains, days[0], window_ms))
+        doubts += await service.read_router(partial(_find_unpaired, from_ms, until_ms))
     missing += [calls for calls in doubts if _is_within(calls, scope.partner, from_ms, until_ms)]
     if scope.partner and any(calls.other_partner for calls in missing):
         missing = await asyncio.to_thread(_without_impossible_sides, service, scope.partner, missing)
@@ -194,6 +197,11 @@ def _find_unheld(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
         *find_missing_sides(router.unheld_sides.read(table, from_ms, until_ms), lone),
         *find_expired(router.unheld_sides.expired.read(from_ms, until_ms)),
     ]
+
+
+def _find_unpaired(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
+    """Return the single legs whose counterparts are missing, although the counts of their days agree. Blocks."""
+    return list(find_missing_sides((), router.single_legs.read_unpaired(router.table, from_ms, until_ms)))
 
 
 def _find_lost(router: Router) -> list[Missing]:

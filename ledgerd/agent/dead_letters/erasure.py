@@ -20,16 +20,17 @@ from typing import Final, NamedTuple, Protocol
 
 from ledger.errors import EncodingError
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
+from ledgerd.agent.dead_letters.unbilled_calls import CountingQueue
 from ledgerd.cdr.mentions import DIGITS_MIN, MentionFinder, searchable_text
 from ledgerd.cdr.numbers import find_callee, normalize_party
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.sensitive_calls import parse_stored
 from ledgerd.vault.dispute_holds import ActiveHoldTargets
-from ledgerd.vault.erasure import VaultEraser
 from ledgerd.vault.key_files import month_of
 from ledgerd.vault.private_parts import LoggedErasure
 from ledgerd.vault.retention import Retention
+from ledgerd.vault.vault import Vault
 
 CANDIDATES_MAX: Final = 2_000
 """The most texts in an unreadable document that are compared with the callers and callees under a dispute hold. If more
@@ -75,13 +76,12 @@ class DocumentParser:
 
     def __init__(self, adapters: Mapping[int, Adapter], region: str = "") -> None:
         """adapters: the adapter for each kind of document. region: the country of national numbers."""
-        self.region = region
-        self._adapters = adapters
+        self.adapters, self.region = adapters, region
 
     def parse(self, kind: int, document: bytes, taken_ms: int) -> ParsedDeadLetter:
         """Parse a document for its parties and the time of its call; never fails, whatever the bytes."""
         unknown = ParsedDeadLetter(document, taken_ms, None, ("", ""), None)
-        adapter = self._adapters.get(kind)
+        adapter = self.adapters.get(kind)
         if adapter is None:
             return unknown
         try:
@@ -280,13 +280,13 @@ def erase_letters_after_hold(
     return gone
 
 
-def erase_expired_letters(spool: Path, reader: DocumentParser, erasure: VaultEraser, now_ms: int) -> int:
+def erase_expired_letters(spool: Path, reader: DocumentParser, vault: Vault, now_ms: int) -> int:
     """Erase the dead letters in ``spool`` that are past the retention period; return how many.
 
     Dead letters under a dispute hold stay. Dead letters that should have been erased when their hold was released, but
     were not because of a crash, are erased now. Raises StoreError.
     """
-    letters = DeadLetterQueue(spool)
+    letters, erasure = CountingQueue(spool, reader.adapters, vault), vault.erasure
     try:
         held = ActiveHolds(erasure.holds.active_targets(), erasure.party_hash, reader.region)
         count = len(erase_letters_after_hold(letters, reader, held, now_ms=now_ms))

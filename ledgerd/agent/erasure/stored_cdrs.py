@@ -22,8 +22,9 @@ from ledgerd.agent.dead_letters.erasure import (
     find_letters,
 )
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.agent.dead_letters.unbilled_calls import CountingQueue
 from ledgerd.agent.erasure.copies import documents_in_dead_letters, documents_in_spool
-from ledgerd.agent.intake.call_journal import Cipher, find_journals
+from ledgerd.agent.intake.call_journal import find_journals
 from ledgerd.agent.routing.held_calls import HeldCalls, RoutedCall
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.cdr.platforms.base import DocumentKind
@@ -64,7 +65,7 @@ class StoredCdrs:
     spool: Path | None
     reader: DocumentParser
     held: ActiveHolds
-    cipher: Cipher
+    vault: Vault
     is_running: bool = False
     """Whether an agent of this process is using the spool."""
 
@@ -101,7 +102,7 @@ class StoredCdrs:
         with self._open_queue() as letters, closing(Spool(self.spool)) as opened:
             assert letters is not None
             opened.delete_if_processed()
-            for journal in find_journals(self.spool, self.cipher):
+            for journal in find_journals(self.spool, self.vault):
                 journal.compact()
             letters.erase([], now_ms)
 
@@ -164,7 +165,7 @@ class StoredCdrs:
 
         include_ended: also count calls that have ended but are still in a journal.
         """
-        journals = find_journals(self.spool, self.cipher) if self.spool is not None else []
+        journals = find_journals(self.spool, self.vault) if self.spool is not None else []
         calls = (call for journal in journals for call in journal.documents(include_ended=include_ended))
         return self.count_matches(target, ((DocumentKind.HEP, *call) for call in calls))
 
@@ -185,7 +186,7 @@ class StoredCdrs:
             yield None
             return
         with keep_owner(self.spool):
-            letters = DeadLetterQueue(self.spool)
+            letters = CountingQueue(self.spool, self.reader.adapters, self.vault)
             try:
                 yield letters
             finally:

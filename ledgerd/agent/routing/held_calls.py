@@ -231,7 +231,8 @@ class _DeletedCall(NamedTuple):
     state: str
     setup_ms: int
     seconds: int
-    held_count: int
+    partners: Collection[str]
+    """It is counted for each of these, or for an empty name if its trunks are unassigned."""
 
 
 class HeldGroup(NamedTuple):
@@ -428,12 +429,12 @@ class HeldCalls:
         with self._vault.read_connection() as db:
             rows = db.execute(query, (READ_CALLS,)).fetchall()
         calls = [
-            _DeletedCall(number, state, setup_ms, seconds, held_count=int(state == UNASSIGNED))
+            _DeletedCall(number, state, setup_ms, seconds, partners=[""] * (state == UNASSIGNED))
             for number, state, setup_ms, seconds, taken_ms in rows
             if taken_ms < before_ms
         ]
         self._delete(calls, call_counts.EXPIRED)
-        return sum(call.held_count for call in calls), len(calls) == READ_CALLS
+        return sum(len(call.partners) for call in calls), len(calls) == READ_CALLS
 
     def erase(self, calls: Iterable[RoutedCall]) -> list[RoutedCall]:
         """Delete calls at the request of a person who took part in them; return those that were still held."""
@@ -447,7 +448,7 @@ class HeldCalls:
                 call.counted_as,
                 call.setup_ms,
                 call.seconds,
-                held_count=len(call.waits_for) or int(call.counted_as == UNASSIGNED),
+                partners=call.waits_for or [""] * (call.counted_as == UNASSIGNED),
             )
             for call in held
         ]
@@ -459,9 +460,10 @@ class HeldCalls:
             return
         changes, by_day = Counter[str](), CountChanges()
         for call in calls:
-            if call.held_count:
+            if call.partners:
                 changes.update({call.state: -1, outcome: 1})
-                by_day.add(outcome, call.setup_ms, call.seconds, calls=call.held_count)
+            for partner in call.partners:
+                by_day.add(outcome, call.setup_ms, call.seconds, partner)
         with self._vault.transaction() as db:
             for call in calls:
                 if outcome == call_counts.EXPIRED and call.state == UNASSIGNED:

@@ -491,7 +491,7 @@ class Router(SpoolService):
             await self._in_thread(partial(sides.prune, self.table, time_ms))
         await self._in_thread(self.copies.save)
         reader = DocumentParser(self.adapters.by_kind, self._settings.sensitive.region)
-        if count := await asyncio.to_thread(erase_expired_letters, self.directory, reader, self.vault.erasure, time_ms):
+        if count := await asyncio.to_thread(erase_expired_letters, self.directory, reader, self.vault, time_ms):
             self._log.info("retention: dead letters deleted", count=count)
 
     def _expire_unless_examining(self, before_ms: int) -> tuple[int, bool]:

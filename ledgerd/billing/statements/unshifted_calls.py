@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from ledger.errors import ConfigError
 from ledger.texts import Command
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.billing.journal.own_journal import OwnJournal
@@ -17,6 +18,9 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.reconciliation import OpenItem, Size
 
 _IN_ACCOUNTS: Final = frozenset({"rate_by", "recorded_twice"})
+_HELD: Final = frozenset({
+    "unassigned", "no_customer", "no_supplier", "number_format", "no_agreement", "waiting", "dead_letters",
+})  # fmt: skip
 _UNSHIFTED: Final = """SELECT count(*), sum(ceil(talk_ms / 1000))::BIGINT, min(start_ms) FROM book.seen
     WHERE partner = $partner AND shift_ms IS NULL AND talk_ms > 0 AND NOT is_duplicate
         AND start_ms >= $first AND start_ms < $after AND EXISTS (
@@ -27,6 +31,13 @@ _UNSHIFTED: Final = """SELECT count(*), sum(ceil(talk_ms / 1000))::BIGINT, min(s
 def may_arrive_later(items: Iterable[OpenItem]) -> bool:
     """Return whether any calls that the service has received may still reach an account."""
     return any(item.size.calls > 0 and item.kind not in _IN_ACCOUNTS for item in items)
+
+
+def refuse_held_calls(items: Iterable[OpenItem]) -> None:
+    """Raise ConfigError if any calls are held. This is for a chain, which cannot note that a shift has missed them."""
+    for item in items:
+        if item.size.calls > 0 and item.kind in _HELD:
+            raise ConfigError(f"the shift would miss {item.text}", hint=f"{item.remedy}, and then shift the times")
 
 
 def find_unshifted(

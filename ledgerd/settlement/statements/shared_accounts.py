@@ -19,6 +19,7 @@ from ledgerd.billing.legs.partner_records import ChainEvent
 from ledgerd.billing.statements.account_log import AccountLog, open_account
 from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.statement_history import StatementHistory
+from ledgerd.billing.statements.unshifted_calls import refuse_held_calls
 from ledgerd.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.billing.terms.correction_history import CorrectionHistory
 from ledgerd.settlement.agreements.terms_reader import read_agreed_terms, update_keys_and_read_terms
@@ -55,7 +56,12 @@ class SharedAccounts(SettlementClient, AccountLog):
         return self.send_messages(partner, [MessageContents(account=_as_sent(each)) for each in corrections])
 
     def add_shift(self, partner: str, shift: TimeShift) -> bytes:
-        """Send a shift to a partner, and return its ID once it is final. It applies when the partner confirms it."""
+        """Send a shift to a partner, and return its ID once it is final. It applies when the partner confirms it.
+
+        Raises ConfigError while calls of its span are held, because it would miss them.
+        """
+        if shift.minutes:
+            refuse_held_calls(self.read_open_items(partner, (shift.from_ms, shift.until_ms)))
         (tx_id,) = self.send_messages(partner, [MessageContents(account=shift)])
         return tx_id
 

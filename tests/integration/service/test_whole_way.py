@@ -359,3 +359,19 @@ def test_calls_outside_the_account_stop_a_signature_until_they_are_accepted(two)
     assert two.settle(two.alpha, period, missing=len(texts)) == 100
     (sent, _) = two.beta.review(period)["signatures"]
     assert sent["overrides"] == ["accepted: calls that may be missing"], "the partner learns nothing of other traffic"
+
+
+def test_a_shift_is_refused_while_it_would_miss_a_held_call(two):
+    history = History(two)
+    history.agreement(DAYS[0], cents=1)
+    recorded, held = (history.new_call(at(DAYS[1], hours), sender="alpha", seconds=600) for hours in (8, 9))
+    history.deliver(two.alpha, [recorded])
+    two.alpha.send([two.alpha.cdr(held, "192.0.2.9")])
+    held.addresses["alpha"] = "192.0.2.9"
+    history.check()
+    shift = {"partner": "beta", "period": str(DAYS[1]), "kind": "shift", "reason": "Wrong zone", "shift": "-1h"}
+    with pytest.raises(RefusedError, match=r"the shift would miss 1 call \(10.0 minutes\)"):
+        two.alpha.settlement("/corrections", shift)
+    history.assign_all()
+    history.check()
+    until(lambda: two.alpha.settlement("/corrections", shift))

@@ -1,8 +1,8 @@
 """Counts by day the answered CDRs that describe one side of a call, to find the calls whose other CDR never came.
 
-Such CDRs are a platform's single legs, the rows of a file for one partner, and sensitive calls. They are not paired,
-because sources round and translate differently. A day lacks a side if it has more such calls in one direction than
-there are CDRs in the other. The legs on the carrier's own trunks count alike, so that they hide no lost CDR.
+Such CDRs are a platform's single legs, the rows of a file for one partner, and sensitive calls. A day lacks a side if
+it has more such calls in one direction than there are CDRs in the other, however sources round and translate.
+The legs on the carrier's own trunks count alike, so that they hide no lost CDR.
 
 Source: docs/operate/trunks.md, "Calls with only one side".
 """
@@ -11,18 +11,20 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.held_calls import RoutedCall
+from ledgerd.agent.routing.missing_sides import unpaired_legs
+from ledgerd.agent.routing.missing_sides.unpaired_legs import OPPOSITE, SingleLeg
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, PROBLEM_AT, Problem
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.cdr.call_routes import CallRoute
 from ledgerd.cdr.identity.same_call import NEAR_MS
-from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, is_unbridged_leg, leg_direction
+from ledgerd.cdr.platforms.leg_direction import is_unbridged_leg, leg_direction
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.sensitive_calls import extent_of
 from ledgerd.cdr.trunks.call_sides import CallSides, parse_cdr
@@ -36,7 +38,6 @@ BEFORE_MIDNIGHT: Final = ">"
 _OFFERED: Final = (ANYONE, AFTER_MIDNIGHT, BEFORE_MIDNIGHT)
 _OFFERS, _NEEDS = range(2)
 _NAME_BYTES: Final = 4
-_OPPOSITE: Final = {INCOMING: OUTGOING, OUTGOING: INCOMING}
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS single_leg (
     day INTEGER,  -- on which the calls ended, because both legs end together
     direction TEXT, partner TEXT, calls INTEGER, seconds INTEGER, first_setup_ms INTEGER, last_setup_ms INTEGER,
@@ -96,15 +97,19 @@ class SingleLegs:
         with vault.transaction() as db:
             db.execute(_SCHEMA)
             db.execute(_PARTNERLESS_SCHEMA)
+            unpaired_legs.create_table(db)
 
     def save(self, db: sqlite3.Connection, calls: Iterable[RoutedCall], table: RoutingTable) -> None:
         """Count the calls of a step, in the open transaction of ``db``."""
         groups = defaultdict[tuple[int, str, str], list[RoutedCall]](list)
         for routed in calls:
-            is_whole = len(routed.routes) == len(_OPPOSITE) and not routed.is_repeat
+            is_whole = len(routed.routes) == len(OPPOSITE) and not routed.is_repeat
             if routed.seconds and not is_whole and routed.call is not None:
-                for direction, partner in self._counts_of(db, routed, routed.call, table):
+                counts = list(self._counts_of(db, routed, routed.call, table))
+                for direction, partner in counts:
                     groups[routed.call.end_ms // DAY_MS, direction, partner].append(routed)
+                if table.holds_one_sided:
+                    _pair(db, routed, routed.call.end_ms, counts)
         for key, own in groups.items():
             setups_ms = [routed.setup_ms for routed in own]
             db.execute(_ADD, (*key, len(own), sum(routed.seconds for routed in own), min(setups_ms), max(setups_ms)))
@@ -152,7 +157,7 @@ class SingleLegs:
         ends = {(each.partner, each.direction) for each in counts if each.partner not in _OFFERED}
         in_transit = {end for end in ends if table.side_for_others(*end)}
         lone = []
-        for lacking, known in _OPPOSITE.items():
+        for lacking, known in OPPOSITE.items():
             by_day = defaultdict[int, list[_Count]](list)
             for each in counts:
                 if each.direction == known and (each.partner, known) in in_transit:
@@ -172,12 +177,44 @@ class SingleLegs:
                 lone.append(legs)
         return lone
 
+    def read_unpaired(self, table: RoutingTable, from_ms: int, until_ms: int) -> list[LoneLegs]:
+        """Return further such calls of a span of time: those that ``read`` takes for each other's sides."""
+        if not table.holds_one_sided:
+            return []
+        with self._vault.read_connection() as db:
+            legs = unpaired_legs.select_unpaired(db, from_ms - DAY_MS, until_ms + DAY_MS)
+        by_day = defaultdict[tuple[int, str], list[SingleLeg]](list)
+        for leg in legs:
+            by_day[leg.end_ms // DAY_MS, leg.direction].append(leg)
+        in_transit = {end for end in {(leg.partner, leg.direction) for leg in legs} if table.side_for_others(*end)}
+        lone = []
+        for (day, direction), unpaired in by_day.items():
+            needing = [leg for leg in unpaired if leg.partner and (leg.partner, direction) in in_transit]
+            for leg in needing[: len(by_day.get((day, OPPOSITE[direction]), ()))]:
+                problem = PROBLEM_AT[OPPOSITE[direction]]
+                lone.append(LoneLegs(problem, [leg.partner], 1, leg.seconds, leg.setup_ms, leg.setup_ms + 1))
+        return lone
+
     def prune(self, table: RoutingTable, now_ms: int) -> None:
         """Forget the calls that were declared to be the carrier's own. Age alone ends no task."""
         with self._vault.transaction() as db:
             db.execute("DELETE FROM partnerless_leg WHERE end_ms < ?", (now_ms - KEEP_MS,))
+            db.execute("DELETE FROM unpaired_leg WHERE end_ms < ?", (now_ms - KEEP_MS,))
             if not table.holds_one_sided:
                 db.execute("DELETE FROM single_leg WHERE partner NOT IN (?, ?, ?)", _OFFERED)
+                db.execute("DELETE FROM unpaired_leg")
+
+
+def _pair(db: sqlite3.Connection, routed: RoutedCall, end_ms: int, counts: Sequence[tuple[str, str]]) -> None:
+    """Look for the counterpart of a call that has just been counted, by direction and partner."""
+    partners = {direction: partner for direction, partner in counts if partner not in _OFFERED}
+    offered = [direction for direction, partner in counts if partner == ANYONE]
+    for direction in dict.fromkeys([*offered, *partners]):
+        leg = SingleLeg(end_ms, direction, routed.setup_ms, routed.seconds, partners.get(direction, ""))
+        if direction in offered:
+            unpaired_legs.add_leg(db, leg)
+        else:
+            unpaired_legs.name_partner(db, leg)
 
 
 def _find_shortfalls(needed: Mapping[int, int], offered: Mapping[tuple[int, str], int]) -> Iterator[tuple[int, int]]:
@@ -212,7 +249,7 @@ def _read_half(call: SourceCall, route: CallRoute | None, table: RoutingTable) -
     """Return what a CDR says of its call's other side; None if it is meant to describe the whole call."""
     is_imported = route is not None and route.trunk.startswith(f"{IMPORTED}_")
     if call.is_sensitive:
-        if (extent := extent_of(call)) in _OPPOSITE:
+        if (extent := extent_of(call)) in OPPOSITE:
             return _Half(extent, has_other_cdr=True, lacks_side=True)
         if route is None:
             return None

@@ -152,6 +152,35 @@ def test_cdrs_of_one_side_stop_the_closing_until_the_other_sides_arrive(alpha):
     assert alpha.cents() == model([*calls, Transit("delta", "omega", 30)])
 
 
+def test_lost_legs_of_both_directions_do_not_cancel_out(alpha):
+    def post(*legs):
+        for document in legs:
+            assert alpha.post_to_agent("freeswitch", document)[0] in {200, 202}
+        alpha.wait_until_idle()
+
+    post(leg(0, 100, "inbound", BETA), leg(0, 100, "outbound", GAMMA))
+    post(leg(10, 200, "inbound", BETA), leg(30, 400, "outbound", GAMMA))
+    assert alpha.stopped() == set(ADDRESSES)
+    post(leg(10, 200, "outbound", GAMMA), leg(30, 400, "inbound", BETA))
+    assert (alpha.stopped(), alpha.cents()) == (set(), model([Transit("beta", "gamma", 700)]))
+
+
+def test_calls_that_are_erased_before_they_reach_an_account_still_stop_the_closing(alpha):
+    held = cdr(1, 200, src_ip="192.0.2.77", dst_ip="192.0.2.88")
+    unreadable = cdr(2, 400, src_ip=BETA, dst_ip=GAMMA, end_time="never")
+    alpha.post_cdrs([cdr(0, 100, src_ip=BETA, dst_ip=GAMMA), held])
+    alpha.post_to_agent("kamailio", unreadable)
+    alpha.wait_until_idle()
+    assert set(alpha.tasks()) == {"unassigned", "dead_letters"}
+    for number in (1, 2):
+        alpha.command("erase", f"+442079460{number:03}", "--reason", "letter")
+    alpha.restart()
+    assert (alpha.cents(), alpha.tasks()) == (model([Transit("beta", "gamma", 100)]), {})
+    with pytest.raises(RefusedError, match=r"lack 2 calls \(3.3 minutes\) erased before reaching an account"):
+        alpha.account_request("beta", "balances", step="send")
+    alpha.account_request("beta", "balances", step="send", missing=2)
+
+
 def test_a_sensitive_call_lacks_a_side_unless_a_subscriber_is_there(alpha):
     whole = cdr(0, 100, src_ip=BETA, dst_ip=GAMMA, sensitive="1")
     of_subscriber = cdr(2, 400, src_ip=OWN_ADDRESS, dst_ip=GAMMA, sensitive="1")

@@ -294,13 +294,13 @@ def test_retention_forgets_letters_unless_there_is_no_policy_or_a_hold(desk: Des
     desk.letters.add([READ, letter(call(time_ms=DECEMBER_MS), time_ms=DECEMBER_MS)])
     now_ms = end_of_month_ms("2026-11") + 10 * DAY_MS
     erasure = desk.vault.erasure
-    assert erase_expired_letters(desk.folder, READER, erasure, now_ms) == 0
+    assert erase_expired_letters(desk.folder, READER, desk.vault, now_ms) == 0
     erasure.set_retention(Retention(days=10))
     number = desk.hold(subjects=[ANNA])
-    assert erase_expired_letters(desk.folder, READER, erasure, now_ms) == 0
+    assert erase_expired_letters(desk.folder, READER, desk.vault, now_ms) == 0
     erasure.holds.release(number, who="legal", now_ms=now_ms)
-    assert erase_expired_letters(desk.folder, READER, erasure, now_ms - 1) == 0
-    assert erase_expired_letters(desk.folder, READER, erasure, now_ms) == 1
+    assert erase_expired_letters(desk.folder, READER, desk.vault, now_ms - 1) == 0
+    assert erase_expired_letters(desk.folder, READER, desk.vault, now_ms) == 1
     desk.letters.refresh()
     assert [one.time_ms for one in desk.letters] == [DECEMBER_MS]
 
@@ -309,9 +309,9 @@ def test_expiry_pass_erases_letters_left_after_a_hold_is_released(desk: Desk) ->
     desk.letters.add([READ, OTHER])
     number = desk.hold(subjects=[ANNA])
     assert desk.shred() == (set(), {READ.id})
-    assert erase_expired_letters(desk.folder, READER, desk.vault.erasure, DECEMBER_MS) == 0
+    assert erase_expired_letters(desk.folder, READER, desk.vault, DECEMBER_MS) == 0
     desk.vault.erasure.holds.release(number, who="legal", now_ms=DECEMBER_MS)
-    assert erase_expired_letters(desk.folder, READER, desk.vault.erasure, DECEMBER_MS) == 1
+    assert erase_expired_letters(desk.folder, READER, desk.vault, DECEMBER_MS) == 1
     desk.letters.refresh()
     assert [one.id for one in desk.letters] == [OTHER.id]
 

@@ -28,14 +28,14 @@ TABLE = RoutingTable(
 NOON_MS = DAY_MS + 12 * HOUR_MS
 
 
-def leg(origin, owner, end_ms=NOON_MS):
+def leg(origin, owner, end_ms=NOON_MS, seconds=60):
     call = SourceCall(
         call_id=origin,
         platform="radius",
         raw=json.dumps({"h323-call-origin": origin}),
         source_address=ADDRESSES[owner],
-        setup_ms=end_ms - 65_000,
-        answer_ms=end_ms - 60_000,
+        setup_ms=end_ms - 1000 * (seconds + 5),
+        answer_ms=end_ms - 1000 * seconds,
         end_ms=end_ms,
     )
     route, routed = TABLE.route(call, trunks_of_call(call), end_ms, (), ()), RoutedCall([], end_ms, end_ms)
@@ -88,3 +88,21 @@ def test_calls_around_several_midnights_lack_exactly_the_legs_that_were_lost(tmp
         with vault.transaction() as db:
             counts.save(db, legs, TABLE)
         assert [lone.problem for lone in counts.read(TABLE) for _ in range(lone.calls)] == ["no_supplier"] * lost
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_lost_legs_of_both_directions_are_all_found(tmp_path, seed):
+    """Dense traffic, of which one source has another clock, or legs that differ in length."""
+    dice, lost_in, lost_out = random.Random(seed), seed % 3, seed // 3 % 2 * 2
+    late_ms, longer_s = [(0, 0), (40_000, 0), (HOUR_MS, 0), (0, 20)][seed % 4]
+    whole = [(NOON_MS + 700 * number, dice.randint(1, 900)) for number in range(200)]
+    broken = [(NOON_MS + 2 * HOUR_MS + 1_000_000 * number, 1_000 + 100 * number) for number in range(lost_in + lost_out)]
+    legs = [leg("answer", "beta", end_ms, seconds + longer_s) for end_ms, seconds in whole + broken[lost_in:]]
+    legs += [leg("originate", "gamma", end_ms + late_ms, seconds) for end_ms, seconds in whole + broken[:lost_in]]
+    with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        counts = SingleLegs(vault)
+        with vault.transaction() as db:
+            counts.save(db, dice.sample(legs, len(legs)), TABLE)
+        lone = counts.read(TABLE) + counts.read_unpaired(TABLE, DAY_MS, 2 * DAY_MS)
+    found = sorted(each.problem for each in lone for _ in range(each.calls))
+    assert found == ["no_customer"] * lost_in + ["no_supplier"] * lost_out

@@ -1,0 +1,33 @@
+"""Finds the calls that were erased before they reached an account. They stop the closing of their periods.
+
+Source: docs/operate/privacy.md, "Erase personal data".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import ERASED, ERASED_LETTER, ERASED_UNDATED, read_counts_since
+from ledgerd.agent.routing.router import Router
+from ledgerd.carrier.reconciliation import Size
+from ledgerd.carrier_service.call_flow import ChainCalls, Missing
+
+
+def find_erased(chains: Sequence[ChainCalls], first_day: int, window_ms: int, router: Router) -> list[Missing]:
+    """Return the erased calls that may be of a day since ``first_day``. Blocks; raises StoreError.
+
+    window_ms: the longest time after its end for which a chain accepts a call.
+    """
+    counts = read_counts_since(router.vault, first_day, (ERASED, ERASED_LETTER, ERASED_UNDATED))
+    counts += [count for chain in chains for count in chain.agent if count.outcome == ERASED_LETTER]
+    return [
+        Missing(
+            kind="erased",
+            partner=count.partner,
+            from_ms=count.day * DAY_MS - (window_ms + DAY_MS if count.outcome == ERASED_UNDATED else 0),
+            until_ms=(count.day + 1) * DAY_MS,
+            size=Size(count.calls, count.seconds),
+        )
+        for count in counts
+    ]
