@@ -36,7 +36,7 @@ from ledgerd.carrier_service.call_flow import (
 )
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
-from ledgerd.carrier_service.erasure.unbilled import find_erased
+from ledgerd.carrier_service.erased_calls import find_erased
 from ledgerd.carrier_service.intake.chain_counts import SYNC_WAIT_S, count_chain
 from ledgerd.carrier_service.intake.silent_days import find_silent_days
 from ledgerd.carrier_service.moves.completion import find_unexpected
