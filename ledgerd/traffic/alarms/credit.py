@@ -6,10 +6,12 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.balances import AccountKey, compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
-from ledgerd.bookkeeping.records import CreditLimit
+from ledgerd.bookkeeping.records import CreditLimit, Entry
 from ledgerd.bookkeeping.views import Position
 from ledgerd.rating.money import to_call_units
 from ledgerd.traffic.alarms.findings import Finding, Money
@@ -39,17 +41,26 @@ def read_allowances(books: CarrierBooks, today: int) -> dict[AccountKey, Allowan
     """Return the accounts that have a credit limit or a prepayment."""
     limits = {AccountKey(limit.partner, limit.currency): limit.amount for limit in books.records(CreditLimit)}
     allowances = {key: Allowance(limit, 0) for key, limit in limits.items() if limit is not None}
-    latest_payments = {
-        AccountKey(entry.partner, entry.currency): entry.face_amount
-        for entry in sorted(books.entries_in_force, key=lambda entry: entry.day)
-        if entry.kind == "payment" and entry.amount < 0 and not entry.periods
-    }
-    on_account = compute_balances(books, today).on_account if latest_payments else {}
-    for key, payment in latest_payments.items():
+    entries = sorted(books.entries_in_force, key=lambda entry: entry.day)
+    received = [entry for entry in entries if entry.kind == "payment" and entry.amount < 0]
+    latest = {AccountKey(entry.partner, entry.currency): entry for entry in received}
+    top_ups = {AccountKey(entry.partner, entry.currency): entry for entry in received if not entry.periods}
+    on_account = compute_balances(books, today).on_account if top_ups else {}
+    for key, top_up in top_ups.items():
         prepaid = -on_account.get(key, 0)
-        if limits.get(key) == 0 or 100 * prepaid >= OVERPAYMENT_PERCENT * payment:
-            allowances[key] = Allowance(limits.get(key), payment)
+        if top_up is latest[key]:
+            prepaid = max(prepaid, _paid_in_advance(books, top_up))
+        if limits.get(key) == 0 or 100 * prepaid >= OVERPAYMENT_PERCENT * top_up.face_amount:
+            allowances[key] = Allowance(limits.get(key), top_up.face_amount)
     return allowances
+
+
+def _paid_in_advance(books: CarrierBooks, payment: Entry) -> int:
+    """Return what was on account after a payment, before later periods used it up."""
+    periods = (each for each in books.periods if each.partner == payment.partner and each.days[1] < payment.day)
+    entries = (each for each in books.entries_in_force if each.partner == payment.partner and each.day <= payment.day)
+    on_that_day = replace(books, periods=tuple(periods), log=tuple(entries))
+    return -compute_balances(on_that_day, payment.day).on_account.get(AccountKey(payment.partner, payment.currency), 0)
 
 
 def sum_owed(positions: Iterable[Position]) -> dict[AccountKey, int]:

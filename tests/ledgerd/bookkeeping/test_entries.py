@@ -17,6 +17,7 @@ from ledgerd.bookkeeping.records import AccountNames
 from ledgerd.bookkeeping.table_files import render_csv
 from ledgerd.bookkeeping.views import OnAccount
 from ledgerd.carrier_service.access.history import _book_entries
+from ledgerd.traffic.alarms.credit import read_allowances
 from tests.ledgerd.bookkeeping.kit import Books
 
 RELEASED = Path(__file__).with_name("release_1_2_0")
@@ -286,3 +287,17 @@ def test_activity_shows_an_entry_in_words_with_its_currencys_decimals(books):
     books.currencies = ("JPY",)
     books.add("credit_note", "330", creditor="us", reference="CN-1")
     assert [each.text for each in _book_entries(books.read())] == ["Recorded the credit note of 330 JPY (CN-1)"]
+
+
+def test_a_prepaid_partner_is_watched_until_it_only_pays_what_it_owes(books):
+    def top_ups():
+        return [allowance.top_up // 10_000 for allowance in read_allowances(books.read(), 0).values()]
+
+    books.close("2026-12", 10)
+    books.pay(amount="10", direction="received", date=date(2027, 1, 5))
+    assert top_ups() == []
+    books.pay(amount="30", direction="received", date=date(2027, 1, 6))
+    books.close("2027-01", 45)
+    assert top_ups() == [30]
+    books.pay("2027-01", date=date(2027, 2, 5))
+    assert top_ups() == []
