@@ -101,7 +101,7 @@ class OwnRates:
             currencies = self._in_name_order(_currencies_after(self._read_account(), drafts))
             changed = msgspec.structs.replace(terms, first_day=min(first_day, terms.first_day), currencies=currencies)
             if changed != terms:
-                store_terms(self._journal, self._keys, self._partner, changed, actor=actor)
+                store_terms(self._journal, self._keys, self._partner, changed, actor=actor, keeps_calendar=True)
             stored = store_drafts(self._schedule.store, drafts, actor)
             self._schedule.publish()
         remember_answers(self._carrier, stored)

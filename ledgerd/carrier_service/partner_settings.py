@@ -1,4 +1,4 @@
-"""Renames, archives and removes a partner that does not run ledgerd, and corrects its currencies.
+"""Renames, archives and removes a partner that does not run ledgerd, and changes its terms.
 
 Source: docs/settle/own-records.md, "Correct the set-up".
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -18,7 +18,9 @@ from ledger.texts import Setting
 from ledgerd.billing.journal.own_journal import JournalEntry, Listing
 from ledgerd.billing.journal.own_steps import in_name_order
 from ledgerd.billing.link_keys import LinkKeys
-from ledgerd.billing.terms.own_terms import read_present_terms, store_terms
+from ledgerd.billing.terms.entered_terms import parse_billing_zone
+from ledgerd.billing.terms.own_terms import find_calendar_start, find_next_period, read_present_terms, store_terms
+from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.records import FeeEnd, MonthlyFee
 from ledgerd.carrier.activity import record_activity
@@ -31,6 +33,7 @@ from ledgerd.carrier_service.rate_review.routes import PARTNER
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.errors import NotFound
 from ledgerd.http.routes import Content, Route
+from ledgerd.rating.periods import Cycle, format_day
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
 
@@ -50,6 +53,12 @@ class PartnerSettings(msgspec.Struct, frozen=True):
     their_currency: str
     has_closed_period: bool
     """If so, the currencies are fixed, and the partner cannot be removed."""
+    cycle: Cycle
+    billing_timezone: str
+    calendar_from: str
+    """The day from which these two apply."""
+    next_period: str
+    """The first day of the next period."""
 
 
 class PartnerChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -59,6 +68,10 @@ class PartnerChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     is_archived: bool | None = None
     currency: str | None = None
     their_currency: str | None = None
+    cycle: Cycle | None = None
+    billing_timezone: str | None = None
+    calendar_from: Literal["next-period", "first-day"] = "next-period"
+    """When these two take effect. ``first-day`` corrects them for all calls, until a period has been closed."""
 
 
 class _Partner:
@@ -73,6 +86,7 @@ class _Partner:
 
     def read(self) -> PartnerSettings:
         journal, (ours, theirs) = self._account.journal, self._read_currencies()
+        latest = journal.terms[-1].terms
         return PartnerSettings(
             partner=self._name,
             title=journal.listing.title,
@@ -80,6 +94,10 @@ class _Partner:
             currency=ours,
             their_currency=theirs,
             has_closed_period=journal.has_closed_period,
+            cycle=latest.cycle,
+            billing_timezone=latest.zone,
+            calendar_from=format_day(find_calendar_start(journal)),
+            next_period=format_day(find_next_period(journal, now_ms())),
         )
 
     async def change(self, change: PartnerChange, actor: str) -> None:
@@ -89,6 +107,7 @@ class _Partner:
                 listing = replace(listing, title=parse_title(change.title))
             if change.is_archived is not None:
                 listing = replace(listing, standing="archived" if change.is_archived else "active")
+            await asyncio.to_thread(self._set_calendar, change, actor)
             await asyncio.to_thread(self._set_currencies, change, actor)
             await self._set_listing(listing)
         if listing.title != before.title:
@@ -147,6 +166,24 @@ class _Partner:
             self._runner.read_accounts()
             self._service.update_routes()
 
+    def _set_calendar(self, change: PartnerChange, actor: str) -> None:
+        if change.cycle is None and change.billing_timezone is None:
+            return
+        journal, chain = self._account.journal, self._runner.chain
+        with journal.changing():
+            present = read_present_terms(journal)
+            zone = parse_billing_zone(ProposedTerms(billing_timezone=(change.billing_timezone or present.zone).strip()))
+            if change.calendar_from == "first-day" and journal.has_closed_period:
+                what = "earlier periods cannot be changed, because a period has been closed"
+                raise ConfigError(what, where=Setting("calendar_from"))
+            day = present.first_day if change.calendar_from == "first-day" else find_next_period(journal, now_ms())
+            terms = replace(present, first_day=day, cycle=change.cycle or present.cycle, zone=zone)
+            if (terms.cycle, terms.zone) == (present.cycle, present.zone) and find_calendar_start(journal) <= day:
+                return
+            keys = LinkKeys(chain.settlement, read_secret(chain.member_secret))
+            store_terms(journal, keys, self._name, terms, actor=actor)
+        self._record(f"Changed the billing cycle to {terms.cycle} and the time zone to {zone}, from {format_day(day)}")
+
     def _set_currencies(self, change: PartnerChange, actor: str) -> None:
         journal, schedule, chain = self._account.journal, self._account.schedule, self._runner.chain
         with journal.changing():
@@ -170,7 +207,9 @@ class _Partner:
             terms = replace(
                 read_present_terms(journal), currencies=in_name_order(chain.carrier.name, self._name, currencies)
             )
-            store_terms(journal, keys, self._name, terms, actor=actor, rate_steps=schedule.count_stored())
+            store_terms(
+                journal, keys, self._name, terms, actor=actor, rate_steps=schedule.count_stored(), keeps_calendar=True
+            )
         self._record(
             f"Changed the currencies to {currencies[0]} for your charges and {currencies[1]} for the partner's"
         )
@@ -245,7 +284,7 @@ PARTNER_SETTINGS_ROUTES: Final = (
         "/v1/partners/{partner}/settings",
         post_settings,
         "changePartnerSettings",
-        "Rename or archive a partner, or correct its currencies",
+        "Rename or archive a partner, or change its terms",
         parameters=[PARTNER],
         body=Content(PartnerChange, example={"title": "Beta Telecom Ltd"}),
         roles=["settle"],

@@ -16,6 +16,7 @@ from ledgerd.billing.formats.account_parts import clean_actor
 from ledgerd.billing.journal.own_journal import JournalEntry, OwnJournal
 from ledgerd.billing.journal.own_steps import ID_BYTES, OwnTerms, TermsVersion
 from ledgerd.billing.link_keys import LinkKeys
+from ledgerd.rating.periods import Calendar, period_of
 from ledgerd.runtime.clock import now_ms
 
 _SECRET_BYTES: Final = 32
@@ -27,6 +28,32 @@ def read_present_terms(journal: OwnJournal) -> OwnTerms:
     return replace(versions[-1].terms, first_day=min(version.terms.first_day for version in versions))
 
 
+def read_terms_on(journal: OwnJournal, day: int) -> OwnTerms:
+    """Return the terms that apply on a day, or on the account's first if that is later. Raises StoreError."""
+    all_terms = [version.terms for version in journal.terms]
+    day = max(day, min(terms.first_day for terms in all_terms))
+    return next(terms for terms in reversed(all_terms) if terms.first_day <= day)
+
+
+def find_calendar_start(journal: OwnJournal) -> int:
+    """Return the day since which the latest billing cycle and time zone apply. Raises StoreError."""
+    latest, days = journal.terms[-1].terms, sorted({version.terms.first_day for version in journal.terms})
+    start = days[-1]
+    for day in reversed(days):
+        terms = read_terms_on(journal, day)
+        if (terms.cycle, terms.zone) != (latest.cycle, latest.zone):
+            break
+        start = day
+    return start
+
+
+def find_next_period(journal: OwnJournal, time_ms: int) -> int:
+    """Return the first day after the running period; the account's first day if that is later. Raises StoreError."""
+    days = {version.terms.first_day for version in journal.terms}
+    today = Calendar(tuple((day, read_terms_on(journal, day).zone) for day in sorted(days))).day_of(time_ms)
+    return min(days) if today < min(days) else period_of(today, read_terms_on(journal, today).cycle)[1] + 1
+
+
 def store_terms(
     journal: OwnJournal,
     keys: LinkKeys,
@@ -36,16 +63,21 @@ def store_terms(
     actor: str,
     payment_days: int | None = None,
     rate_steps: int | None = None,
+    keeps_calendar: bool = False,
 ) -> None:
-    """Apply terms from their first day on. rate_steps: all that count, if that changes. Raises LedgerError."""
+    """Apply terms from their first day on. Raises LedgerError.
+
+    rate_steps: all that count, if that changes. keeps_calendar: each day keeps its billing cycle and time zone.
+    """
     with journal.changing():
         earlier = journal.terms
         # The last version that has begun applies, so the terms are stated again for each later day that has one.
         days = sorted({terms.first_day, *(max(terms.first_day, version.terms.first_day) for version in earlier)})
-        versions = [
-            TermsVersion(secrets.token_bytes(ID_BYTES), number, replace(terms, first_day=day))
-            for number, day in enumerate(days, len(earlier) + 1)
-        ]
+        versions = []
+        for number, day in enumerate(days, len(earlier) + 1):
+            calendar = read_terms_on(journal, day) if keeps_calendar else terms
+            of_day = replace(terms, first_day=day, cycle=calendar.cycle, zone=calendar.zone)
+            versions.append(TermsVersion(secrets.token_bytes(ID_BYTES), number, of_day))
         _add_link_keys(keys, partner, versions)
         step = JournalEntry(
             time_ms=now_ms(),

@@ -1,0 +1,71 @@
+"""A new billing cycle or time zone applies from the next period, and every call stays on exactly one statement."""
+
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+
+import pytest
+
+from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, MIDNIGHT_S, Call, Carrier, amounts_of, deck
+from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.service.whole_way_kit import RefusedError
+
+ACCOUNT, SETTINGS = "/chains/beta-own/v1/settlement", "/v1/partners/beta/settings"
+
+
+@pytest.fixture
+def alpha(tmp_path):
+    with virtual_carrier(tmp_path, kind=Carrier) as carrier:
+        carrier.add_partners()
+        yield carrier
+
+
+def close(alpha, period):
+    alpha.request("POST", f"{ACCOUNT}/balances", {"partner": "beta", "period": str(period), "step": "send"})
+    review = alpha.request("GET", f"{ACCOUNT}/statements/beta/{period}")
+    return review["time_zone"], Decimal(review["payments"][0]["amount"])
+
+
+def call_at(serial, setup_s):
+    return Call(serial, setup_s, 60 * 2**serial, f"+442079460{serial:03}")
+
+
+def test_a_new_zone_and_cycle_leave_earlier_periods_as_they_are(alpha):
+    late = call_at(0, MIDNIGHT_S + 23 * 3_600)
+    alpha.deliver([late], "live")
+    saved = alpha.request("POST", SETTINGS, {"billing_timezone": "Asia/Singapore"})
+    first_day = datetime.fromisoformat(saved["next_period"]).replace(tzinfo=UTC)
+    assert saved["calendar_from"] == saved["next_period"]
+    # This states the terms again from an earlier day.
+    earlier_rates = {"prices": deck(CENTS_A_MINUTE["beta"]), "first_day": str(DAY - timedelta(9))}
+    alpha.request("POST", "/v1/partners/beta/rates", earlier_rates)
+    alpha.restart(after_s=3 * 86_400)
+    eve, first, second = (
+        call_at(serial, first_day.timestamp() + 3_600 * hours) for serial, hours in enumerate((-9, -7, 17), 1)
+    )
+    alpha.deliver([eve, first, second], "live")
+    days = [DAY, *((first_day + timedelta(after)).date() for after in (-1, 0, 1))]
+    zones = ["UTC", "UTC", "Asia/Singapore", "Asia/Singapore"]
+    expected = [
+        (zone, amounts_of([call])["beta"]) for zone, call in zip(zones, [late, eve, first, second], strict=True)
+    ]
+    assert [close(alpha, day) for day in days] == expected
+
+    with pytest.raises(RefusedError, match="a period has been closed"):
+        alpha.request("POST", SETTINGS, {"cycle": "week", "calendar_from": "first-day"})
+    saved = alpha.request("POST", SETTINGS, {"cycle": "month"})
+    alpha.wait_until_idle()
+    (account,) = alpha.request("GET", f"{ACCOUNT}/accounts")["accounts"]
+    assert [row["period"] for row in account["periods"] if row["state"] == "agreed"] == [str(day) for day in days[::-1]]
+    assert (saved["cycle"], saved["billing_timezone"]) == ("month", "Asia/Singapore")
+
+
+def test_a_wrong_zone_is_corrected_for_all_calls_before_the_first_closing(alpha):
+    calls = [call_at(0, MIDNIGHT_S + 15 * 3_600), call_at(1, MIDNIGHT_S + 17 * 3_600)]
+    alpha.deliver(calls, "live")
+    with pytest.raises(RefusedError, match="time zone"):
+        alpha.request("POST", SETTINGS, {"billing_timezone": "Asia/Atlantis"})
+    alpha.request("POST", SETTINGS, {"billing_timezone": "Asia/Singapore", "calendar_from": "first-day"})
+    alpha.advance(90)
+    alpha.wait_until_idle()
+    closed = [close(alpha, day) for day in (DAY, DAY + timedelta(1))]
+    assert closed == [("Asia/Singapore", amounts_of([call])["beta"]) for call in calls]
