@@ -21,6 +21,8 @@
     activity.jsonl        who changed access, and who saw numbers
     last-run              empty; its modification time is when the service last ran
     outbox.json           e-mail that has not been sent yet
+    contacts.json         the postal and e-mail addresses of the carrier and its partners
+    statement-mails.json  which statements were sent by e-mail
     books.gap             the interval that a restore may have lost, until it is confirmed
     standby.json          how the standby is recognised, and how far it is
     workers.json          how each worker is recognised
@@ -268,6 +270,8 @@ class Carrier:
         self.last_run = path / "last-run"
         self.alarms = path / "alarms.json"
         self.outbox = path / "outbox.json"
+        self.contacts = path / "contacts.json"
+        self.statement_mails = path / "statement-mails.json"
         self.invitations_path = path / "invitations"
         self.chains_path = path / "chains"
         self.own_chain = Chain(self, self.name + OWN_SUFFIX)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.storage.durable_files import replace_file, store_error_of
-from ledgerd.carrier.mail_server import TIMEOUT_S, Mail, MailServer, PermanentMailError, Refusal, refusal_of
+from ledgerd.carrier.mail_server import TIMEOUT_S, Letter, Mail, MailServer, PermanentMailError, Refusal, refusal_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 
@@ -53,8 +53,7 @@ def read_outbox(path: Path) -> OutboxState:
 class MailOutbox:
     """Stores messages, and sends them in a thread of its own. Thread-safe.
 
-    Attributes:
-        failure: the latest permanent refusal. Its messages are not tried again until the next start.
+    A message that was refused permanently is not tried again until the next start.
     """
 
     def __init__(self, path: Path, server: MailServer) -> None:
@@ -65,21 +64,40 @@ class MailOutbox:
         except StoreDamaged:
             self._log.warning("mail: outbox is damaged", file=str(path.replace(path.with_suffix(".damaged"))))
             self._state = OutboxState()
-        self.failure, self._failed = "", set[str]()
+        self._refusals: dict[str, str] = {}
         self._lock, self._woken, self._stopped = threading.Lock(), threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._run, name="mail", daemon=True)
         self._thread.start()
 
-    def add(self, key: str, subject: str, body: str) -> None:
-        """Store a message durably, unless one with this key was added before. Raises StoreError."""
-        mail = Mail(hashlib.sha256(key.encode()).hexdigest()[:_ID_DIGITS], now_ms(), subject, body)
+    @property
+    def failure(self) -> str:
+        """The latest permanent refusal of a waiting message."""
+        return next(reversed(list(self._refusals.values())), "")
+
+    def add(self, key: str, subject: str, body: str, letter: Letter | None = None) -> None:
+        """Store a message durably, unless one with this key was added before. Raises StoreError.
+
+        A letter replaces one that was refused, and goes to those who do not have that.
+        """
+        mail = Mail(_id_of(key), now_ms(), subject, body, letter)
         with self._lock:
             state = self._state
-            if mail.id not in state.sent and all(mail.id != other.id for other in state.waiting):
-                state = replace(state, waiting=[*state.waiting, mail])
+            is_replacing = letter is not None and mail.id in self._refusals
+            if is_replacing or not (mail.id in state.sent or self.is_waiting(key)):
+                state = replace(state, waiting=[*(other for other in state.waiting if other.id != mail.id), mail])
                 self._write(state)
                 self._state = state
+                self._refusals.pop(mail.id, None)
         self._woken.set()
+
+    def is_waiting(self, key: str) -> bool:
+        """Return whether a message has yet to reach any of its recipients."""
+        mail_id = _id_of(key)
+        return any(mail.id == mail_id for mail in self._state.waiting)
+
+    def refusal_of(self, key: str) -> str:
+        """Return why a message was refused permanently; empty if it was not."""
+        return self._refusals.get(_id_of(key), "")
 
     def close(self) -> None:
         """Stop, after waiting for the message that is being sent."""
@@ -103,7 +121,7 @@ class MailOutbox:
 
     def _send_waiting(self) -> str:
         """Try to send the waiting messages; return the first problem that a retry may solve."""
-        waiting = [mail for mail in self._state.waiting if mail.id not in self._failed]
+        waiting = [mail for mail in self._state.waiting if mail.id not in self._refusals]
         if not waiting:
             return ""
         refusals, refused = dict[str, list[Refusal]](), dict[str, Refusal]()
@@ -114,7 +132,8 @@ class MailOutbox:
                         break
                     try:
                         refused |= self._send(connection, mail, refused)
-                        refusals[mail.id] = list(refused.values())
+                        lacking = self._find_lacking(mail)
+                        refusals[mail.id] = [refusal for address, refusal in refused.items() if address in lacking]
                     except smtplib.SMTPDataError as error:
                         # A filter that rejects one message must not hold up the others.
                         text, is_permanent = refusal_of(error)
@@ -126,8 +145,7 @@ class MailOutbox:
             refusals = {mail.id: refusals.get(mail.id, [refusal]) for mail in waiting}
         for name, own in refusals.items():
             if own and all(each.is_permanent for each in own):
-                self._failed.add(name)
-                self.failure = own[0].text
+                self._refusals[name] = own[0].text
                 self._log.error("mail: sending failed", reason=self.failure)
         temporary = next((each.text for own in refusals.values() for each in own if not each.is_permanent), "")
         problem = temporary or self.failure
@@ -137,10 +155,14 @@ class MailOutbox:
                 self._update(replace(self._state, problem=problem))
         return temporary
 
+    def _find_lacking(self, mail: Mail) -> list[str]:
+        accepted = self._state.accepted.get(mail.id, [])
+        return [address for address in self._server.recipients_of(mail) if address not in accepted]
+
     def _send(self, connection: smtplib.SMTP, mail: Mail, skipped: dict[str, Refusal]) -> dict[str, Refusal]:
         """Send a message to the recipients who lack it, except ``skipped``; return those who were refused."""
-        everyone, accepted = self._server.settings.recipients, self._state.accepted.get(mail.id, [])
-        recipients = [address for address in dict.fromkeys(everyone) if address not in {*accepted, *skipped}]
+        everyone, accepted = self._server.recipients_of(mail), self._state.accepted.get(mail.id, [])
+        recipients = [address for address in self._find_lacking(mail) if address not in skipped]
         refused = self._server.send(connection, mail, recipients) if recipients else {}
         added = [address for address in recipients if address not in refused]
         with self._lock:
@@ -166,3 +188,7 @@ class MailOutbox:
             replace_file(self._path, msgspec.json.encode(state))
         except OSError as error:
             raise store_error_of(error, self._path) from None
+
+
+def _id_of(key: str) -> str:
+    return hashlib.sha256(key.encode()).hexdigest()[:_ID_DIGITS]

@@ -30,7 +30,7 @@ DEFAULT_PORTS: Final = {"starttls": 587, "tls": 465, "none": 25}
 _AUTHENTICATED: Final = 235
 _CHALLENGE: Final = 334
 _PERMANENT: Final = 500
-_ADDRESS: Final = re.compile(r"[\w.!#$%&'*+/=?^`{|}~-]+@[\w-]+(\.[\w-]+)*", re.ASCII)
+MAIL_ADDRESS: Final = re.compile(r"[\w.!#$%&'*+/=?^`{|}~-]+@[\w-]+(\.[\w-]+)*", re.ASCII)
 _HOST: Final = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*\.?|[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*", re.ASCII)
 
 
@@ -48,7 +48,23 @@ class MailSettings(msgspec.Struct, frozen=True, kw_only=True):
     recipients: Annotated[list[str], msgspec.Meta(min_length=1)]
 
 
-class Mail(msgspec.Struct, frozen=True):
+class Attachment(msgspec.Struct, frozen=True):
+    """A PDF file."""
+
+    name: str
+    data: bytes
+
+
+class Letter(msgspec.Struct, frozen=True):
+    """What a message to a partner has besides its text."""
+
+    to: tuple[str, ...]
+    own_addresses: tuple[str, ...]
+    """They get a copy, and the replies."""
+    attachment: Attachment
+
+
+class Mail(msgspec.Struct, frozen=True, omit_defaults=True):
     """A plain-text message."""
 
     id: str
@@ -56,6 +72,8 @@ class Mail(msgspec.Struct, frozen=True):
     time_ms: int
     subject: str
     body: str
+    letter: Letter | None = None
+    """None for a notification."""
 
 
 class Refusal(NamedTuple):
@@ -102,15 +120,27 @@ class MailServer:
                 refusal.text, where=self.address
             ) from None
 
+    def recipients_of(self, mail: Mail) -> list[str]:
+        """Return everyone who is to get a message."""
+        letter = mail.letter
+        return list(dict.fromkeys([*letter.to, *letter.own_addresses] if letter else self.settings.recipients))
+
     def send(self, connection: smtplib.SMTP, mail: Mail, recipients: Sequence[str]) -> dict[str, Refusal]:
         """Send a message; return the reason for each recipient that was refused. Raises OSError."""
         message = EmailMessage(SMTP.clone(cte_type="7bit"))
-        message["From"], message["To"] = self.settings.sender, ", ".join(self.settings.recipients)
-        message["Subject"] = " ".join(f"[ledgerd {self._carrier.name}] {mail.subject}".split())
+        letter = mail.letter
+        message["From"] = self.settings.sender
+        message["To"] = ", ".join(letter.to if letter else self.settings.recipients)
+        subject = mail.subject if letter else f"[ledgerd {self._carrier.name}] {mail.subject}"
+        message["Subject"] = " ".join(subject.split())
         message["Date"] = format_datetime(datetime.fromtimestamp(mail.time_ms // 1000, UTC))
         message["Message-ID"] = f"<{mail.id}.{mail.time_ms:x}@{self.settings.sender.rpartition('@')[2]}>"
         message["Auto-Submitted"] = "auto-generated"
         message.set_content(mail.body)
+        if letter is not None:
+            if letter.own_addresses:
+                message["Cc"] = message["Reply-To"] = ", ".join(letter.own_addresses)
+            message.add_attachment(letter.attachment.data, "application", "pdf", filename=letter.attachment.name)
         try:
             refused = connection.sendmail(self.settings.sender, list(recipients), message.as_bytes())
         except smtplib.SMTPRecipientsRefused as error:
@@ -147,7 +177,7 @@ def read_mail_server(carrier: Carrier) -> MailServer | None:
     if not _HOST.fullmatch(settings.host):
         raise ConfigError("invalid host", where=f"{where}.host", expected="e.g. smtp.example.net", actual=settings.host)
     for name, address in (("sender", settings.sender), *(("recipients", each) for each in settings.recipients)):
-        if not _ADDRESS.fullmatch(address):
+        if not MAIL_ADDRESS.fullmatch(address):
             expected = "e.g. billing@example.net"
             raise ConfigError("invalid e-mail address", where=f"{where}.{name}", expected=expected, actual=address)
     if bool(settings.username) != bool(settings.password_file):

@@ -46,6 +46,8 @@ from ledgerd.carrier_service.intake.rejected_calls import REJECTED_CALL_ROUTES
 from ledgerd.carrier_service.invitation_routes import INVITATION_ROUTES
 from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES
 from ledgerd.carrier_service.json_requests import read_json
+from ledgerd.carrier_service.mailing.contact_routes import CONTACT_ROUTES
+from ledgerd.carrier_service.mailing.statement_mails import STATEMENT_MAIL_ROUTE
 from ledgerd.carrier_service.money_routes import MONEY, MONEY_ROUTES, add_money
 from ledgerd.carrier_service.moves.release import release_calls
 from ledgerd.carrier_service.moves.waiting_readers import wait_for_moving_calls
@@ -281,6 +283,8 @@ ROUTES: Final[tuple[Route, ...]] = (
     *JOURNAL_ROUTES,
     CLOSING_ROUTE,
     CONFIRMATION_ROUTE,
+    *CONTACT_ROUTES,
+    STATEMENT_MAIL_ROUTE,
     *INVITATION_ROUTES,
     *INVOICE_ROUTES,
     *UPLOAD_ROUTES,

@@ -18,6 +18,7 @@ from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.journal.own_steps import OwnTerms, in_name_order
 from ledgerd.billing.terms.entered_terms import parse_day
 from ledgerd.billing.terms.own_terms import read_present_terms
+from ledgerd.carrier.contacts import Contact, parse_recipients, read_contacts, save_contacts
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.own_chains import account_folders
 from ledgerd.carrier.trunks_file import declare_trunks, find_invalid_trunks, read_declared_trunks
@@ -52,6 +53,10 @@ class SheetPartner(msgspec.Struct, frozen=True, kw_only=True):
     first_day: str
     call_rounding: str
     """For decks that state none."""
+    email: str = ""
+    postal_address: str = ""
+    has_new_details: bool = False
+    """Whether it exists, and gets the e-mail or postal address that it lacks."""
 
 
 class SheetTrunk(msgspec.Struct, frozen=True):
@@ -112,6 +117,13 @@ def apply_plan(carrier: Carrier, plan: SheetPlan, actor: str) -> None:
             add_partner_without_rates(
                 carrier, each.partner, terms, title=each.title, payment_days=each.payment_days, actor=actor
             )
+    contacts = {
+        each.partner: Contact(each.postal_address, parse_recipients(each.email))
+        for each in plan.partners
+        if (each.is_new or each.has_new_details) and (each.email or each.postal_address)
+    }
+    if contacts:
+        save_contacts(carrier, contacts)
     declare_trunks(carrier, {each.name: each.trunk for each in plan.trunks if each.is_new})
     plan.is_applied = True
 
@@ -149,12 +161,17 @@ def _plan_partner(carrier: Carrier, partner: str, stated: Mapping[str, str]) -> 
             raise ConfigError("a currency is required", where=Setting("currency"), expected="e.g. EUR")
         defaults = {"currency": currency, "their_currency": currency, "first_day": default_first_day()}
         terms = {**_DEFAULT_TERMS, **defaults, "call_rounding": str(CallRounding()), **stated}
+    contact = read_contacts(carrier).get(partner, Contact())
+    details = {"email": ", ".join(contact.email), "postal_address": contact.postal_address}
+    added = {setting: stated[setting] for setting, value in details.items() if setting in stated and not value}
+    terms = details | terms | added
     for setting, value in stated.items():
         if setting != "partner" and value != terms[setting]:
             what = "the partner already exists with other terms"
             raise ConfigError(what, where=Setting(setting), expected=terms[setting], actual=value)
     title = terms.get("partner", "")
     fields = {**terms, "partner": partner, "title": "" if title == partner else title, "is_new": is_new}
+    fields["has_new_details"] = bool(added) and not is_new
     return msgspec.convert(fields, SheetPartner, strict=False)
 
 

@@ -12,8 +12,10 @@ from typing import Final, TypeVar
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
 from ledgerd.billing.terms.entered_terms import parse_billing_zone, parse_day
 from ledgerd.billing.terms.proposed_terms import ProposedTerms
+from ledgerd.carrier.contacts import parse_recipients
 from ledgerd.carrier_service.partner_settings import TITLE_CHARACTERS_MAX, parse_currency, parse_title
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direction
 from ledgerd.cdr.trunks.declarations import PORT_MAX, TrunkDeclaration
@@ -104,6 +106,8 @@ def _parse_first_day(text: str) -> str:
 
 
 _TERM_PARSERS: Final[dict[str, Callable[[str], str]]] = {
+    "email": lambda text: ", ".join(parse_recipients(text)),
+    "postal_address": lambda text: normalize_name_and_address(text).strip(),
     "partner": _parse_name,
     "currency": lambda text: parse_currency(text, "currency"),
     "their_currency": lambda text: parse_currency(text, "their_currency"),

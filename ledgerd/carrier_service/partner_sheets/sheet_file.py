@@ -33,6 +33,8 @@ COLUMNS: Final = {
     "payment_days": ("Payment days", "Payment terms"),
     "first_day": ("First day",),
     "call_rounding": ("Rounding", "Call rounding"),
+    "email": ("E-mail", "Email", "Billing e-mail", "Billing email"),
+    "postal_address": ("Postal address", "Billing address"),
     "name": ("Trunk", "Trunk name"),
     "direction": ("Direction",),
     "product": ("Product",),

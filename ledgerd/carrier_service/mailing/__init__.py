@@ -1,0 +1,1 @@
+"""Keeps the details of companies, and sends closed statements to partners by e-mail."""
