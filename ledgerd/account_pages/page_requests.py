@@ -206,7 +206,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
         "overview", "differences", "call", "disputes", "balances", "claim", "open", "answer", "state", "task", "file",
         "session", "accounts", "review", "statements", "unpriced", "parties", "dispute-calls", "correction-calls",
         "rates", "rate-notice", "transit", "correct", "reroute", "note", "note-step", "send-rates",
-        "agreements", "offer", "propose", "offer-step", "mailbox", "signature", "trunks", "assign",
+        "agreements", "offer", "propose", "offer-step", "mailbox", "signature", "trunks", "assign", "call-rates",
     ]  # fmt: skip
     partner: str = ""
     """Empty: all partners."""

@@ -22,6 +22,7 @@ from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.caches import drop_oldest
 from ledger.util.time_units import DAY_MS
 from ledgerd.account_pages import page_responses as responses
+from ledgerd.account_pages.call_rates import read_call_rates
 from ledgerd.account_pages.page_agreements import AgreementPages
 from ledgerd.account_pages.page_errors import NoSuchObject, body_fields, make_error_details
 from ledgerd.account_pages.page_requests import (
@@ -213,6 +214,7 @@ class PageService:
             "unpriced": lambda request: responses.UnpricedGroups(read_unpriced_calls(tables, request.partner)),
             "call": lambda request: self._with_dispute(self._find_call(request.place)),
             "parties": self._read_parties,
+            "call-rates": lambda request: read_call_rates(settlement, tables, self._find_call(request.place)),
             "disputes": lambda _: self._list_disputes(),
             "dispute-calls": self._read_dispute_calls,
             "claim": self._preview_claim,

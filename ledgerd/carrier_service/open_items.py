@@ -46,12 +46,12 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "no_customer": (
         "{size} sent to {others} with no known customer",
-        "Declare the trunk that they came from, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
+        "Assign the trunk that they came from, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
         "ledgerctl trunks propose",
     ),
     "no_supplier": (
         "{size} received from {others} with no known supplier",
-        "Declare the trunk that they were sent to, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
+        "Assign the trunk that they were sent to, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
         "ledgerctl trunks propose",
     ),
     "number_format": (

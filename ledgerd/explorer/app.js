@@ -4,6 +4,7 @@ import { ApiError, followEvents, parseHash, readStored, serviceUrl, store } from
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
 import { showLedgerPages } from "./lib/navigation.js";
+import { adoptServiceHeader, knownService, showServiceMenu } from "./lib/service_menu.js";
 import { watchNodeStatus } from "./chain/node_status.js";
 import { showOverview } from "./chain/overview.js";
 import { restoreFirstPosition, restorePosition, startVisit } from "./lib/scroll_positions.js";
@@ -117,6 +118,8 @@ async function show(visit) {
       name = "Not found";
       setContent(main, pageHeading("Not found"), h("p", null, "This page does not exist."));
     }
+    // The ledger may be public while the service's own routes need a token.
+    if (serviceUrl() && name !== "Sign in") knownService(mine.signal).catch(() => {});
   } catch (error) {
     if (mine.signal.aborted) return;
     name = "Error";
@@ -129,7 +132,7 @@ async function show(visit) {
   }
   if (mine.signal.aborted) return;
   main.removeAttribute("aria-busy");
-  document.title = name === "Overview" ? "ledgerd explorer" : `${name} · ledgerd explorer`;
+  document.title = serviceUrl() ? `${name} · ledgerd` : name === "Overview" ? "ledgerd explorer" : `${name} · ledgerd explorer`;
   if (visit) {
     // Somebody who is typing the next search keeps the focus in the search field.
     const field = document.getElementById("q");
@@ -140,11 +143,15 @@ async function show(visit) {
 
 /** Mark the tab of the shown view in the navigation. */
 function markTab(tab) {
+  if (serviceUrl()) {
+    showServiceMenu(tab === "settlement" ? "Partners" : "Ledger");
+    showLedgerPages(tab);
+    return;
+  }
   for (const anchor of document.querySelectorAll("nav.tabs a")) {
     if (anchor.dataset.tab === tab) anchor.setAttribute("aria-current", "page");
     else anchor.removeAttribute("aria-current");
   }
-  showLedgerPages(tab);
 }
 
 /** Update the overview now and at intervals, because its time ranges move even if nothing happens. */
@@ -244,14 +251,7 @@ function setUpSearchField() {
   });
 }
 
-/** In a carrier's service, name the chain that is shown, and link to the page of all partners. */
-function showChainName() {
-  if (!serviceUrl()) return;
-  const name = decodeURIComponent(location.pathname.split("/").at(-2));
-  document.querySelector("header").after(h("nav", { class: "wrap crumbs", "aria-label": "Chain" }, h("a", { href: serviceUrl() }, "All partners"), " / ", h("strong", null, name)));
-}
-
-showChainName();
+if (serviceUrl()) adoptServiceHeader();
 setUpThemeButton();
 setUpSearchField();
 authoriseApiLinks();

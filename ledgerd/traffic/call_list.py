@@ -87,6 +87,23 @@ def find_calls(table: TrafficTable, selection: Selection, records: Collection[st
     return _read_page(table, parts, condition, selection.values, offset)
 
 
+def find_attempts(table: TrafficTable, selection: Selection, record: str) -> list[TrafficCall]:
+    """Return the attempt that has a record, and the others of its call that share its start and number."""
+    wanted = f"(SELECT {text_sql(record)} AS place)"
+    seed = f"(tx, index) IN (SELECT {SPLIT_PLACE} FROM {wanted})"
+    for part in table.legs.latest_first(Span.of_days(selection.days), seed):
+        query = f"""SELECT attempts.* FROM {part} attempts SEMI JOIN (
+                FROM {part} WHERE customer_record = $record OR supplier_record = $record
+            ) found ON attempts.start_ms = found.start_ms AND (
+                $record IN (attempts.customer_record, attempts.supplier_record)
+                OR (attempts.is_failover OR found.is_failover)
+                    AND (attempts.customer, attempts.block) = (found.customer, found.block))
+            ORDER BY attempts.is_failover DESC, attempts.supplier_record LIMIT {PAGE_CALLS}"""
+        if rows := table.fetch_dicts(query, {"record": record}):
+            return list(map(_call_of, rows))
+    return []
+
+
 def _read_recent(table: TrafficTable, condition: str, values: Mapping[str, str], wanted: int) -> list[str]:
     """Return a subquery with the latest recent attempts that meet a condition, if any. Only legs have their records."""
     query = f"SELECT start_ms FROM recent_call WHERE {condition} ORDER BY start_ms DESC LIMIT {wanted:d}"

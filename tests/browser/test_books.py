@@ -1,5 +1,7 @@
 """A bookkeeper closes the period for all partners, and keeps a supplier's account."""
 
+from datetime import UTC, datetime
+
 import pytest
 from playwright.async_api import expect
 
@@ -71,5 +73,6 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     await page.get_by_role("link", name="Due dates").click()
     await enter(page, "Account names", "names were saved", partner="70001")
     await page.get_by_label("First day").fill(FIRST)
-    await page.get_by_label("Format").select_option("Balanced entries: hledger")
+    await page.get_by_label("Last day").fill(f"{datetime.now(UTC):%F}")
+    await page.get_by_label("Format").select_option("By month of the calls: hledger")
     assert b"    70001  " in await analyst.download("Download the journal")

@@ -117,7 +117,7 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
         await page.get_by_role("button", name=name, exact=True).click()
 
     async def look_up():
-        await page.get_by_role("link", name="Rates", exact=True).click()
+        await page.get_by_role("navigation", name="Views").get_by_role("link", name="Rates").click()
         await page.get_by_label("Number or prefix").fill("+44 20 7946 0100")
         await press("Look up")
 
@@ -165,12 +165,13 @@ async def test_a_partner_is_renamed_archived_and_given_another_currency(alpha, p
     await page.goto(f"{alpha.carrier.api_url}/chains/beta-own/#/settlement")
     await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
     await page.keyboard.press("Enter")
-    await page.get_by_role("link", name="Partner settings").click()
+    await page.get_by_role("link", name="Terms").click()
     for label, value, button, note in (
+        ("Time zone", "Europe/Vienna", "Save the cycle and time zone", "These terms apply from"),
         ("Display name", "<b>Beta</b> Ltd", "Rename", "was renamed"),
         ("You charge in", "usd", "Change the currencies", "were saved"),
     ):
-        await page.get_by_label(label).fill(value)
+        await page.get_by_role("textbox", name=label).fill(value)
         await page.get_by_role("button", name=button).click()
         await expect(page.get_by_role("main")).to_contain_text(note)
     await page.get_by_role("button", name="Archive").click()

@@ -77,15 +77,20 @@ async def pair_with(analyst, beta):
 async def settle_and_pay(analyst, ours, theirs):
     """Settle the earlier day by its dates, and record a part of its 6.00 EUR."""
     page, day, today = analyst.page, f"{EARLIER:%Y-%m-%d}", f"{datetime.now(UTC):%Y-%m-%d}"
-    tabs = page.get_by_role("navigation", name="Views").get_by_role("link")
-    await expect(tabs).to_have_text(["To do", "Statements", "Calls", "Disputes", "Agreements", "Ledger"])
+    menu, tabs = (page.get_by_role("navigation", name=name).get_by_role("link") for name in ("Views", "Partner"))
+    await expect(tabs).to_have_text(
+        ["Overview", "Balance", "Statements", "Calls", "Disputes", "Rates", "Trunks", "Terms"]
+    )
+    await expect(menu).to_contain_text(["Partners", "Traffic", "Import", "Ledger"])
+    for hidden in (page.get_by_role("searchbox"), page.get_by_role("link", name="Genesis")):
+        await expect(hidden).to_have_count(0)
     await tabs.get_by_text("Statements").click()
     for label in ("First day", "Last day"):
         await page.get_by_label(label).fill(day)
     await analyst.press("Show the statement")
     await analyst.press("Send: beta pays you 6.00")
     await analyst.sees("Waiting for beta")
-    await page.get_by_role("link", name="All partners").click()
+    await page.get_by_role("link", name="Partners", exact=True).click()
     await expect(analyst.region("Total in EUR")).to_contain_text("6.00\xa0EUR awaits their approval", timeout=CHAIN_MS)
     step = {"partner": "alpha", "period": day, "step": "agree"}
     path = "/chains/alpha/v1/settlement/balances?wait=30"
@@ -120,7 +125,8 @@ async def settle_and_pay(analyst, ours, theirs):
     await analyst.press("Reverse the payment")
     await analyst.sees("Reversed: 3.50")
     await page.get_by_label("First day").fill(day)
-    await page.get_by_label("Format").select_option("CSV")
+    await page.get_by_label("Last day").fill(today)
+    await page.get_by_label("Format").select_option("By day of booking: CSV")
     run("journal", f"{day}..{today}", str(file := ours.carrier.path.parent / "journal.csv"))
     assert await analyst.download("Download the journal") == file.read_bytes()
     assert len(file.read_text().splitlines()) == 5
@@ -167,12 +173,13 @@ async def test_one_page_covers_all_partners(page, faults, services):
     await expect(beta).to_contain_text("You owe beta 1.80\xa0EUR")
     await beta.get_by_role("link", name="beta", exact=True).click()
     await page.get_by_role("link", name="Ledger", exact=True).click()
+    await analyst.region("Chains").first.get_by_role("link", name="beta", exact=True).click()
     await page.get_by_role("navigation", name="Ledger").get_by_role("link", name="Records").click()
     # A plain link cannot send the token that this service requires.
     async with page.expect_download() as download:
         await page.get_by_role("link", name="CSV").click()
     assert (await (await download.value).path()).read_text().count("alpha") == 4
-    await page.get_by_role("link", name="All partners").click()
+    await page.get_by_role("link", name="Partners", exact=True).click()
 
     await page.get_by_role("link", name="Erasure").click()
     await page.get_by_label("Telephone number").fill(kamailio_cdr("", CUSTOMER, BETA)["to"])

@@ -374,6 +374,11 @@ async def get_call_parties(request: web.Request) -> web.Response:
     return await _service_response(request_page, WebPageRequest("parties", place=_read_place(request)))
 
 
+async def get_call_rates(request: web.Request) -> web.Response:
+    """Return the rates that priced a call."""
+    return await _service_response(_authorized_query(request), WebPageRequest("call-rates", place=_read_place(request)))
+
+
 def _read_place(request: web.Request) -> str:
     position = f"{request.match_info['tx_id']}/{request.match_info['index']}"
     if not _PLACE.fullmatch(position):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final, Literal
 
 from ledgerd.account_pages import page_requests, page_responses
+from ledgerd.account_pages.call_rates import CallRates
 from ledgerd.account_pages.page_agreements import Agreements
 from ledgerd.account_pages.stated_balances import StatedBalance
 from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
@@ -413,6 +414,15 @@ ROUTES: Final = (
         TX_ID,
         INDEX,
         roles=[endpoints.READING_ROLE, endpoints.PRIVATE_ROLE],
+    ),
+    _get(
+        "/calls/{tx_id}/{index}/rates",
+        endpoints.get_call_rates,
+        "getCallRates",
+        "Get the rates that priced a call",
+        CallRates,
+        TX_ID,
+        INDEX,
     ),
     _get(
         "/claim",

@@ -29,7 +29,7 @@ from ledgerd.http.routes import Binary, Content, Parameter, Route
 from ledgerd.rating.periods import EPOCH
 from ledgerd.runtime.clock import now_utc
 from ledgerd.runtime.spelling import suggest_name
-from ledgerd.traffic.call_list import PAGE_CALLS, TrafficCall, TrafficSide, list_calls
+from ledgerd.traffic.call_list import PAGE_CALLS, TrafficCall, TrafficSide, find_attempts, list_calls
 from ledgerd.traffic.exchange_rate_files import parse_currency
 from ledgerd.traffic.exchange_rates import ExchangeRates
 from ledgerd.traffic.losses import TrafficLosses, read_losses
@@ -102,6 +102,7 @@ class _ExportQuery(_Grouped, frozen=True, kw_only=True):
 class _CallsQuery(_Selected, frozen=True, kw_only=True):
     offset: Offset = 0
     answered: bool = False
+    record: Annotated[str, msgspec.Meta(pattern=r"^(?:[0-9a-f]{64}/[0-9]{1,6})?\Z")] = ""
 
 
 class TrafficSearch(_Selected, frozen=True, kw_only=True):
@@ -185,6 +186,9 @@ async def get_calls(request: web.Request) -> TrafficCalls:
     """Return the selected attempts."""
     service, query = _authorise(request), read_query(request, _CallsQuery)
     omissions = await _catch_up(service, selection := query.selection())
+    if query.record:
+        attempts = await service.traffic.read(lambda table: find_attempts(table, selection, query.record))
+        return _page_of(service, attempts, omissions)
     calls = await service.traffic.read(
         lambda table: list_calls(table, selection, offset=query.offset, is_answered=query.answered)
     )
@@ -270,6 +274,7 @@ TRAFFIC_ROUTES: Final = (
             *_SELECTION,
             Parameter("offset", Offset, "How many attempts to skip.", default=0),
             Parameter("answered", bool, "Only answered calls.", default=False),
+            Parameter("record", str, "Instead of the filters, the attempts of the call with this `TX_ID/INDEX`."),
         ],
     ),
     _reading("/v1/traffic/names", get_names, "getTrafficNames", "List the values of the filters", parameters=_DAYS),

@@ -22,6 +22,10 @@ export function recordPanels(record, codecs) {
   ];
 }
 
+/** Return the voice quality and the energy of a call, side by side. */
+export const qualityAndEnergy = (record, codecs) => h("div", { class: "grid two" },
+  panel("Voice quality", audioFault(record.quality), qualityFacts(record.quality), estimateNote(record, codecs)), panel("Energy", energyFacts(record.energy)));
+
 function streamingPanels(record, codecs) {
   const { session, quality, shown } = streamPanels(record);
   return [

@@ -64,6 +64,16 @@ export function lineChart({ points, label, titles = [], ticks = [], height = 50,
   return chartFrame({ height, label, kind: "trend", ticks, axes, levels }, [strokes, dots, hits]);
 }
 
+const LABELS_MAX = 7;
+
+/** Add to a chart a horizontal axis with labels below some of its values. `names` has one for each value. */
+export function withLabels(chart, names) {
+  const step = Math.ceil(names.length / LABELS_MAX);
+  const isShown = (place) => place % step === step >> 1;
+  chart.append(h("div", { class: "ticks centred", "aria-hidden": "true" }, names.map((name, place) => h("span", null, isShown(place) ? name : ""))));
+  return chart;
+}
+
 /** Return rows for consecutive periods of `width` milliseconds, with empty rows for periods without calls. */
 export function fillGaps(rows, width) {
   const known = new Map(rows.map((row) => [row.start_ms, row]));

@@ -113,6 +113,8 @@ export function utcBeside(ms) {
 /** Return a day in words, given as 2026-11-21. */
 export const dayName = (day) => new Date(day).toLocaleDateString("en-GB", { dateStyle: "long", timeZone: "UTC" });
 
+export const shortDay = (day) => new Date(day).toLocaleDateString("en-GB", { day: "numeric", month: "short", timeZone: "UTC" });
+
 /** Return the day, the time, or both to the second, in UTC. */
 export const utcDay = (ms) => new Date(ms).toISOString().slice(0, 10);
 export const utcTime = (ms) => new Date(ms).toISOString().slice(11, 19);

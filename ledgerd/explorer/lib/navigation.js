@@ -1,19 +1,19 @@
-// The tabs of a partner's pages. Each tab has several pages, which a second row lists.
+// The tabs of the settlement pages on a node that runs on its own, and the pages of the ledger in a carrier's service.
 
 import { serviceUrl } from "./api.js";
-import { h } from "./dom.js";
+import { h, update } from "./dom.js";
 
 /** The settlement pages by tab, as [title, path, the step that the page is for]. A tab has its first page's title, and opens it. */
 const SETTLEMENT_TABS = [
   [["To do", "settlement"]],
   [["Statements", "settlement/statements"], ["Supplier invoices", "settlement/invoices"]],
-  [["Calls", "settlement?period=latest"], ...(serviceUrl() ? [] : [["Transit", "settlement/transit"]])],
+  [["Calls", "settlement?period=latest"], ["Transit", "settlement/transit"]],
   [["Disputes", "settlement/disputes", "dispute"], ["Corrections", "settlement/corrections"]],
   [["Agreements", "settlement/agreements"], ["Rates", "settlement/rates", "propose"], ["Trunks", "settlement/trunks"]],
 ];
 
-/** Until a settlement page has asked the service, the chain's name tells. */
-let steps = /\/chains\/[^/]+-own(-\d+)?\/$/.test(location.pathname) ? [] : ["approve", "dispute", "offer", "propose"];
+/** @type {string[]} */
+let steps = ["approve", "dispute", "offer", "propose"];
 
 /** Return whether this chain's accounts allow a step that needs the partner's response. */
 export const allows = (step) => steps.includes(step);
@@ -28,7 +28,7 @@ const pagesByTab = () => SETTLEMENT_TABS.map((pages) => pages.filter(([, , step]
 /** Return the title and the pages of the tab that has the page titled `section`. */
 export const findTab = (section) => pagesByTab().find(([, pages]) => pages.some(([title]) => title === section)) ?? ["", []];
 
-/** In a carrier's service, the pages of the Ledger tab, as [title, path, the view's group]. */
+/** In a carrier's service, the pages of the Ledger entry, as [title, path, the view's group]. */
 const LEDGER_PAGES = [
   ["Overview", "", "overview"], ["Records", "calls", "calls"], ["Quality", "quality", "quality"], ["Blocks", "blocks", "blocks"],
   ["Members", "members", "members"], ["Verify", "verify", "verify"],
@@ -39,23 +39,9 @@ export const pageLinks = (pages, current) => pages.map(([title, path]) => h("a",
 
 export const settlementTabs = () => pagesByTab().map(([title, [[, path]]]) => [title, path]);
 
-/** In a carrier's service, show the tabs of an analyst in the header, with `current` marked. */
-export function showPartnerTabs(current) {
-  const tabs = document.querySelector("nav.tabs");
-  if (!serviceUrl() || !tabs) return;
-  const links = pageLinks([...settlementTabs(), ["Ledger", ""]], "");
-  // Replacing them would take the focus from the tab that was just chosen.
-  if (tabs.textContent !== links.map((tab) => tab.textContent).join("")) tabs.replaceChildren(...links);
-  tabs.classList.add("partner");
-  for (const tab of tabs.children) tab.ariaCurrent = tab.textContent === current ? "page" : null;
-}
-
-/** In a carrier's service, show the pages of the Ledger tab, unless the view's `group` is settlement. */
+/** In a carrier's service, show the pages, search and footer of the ledger, unless the view's `group` is settlement. */
 export function showLedgerPages(group) {
-  document.querySelector("#ledger-pages")?.remove();
   if (!serviceUrl()) return;
-  showPartnerTabs(group === "settlement" ? "" : "Ledger");
-  if (group === "settlement") return;
-  const links = pageLinks(LEDGER_PAGES, LEDGER_PAGES.find((page) => page[2] === group)?.[0]);
-  document.querySelector("main")?.before(h("div", { id: "ledger-pages", class: "wrap" }, h("div", { class: "sections" }, h("nav", { "aria-label": "Ledger" }, links))));
+  for (const part of document.querySelectorAll("#ledger-pages, footer")) part.toggleAttribute("hidden", group === "settlement");
+  update(document.querySelector("#ledger-pages nav"), pageLinks(LEDGER_PAGES, LEDGER_PAGES.find((page) => page[2] === group)?.[0]));
 }

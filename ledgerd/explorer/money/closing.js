@@ -10,6 +10,7 @@ import { periodName } from "../settlement/settlement_api.js";
 import { allStatementsForm } from "./all_statements.js";
 import { buttons, grid, note } from "./book_forms.js";
 import { missingBanners } from "./positions.js";
+import { statementMailsForm } from "./statement_mails.js";
 
 const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awaiting approval", "warn-tag"], closed: ["closed", "good"] };
 
@@ -57,7 +58,7 @@ export function mountClosing(page, { own, partners, chains, mayEdit, gap }, sign
   const endOfLastMonth = f.utcDay(new Date().setUTCDate(0));
   setContent(page, pageHeading("Close the period"), !mayEdit ? readOnlyNote() : signingForm("All partners", check,
     grid(field("Periods that end on or before", textInput("last_day", { type: "date", value: endOfLastMonth, required: true }))),
-    buttons(h("button", null, "Check all partners"))), result, allStatementsForm(chains, signal));
+    buttons(h("button", null, "Check all partners"))), result, allStatementsForm(chains, signal), mayEdit ? statementMailsForm(own, chains, signal) : null);
 }
 
 const confirmationForm = (gap, confirm) => signingForm("Confirm the restored books", confirm,

@@ -7,7 +7,10 @@ import * as f from "../lib/format.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { buttons, grid, note, rowButton, saveOrCancel } from "./book_forms.js";
 
-const FORMATS = [["xlsx", "Excel"], ["csv", "CSV"], ["xlsx balanced", "Balanced entries: Excel"], ["csv balanced", "Balanced entries: CSV"], ["journal", "Balanced entries: hledger"]];
+const FORMATS = [
+  ["xlsx balanced", "By month of the calls: Excel"], ["csv balanced", "By month of the calls: CSV"], ["journal", "By month of the calls: hledger"],
+  ["xlsx", "By day of booking: Excel"], ["csv", "By day of booking: CSV"],
+];
 const ROLES = {
   partner: "Partner's balance", bank: "Bank", revenue: "Call revenue", cost: "Call costs", fee_revenue: "Fee revenue", fee_cost: "Fee costs",
   write_offs: "Write-offs", bank_charges: "Bank charges", opening: "Opening balances",
@@ -19,12 +22,12 @@ export function journalForm(isIncomplete, onAccounts) {
     const [format, layout] = values.format.split(" ");
     save(`journal-${values.first_day}-${values.last_day}.${format}`, await fetchFile(`v1/journal${queryString({ ...values, format, balanced: Boolean(layout) })}`));
   });
-  const today = f.utcDay(Date.now());
+  const last = f.utcDay(new Date().setUTCDate(0));
   const form = signingForm("Journal", submit,
-    grid(field("First day", textInput("first_day", { type: "date", value: `${today.slice(0, 7)}-01`, required: true })),
-      field("Last day", textInput("last_day", { type: "date", value: today, required: true })), field("Format", select("format", FORMATS, "xlsx"))),
+    grid(field("First day", textInput("first_day", { type: "date", value: `${last.slice(0, 8)}01`, required: true })),
+      field("Last day", textInput("last_day", { type: "date", value: last, required: true })), field("Format", select("format", FORMATS))),
     isIncomplete ? h("label", { class: "accept" }, h("input", { type: "checkbox", name: "allow_incomplete", value: "true" }), h("span", null, "Export without the missing amounts")) : null,
-    note("All entries with all partners, for your accounting system, which issues the tax invoices. Balanced entries are dated in the period that they belong to."),
+    note("All entries with all partners, for your accounting system, which issues the tax invoices. The first three formats have balanced entries, dated in the period that they belong to."),
     buttons(h("button", null, "Download the journal"), onAccounts ? rowButton("Account names", () => runForm(form, onAccounts)) : null));
   return form;
 }

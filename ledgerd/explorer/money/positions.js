@@ -1,7 +1,7 @@
 // Who owes whom: the totals by currency, the amounts with each partner, and revenue and cost by day.
 
 import { viewUrl } from "../lib/api.js";
-import { pairedBarChart } from "../lib/charts.js";
+import { pairedBarChart, withLabels } from "../lib/charts.js";
 import { emptyCell, muted } from "../lib/components.js";
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -64,11 +64,11 @@ export function dayCharts({ days, today }) {
     const shown = [...new Set([...dates, ...rows.map((row) => row.day)])].map((day) => rows.find((row) => row.day === day) ?? { day, revenue: "0", cost: "0" });
     const [revenue, cost] = ["revenue", "cost"].map((name) => headlineMoney(sumAmounts(rows.map((row) => row[name])), currency));
     return section(`Revenue and cost by day, ${currency}`, h("p", { class: "legend" }, h("span", { class: "revenue" }, `Revenue ${revenue}`), h("span", { class: "cost" }, `Cost ${cost}`)),
-      pairedBarChart({
+      withLabels(pairedBarChart({
         pairs: shown.map((row) => [Number(row.revenue), Number(row.cost)]), label: `Last ${CHART_DAYS} days: revenue ${revenue}, cost ${cost}`,
         titles: shown.map((row) => `${f.dayName(row.day)}: revenue ${headlineAmount(row.revenue, currency)}, cost ${headlineAmount(row.cost, currency)}`),
-        ticks: [0, shown.length >> 1, shown.length - 1].map((place) => f.dayName(shown[place].day).replace(/ \d+$/, "")),
-      }));
+        ticks: [],
+      }), shown.map((row) => f.shortDay(row.day))));
   });
 }
 

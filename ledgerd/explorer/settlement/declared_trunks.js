@@ -4,11 +4,9 @@ import { fetchJson } from "../lib/api.js";
 import { emptyCell } from "../lib/components.js";
 import { ask, h, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { listing, section } from "./parts.js";
+import { listing, longListing, section } from "./parts.js";
 import { errorText } from "./settlement_api.js";
 import { declarationForm, formatName, priceText, trunkPath } from "./trunk_form.js";
-
-const LISTED_TRUNKS = 50;
 
 /** @param {any} trunk */
 const conditionsOf = (trunk) => [...trunk.address ?? [], trunk.port && `port ${trunk.port}`, ...Object.entries(trunk.fields ?? {}).map((pair) => pair.join("=")),
@@ -19,13 +17,12 @@ const TRUNK_COLUMNS = [["Conditions", "long"], ["Direction"], ["Tech prefix"], [
 
 /**
  * Return the sections of the page, and a function that reads them again.
- * @param {{owners: string[][], own: string, mayEdit: boolean, readDeclared: () => Record<string, any>, readPolicy: () => string,
- *   onChanged: (text: string, former?: string) => Promise<void>}} options
+ * @param {{owners: string[][], own: string, unshared: string[], mayEdit: boolean, readDeclared: () => Record<string, any>,
+ *   readUnnamed: () => any[][], readPolicy: () => string, onChanged: (text: string, former?: string) => Promise<void>}} options
  */
-export function declaredTrunks({ owners, own, mayEdit, readDeclared, readPolicy, onChanged }) {
+export function declaredTrunks({ owners, own, unshared, mayEdit, readDeclared, readUnnamed, readPolicy, onChanged }) {
   const [open, list] = [h("div"), h("div")];
-  const filter = h("input", { type: "search", "aria-label": "Filter declared trunks", placeholder: "Filter", oninput: drawList });
-  const { form, fill } = declarationForm({ owners, own, onSaved: (name) => onChanged(`Saved ${name}.`, readDeclared()[name]?.partner) });
+  const { form, fill } = declarationForm({ owners, own, unshared, onSaved: (name) => onChanged(`Saved ${name}.`, readDeclared()[name]?.partner) });
   const action = (/** @type {string} */ text, /** @type {string} */ subject, /** @type {() => unknown} */ run) => (mayEdit
     ? h("button", { type: "button", class: "plain", "aria-label": `${text} ${subject}`, onclick: () => Promise.resolve(run()).catch((error) => notify(errorText(error))) }, text) : null);
 
@@ -65,19 +62,17 @@ export function declaredTrunks({ owners, own, mayEdit, readDeclared, readPolicy,
     if (readPolicy() === "own") return h("p", { class: "note" }, "Calls with only one side count as your own subscribers' calls. ", action("Ask again", "about calls with only one side", () => decide("ask")));
     const rows = groups.map(({ partner, direction, calls }) => [`${direction === "incoming" ? "From" : "To"} ${partner}`, direction === "incoming" ? "supplier" : "customer", f.count(calls)]);
     return rows.length ? section("Calls with only one side", action("Confirm as own subscribers' calls", "for all partners", confirm),
-      h("p", null, "Their CDRs name no trunk at the other side. If they are transit calls, send the CDRs of their other side, or declare a trunk by its tech prefix or a CDR field."),
+      h("p", null, "Their CDRs name no trunk at the other side. If they are transit calls, send the CDRs of their other side, or assign a trunk by its tech prefix or a CDR field."),
       listing("Held calls with only one side", [["Calls"], ["Missing side"], ["Sampled calls", "n"]], rows, "")) : null;
   }
 
   function drawList() {
-    const text = filter.value.trim().toLowerCase();
-    const matches = Object.entries(readDeclared()).filter(([name, trunk]) => [name, trunk.partner, trunk.product, trunk.tech_prefix, conditionsOf(trunk)].join(" ").toLowerCase().includes(text));
-    const rows = matches.slice(0, LISTED_TRUNKS).map(([name, trunk]) => [
-      name, [trunk.partner === own ? "Not a partner" : trunk.partner, trunk.product ? h("span", { class: "second" }, trunk.product) : null], ...trunkCells(trunk),
+    const named = Object.entries(readDeclared()).map(([name, trunk]) => [
+      [trunk.partner === own ? "Not a partner" : trunk.partner, trunk.product ? h("span", { class: "second" }, trunk.product) : null], name, ...trunkCells(trunk),
       [action("Edit", name, () => edit(name, trunk)), " ", action("Remove", name, () => remove(name, trunk))],
     ]);
-    setContent(list, listing("Declared trunks", [["Name"], ["Partner"], ...TRUNK_COLUMNS, ["Action", "n"]], rows, text ? "No trunks match this filter." : "No trunks are declared yet."),
-      matches.length > LISTED_TRUNKS ? h("p", { class: "note" }, `Showing ${LISTED_TRUNKS} of ${f.count(matches.length)}. Use the filter to find the others.`) : null);
+    const unnamed = readUnnamed().map(([partner, trunk, direction, removal]) => [partner, emptyCell(), trunk, direction, emptyCell(), formatName(), removal]);
+    setContent(list, longListing("Assigned trunks", [["Partner"], ["Name"], ...TRUNK_COLUMNS, ["Action", "n"]], [...named, ...unnamed], "No trunks are assigned yet."));
   }
 
   async function refresh() {
@@ -92,5 +87,5 @@ export function declaredTrunks({ owners, own, mayEdit, readDeclared, readPolicy,
       rows.length ? section("Proposed from held calls", null, listing("Proposed trunks", [...TRUNK_COLUMNS, ["Example"], ["Sampled calls", "n"], ["Action", "n"]], rows, "")) : null);
   }
 
-  return { sections: [open, mayEdit ? form : null, section("Declared", h("span", null, filter), list)], refresh };
+  return { sections: [open, mayEdit ? form : null, section("Assigned", null, list)], refresh };
 }

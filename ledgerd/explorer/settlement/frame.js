@@ -3,7 +3,9 @@
 import { ApiError, serviceUrl } from "../lib/api.js";
 import { pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
-import { findTab, pageLinks, setSteps, settlementTabs, showPartnerTabs } from "../lib/navigation.js";
+import { findTab, pageLinks, setSteps, settlementTabs } from "../lib/navigation.js";
+import { partnerHeader } from "../lib/partner_header.js";
+import { knownService } from "../lib/service_menu.js";
 import { isAboutToken, showSignIn, signOut } from "../lib/sign_in.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
 
@@ -13,13 +15,11 @@ import { errorText, requestSettlement } from "./settlement_api.js";
  */
 export function settlementPage(section, show) {
   return async function view(main, route, signal) {
-    showPartnerTabs(findTab(section)[0]);
     try {
       const session = await requestSettlement("/session", { signal });
       signal.throwIfAborted();
       setSteps(session.steps);
-      const [tab, pages] = findTab(section);
-      showPartnerTabs(tab);
+      const header = serviceUrl() ? await headerInService(section, route, signal) : sectionBars(section, session);
       const page = h("div", { class: "settlement" });
       const title = await show(page, { ...route, session: { ...session, maySign: session.roles.includes("settle") } }, signal).catch((error) => {
         if (!(error instanceof ApiError) || isAboutToken(error) || error.status >= 500) throw error;
@@ -27,7 +27,7 @@ export function settlementPage(section, show) {
         return section;
       });
       signal.throwIfAborted();
-      setContent(main, sectionBars(tab, pages.length > 1 ? h("nav", { "aria-label": `${tab} pages` }, pageLinks(pages, section)) : null, session), ownRecordsNote(session), page);
+      setContent(main, header, page);
       return title;
     } catch (error) {
       if (!isAboutToken(error)) throw error;
@@ -38,16 +38,18 @@ export function settlementPage(section, show) {
   };
 }
 
-const ownRecordsNote = ({ own_records: partner }) => (partner ? h("p", { class: "note" }, h("strong", null, "Based on our records alone. "),
-  `${partner} has not confirmed these calls or amounts. `, h("a", { href: `../../#/rates?partner=${partner}` }, "Change the rates"),
-  " · ", h("a", { href: "#/settlement/invoices" }, "Check an invoice"), " · ", h("a", { href: `../../#/account?partner=${partner}` }, "Balance and entries"),
-  " · ", h("a", { href: `../../#/settings?partner=${partner}` }, "Partner settings")) : null);
+async function headerInService(section, { partner, query }, signal) {
+  const name = decodeURIComponent(location.pathname.split("/").at(-2) ?? "");
+  const { status } = await knownService(signal);
+  const chain = status.chains.find((each) => each.name === name) ?? { name, partners: [] };
+  const named = chain.partners.find((each) => each === (partner ?? query.partner));
+  return partnerHeader(chain, chain.partners.length === 1 ? chain.partners[0] : named ?? "", section);
+}
 
-/** In a carrier's service the tabs are in the header, so that one row is enough. */
-function sectionBars(tab, pages, { name, member_id: member, roles }) {
+function sectionBars(section, { name, member_id: member, roles }) {
+  const [tab, pages] = findTab(section);
   const account = h("p", { class: "account" }, h("span", null, "Signed in as ", h("strong", null, name), member ? ` for ${member}` : "", roles.includes("settle") ? "" : " (read-only)"),
     h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out"));
-  if (serviceUrl()) return h("div", { class: "sections" }, pages ?? h("span"), account);
   return [h("div", { class: "sections" }, h("nav", { "aria-label": "Settlement" }, pageLinks(settlementTabs(), tab)), account),
-    pages && h("div", { class: "sections pages-row" }, pages)];
+    pages.length > 1 && h("div", { class: "sections pages-row" }, h("nav", { "aria-label": `${tab} pages` }, pageLinks(pages, section)))];
 }

@@ -1,9 +1,11 @@
-// The settings of a partner that does not run ledgerd: its name and currencies, archiving and removal.
+// The terms of a partner that does not run ledgerd: its billing cycle, name and currencies, archiving and removal.
 
 import { fetchJson } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
 import { ask, h, setContent } from "../lib/dom.js";
-import { readOnlyNote, runForm, signingForm, textInput } from "./forms.js";
+import * as f from "../lib/format.js";
+import { readOnlyNote, runForm, select, signingForm, textInput } from "./forms.js";
+import { CYCLES } from "./parts.js";
 
 /**
  * Show a partner's settings in `page`.
@@ -17,9 +19,9 @@ export async function mountPartnerSettings(page, account, note = "") {
     await mountPartnerSettings(page, account, done);
     page.querySelector("h1")?.focus();
   });
-  setContent(page, pageHeading(`Settings for ${settings.title || settings.partner}`),
+  setContent(page, pageHeading(`Terms with ${settings.title || settings.partner}`),
     note ? h("p", { class: "banner done", role: "status" }, note) : null,
-    account.mayEdit ? [nameForm(settings, save), currencyForm(settings, save), archiveForm(settings, save), removalForm(settings, path)] : readOnlyNote());
+    account.mayEdit ? [calendarForm(settings, save), nameForm(settings, save), currencyForm(settings, save), archiveForm(settings, save), removalForm(settings, path)] : readOnlyNote());
 }
 
 const action = (label, hint, disabled = false) => h("p", { class: "filter-end" }, h("button", { disabled }, label), muted(hint));
@@ -27,6 +29,18 @@ const action = (label, hint, disabled = false) => h("p", { class: "filter-end" }
 const nameForm = ({ partner, title }, save) => signingForm("Rename", (values, form) => save(form, values, "The partner was renamed."),
   h("div", { class: "fields-grid wide" }, field("Display name", textInput("title", { value: title, placeholder: partner, maxlength: 60 }))),
   action("Rename", `Shown in the list of accounts and on statements. Trunks, exports and commands keep the short name ${partner}.`));
+
+function calendarForm(settings, save) {
+  const starts = [["next-period", `The next period, from ${f.dayName(settings.next_period)}`], ...(settings.has_closed_period ? [] : [["first-day", "All calls"]])];
+  const isPending = settings.calendar_from >= settings.next_period;
+  return signingForm("Billing cycle and time zone", (values, form) => save(form, values, "The terms were saved."),
+    isPending ? h("p", null, `These terms apply from ${f.dayName(settings.calendar_from)}.`) : null,
+    h("div", { class: "fields-grid wide" }, field("Billing cycle", select("cycle", Object.entries(CYCLES), settings.cycle)),
+      field("Time zone", textInput("billing_timezone", { value: settings.billing_timezone, required: true, placeholder: "e.g. Europe/Vienna" })),
+      field("Apply to", select("calendar_from", starts))),
+    action("Save the cycle and time zone", ["The payment days are under ", h("a", { href: `#/payments?partner=${settings.partner}` }, "Payments"), ". The rounding of prices is set with each ",
+      h("a", { href: `#/rates?partner=${settings.partner}` }, "rate deck"), "."]));
+}
 
 function currencyForm(settings, save) {
   const isFixed = settings.has_closed_period;

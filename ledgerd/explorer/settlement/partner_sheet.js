@@ -8,10 +8,10 @@ import { readOnlyNote, readUpload, runForm, signingForm } from "./forms.js";
 import { CYCLES, capitalised, listing, longListing, section, tag } from "./parts.js";
 
 const TEMPLATE = [
-  "Partner,Currency,Billing cycle,Time zone,Payment days,Trunk,Direction,Product,Addresses,Port,Tech prefix,Number format",
-  "Example Customer Ltd,EUR,month,Europe/Vienna,14,,incoming,,203.0.113.7 203.0.113.8,,,international",
-  "Example Supplier Inc,USD,week,UTC,7,,outgoing,,198.51.100.0/28,,9901,international",
-  "Example Supplier Inc,,,,,,outgoing,premium,198.51.100.0/28,,9902,international",
+  "Partner,Currency,Billing cycle,Time zone,Payment days,E-mail,Postal address,Trunk,Direction,Product,Addresses,Port,Tech prefix,Number format",
+  "Example Customer Ltd,EUR,month,Europe/Vienna,14,billing@example.net,,,incoming,,203.0.113.7 203.0.113.8,,,international",
+  "Example Supplier Inc,USD,week,UTC,7,,,,outgoing,,198.51.100.0/28,,9901,international",
+  "Example Supplier Inc,,,,,,,,outgoing,premium,198.51.100.0/28,,9902,international",
 ].map((line) => `${line}\r\n`).join("");
 const DIRECTIONS = { incoming: "from the partner", outgoing: "to the partner" };
 
@@ -47,9 +47,10 @@ const problemList = ({ problems }) => (problems.length ? section("Correct these 
   listing("Problems", [["Row", "n"], ["Column"], ["Problem", "long"]], problems.map(({ row, column, text }) => [String(row), column || emptyCell(), capitalised(text)]))) : null);
 
 const partnerList = ({ partners }) => section("Partners", null,
-  longListing("Partners", [["Partner", "long"], ["You charge in"], ["It charges in"], ["Billing cycle"], ["Time zone"], ["Payment days", "n"], ["First day"], ["Rounding"], ["State"]],
+  longListing("Partners", [["Partner", "long"], ["You charge in"], ["It charges in"], ["Billing cycle"], ["Time zone"], ["Payment days", "n"], ["First day"], ["Rounding"], ["Statements to", "long"], ["State"]],
     partners.map((each) => [[each.title || each.partner, each.title ? h("span", { class: "second" }, each.partner) : null], each.currency, each.their_currency, CYCLES[each.cycle],
-      each.billing_timezone, String(each.payment_days), each.first_day, each.call_rounding, stateOf(each)]), "No valid partners."));
+      each.billing_timezone, String(each.payment_days), each.first_day, each.call_rounding, [each.email || emptyCell(), h("span", { class: "second" }, each.postal_address)],
+      each.has_new_details ? tag("new details", "good") : stateOf(each)]), "No valid partners."));
 
 const trunkList = ({ trunks }) => section("Trunks", null,
   longListing("Trunks", [["Row", "n"], ["Trunk"], ["Partner"], ["Calls"], ["Product"], ["Addresses", "long"], ["Port"], ["Tech prefix"], ["Number format"], ["State"]],
@@ -59,8 +60,9 @@ const trunkList = ({ trunks }) => section("Trunks", null,
 
 function confirmation(plan, file, done) {
   const warning = plan.unused.length ? h("p", { class: "banner warn", role: "alert" }, `Not read: ${plan.unused.join(", ")}.`) : null;
-  if (!countNew(plan.partners) && !countNew(plan.trunks)) return [warning, h("p", { class: "panel empty-note" }, "All these partners and trunks already exist.")];
+  const details = plan.partners.filter((each) => each.has_new_details).length;
+  if (!countNew(plan.partners) && !countNew(plan.trunks) && !details) return [warning, h("p", { class: "panel empty-note" }, "All these partners and trunks already exist.")];
   return signingForm("Confirm", (_, form) => runForm(form, async () => done(await send({ file, ignores_unused: true }))), warning,
     warning && h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }), h("span", null, "These are not needed")),
-    h("p", { class: "filter-end" }, h("button", { class: "primary" }, `Add ${describeNew(plan)}`), muted("The billing cycle and the time zone cannot be changed later.")));
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, `Add ${describeNew(plan)}${details ? `, and the details of ${f.plural(details, "partner")}` : ""}`)));
 }

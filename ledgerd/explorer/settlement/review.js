@@ -6,7 +6,7 @@ import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
 import { headlineAmount, isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
-import { storeAddress, storedAddress } from "./addresses.js";
+import { namesFor, readContacts, storeAddress, storedAddress } from "./addresses.js";
 import { disputesTable } from "./disputes.js";
 import { readOnlyNote, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -197,8 +197,8 @@ function approvalForm(review, own, onSigned) {
 function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles }) {
   const nameField = (label, member) => field(label, h("textarea", { rows: 3, maxlength: 1000, oninput: ({ target }) => storeAddress(member, target.value.trim()) }, storedAddress(member)));
   const draft = state === "draft" ? "true" : "";
-  const button = (label, ending, path) => downloadButton(label, `statement-${partner}-${period}.${ending}`, () => requestFile(path()));
-  const proofPath = () => `/statements/${partner}/${period}/proof${queryString({ ours: storedAddress(""), theirs: storedAddress(partner) })}`;
+  const button = (label, ending, path) => downloadButton(label, `statement-${partner}-${period}.${ending}`, async () => requestFile(await path()));
+  const proofPath = async () => `/statements/${partner}/${period}/proof${queryString(namesFor(await readContacts(), partner))}`;
   const cdrButton = (label, direction) => downloadButton(label, `cdrs-${partner}-${period}-${direction}.csv`,
     () => requestFile(`/statements/${partner}/${period}/cdrs${queryString({ draft, direction })}`));
   return section("Documents", null,
@@ -206,12 +206,13 @@ function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles
       downloadButton("Offline verification page", "verify-statement.html", () => requestFile("/statement-verifier"))),
     h("p", { class: "note" }, `The ZIP file lists every call. With the page, ${partner} can check your signature and each price, without installing anything. ` +
         "This does not prove that the calls took place.")] : null,
-    h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: storedAddress(""), theirs: storedAddress(partner) })}`), " · ",
+    h("p", { class: "downloads" }, button("PDF", "pdf", async () => `/statements/${partner}/${period}/pdf${queryString({ draft, ...namesFor(await readContacts(), partner) })}`), " · ",
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
       button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
     h("p", { class: "note" }, "The PDF, the workbook and the CSV file contain the lines above. The amount column in the CSV file adds " +
       "up to the total." + (isAlone ? " The PDF and the workbook add the period's fees and notes from the statement of account." : "")),
     roles.includes("private") ? [h("p", { class: "downloads" }, cdrButton(`CDRs from ${partner}, with numbers`, "incoming"), " · ", cdrButton(`CDRs to ${partner}, with numbers`, "outgoing")),
       h("p", { class: "note" }, "These CSV files contain personal data. Each download is logged with your name.")] : null,
-    h("details", { class: "own" }, h("summary", null, "Names, addresses and bank details for the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
+    serviceUrl() ? h("p", null, h("a", { href: serviceUrl() + viewUrl("details", { partner }) }, "Names, addresses and bank details for the PDF"))
+      : h("details", { class: "own" }, h("summary", null, "Names, addresses and bank details for the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
 }

@@ -190,7 +190,7 @@ function statementPanel({ lines, balances }, period, ifCompared) {
     const [ours, theirs] = [show(line.ours), show(line.theirs)];
     return ours === theirs ? ours : [ours, h("span", { class: "theirs" }, ` / ${theirs}`)];
   };
-  const amounts = (line) => [both(line, (side) => (side.unpriced && isZero(side.amount) ? "unknown" : money(side.amount, ""))), ` ${line.currency}`];
+  const amounts = (line) => [both(line, (side) => (side.unpriced && isZero(side.amount) ? "unknown" : money(side.amount, ""))), line.ours.unpriced && isZero(line.ours.amount) && isZero(line.theirs.amount) ? "" : ` ${line.currency}`];
   const row = (line) => [line.direction || "only recorded by the partner", line.destination || "–", both(line, (side) => f.count(side.calls)),
     both(line, (side) => f.count(side.seconds)), amounts(line)];
   const theirUnpriced = lines.reduce((count, line) => count + (line.direction === "incoming" ? 0 : line.theirs.unpriced), 0);

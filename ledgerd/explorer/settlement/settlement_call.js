@@ -1,10 +1,12 @@
 // Shows one call with a partner as both recorded it: seconds, price and differences, with the records and receipts that
 // prove it.
 
-import { fetchJson, viewUrl } from "../lib/api.js";
+import { fetchJson, queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { recordedBeside } from "../calls/compare.js";
 import { muted, pageHeading, panel } from "../lib/components.js";
 import { factList, h, link, setContent } from "../lib/dom.js";
+import { qualityAndEnergy } from "../calls/record_panels.js";
+import { attemptList } from "../traffic/calls.js";
 import { loadChoices } from "../calls/filters.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
@@ -25,6 +27,8 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
   const isAlone = Boolean(session.own_records);
   const places = [call.record_ours, isAlone ? null : call.record_theirs];
   const [choices, ...records] = await Promise.all([loadChoices(signal), ...places.map((place) => place && fetchJson(`v1/records/${place}`, { signal }))]);
+  const { rates } = isAlone ? await requestSettlement(`/calls/${tx}/${index}/rates`, { signal }) : { rates: [] };
+  const attempts = serviceUrl() && places[0] ? await attemptsPanel(call, signal) : null;
   const known = records.filter(Boolean);
   const where = call.destination || call.prefix;
   setContent(main, pageHeading(`Call with ${call.partner}`),
@@ -32,8 +36,9 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
       `${f.utcSecond(Date.parse(call.start))} UTC`, call.direction ? `, ${call.direction}` : "", where ? ` to ${where}` : "", call.trunk ? muted(` via ${call.trunk}`) : null),
     billedAmountsPanel(call, places, isAlone), correctionNotes(call, records),
     panel("Numbers and Call-ID", await partiesView(places[0], session, signal)),
-    known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : onlyRecordView(known[0], call),
-    panel("Details", factList(
+    ratePanel(rates), attempts,
+    known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : [onlyRecordView(known[0], call), known[0].record.stream ? null : qualityAndEnergy(known[0].record, choices.rows)],
+    panel("Proof", factList(
       ["Records", places.map((place, side) => place && [side && places[0] ? " · " : null, link(`record/${place}`, side ? `${call.partner}'s` : "yours")])],
       ["Recorded", await recordingDay(records[0], signal)],
       ["Receipts", [places.map((place, side) => place && [side && places[0] ? " · " : null,
@@ -44,6 +49,26 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
   return `Call with ${call.partner}`;
 });
+
+/** Return the rate that gives the call its price. Several conditions may give the same one. */
+function ratePanel(rates) {
+  const isSet = (amount) => Number(amount) > 0;
+  return rates.length ? panel("Rate", rates.map((rate) => factList(
+    ["Code", [`+${rate.prefix}`, rate.product ? muted(` · ${rate.product}`) : null, rate.condition ? muted(` · ${rate.condition}`) : null]],
+    ["Rate per minute", [`${rate.rate} ${rate.currency}`, rate.first_rate === rate.rate ? null : muted(` · ${rate.first_rate} for the first ${rate.minimum_s} s`)]],
+    ["Increment", `${rate.minimum_s}/${rate.increment_s}`],
+    ["Connection fee", isSet(rate.fee) ? `${rate.fee} ${rate.currency}` : null],
+    ["Minimum charge", isSet(rate.minimum_charge) ? `${rate.minimum_charge} ${rate.currency}` : null],
+    ["In force since", `${f.utcHour(Date.parse(rate.from_utc))} UTC`]))) : null;
+}
+
+/** Return both sides of the call, and the routes that failed before. */
+async function attemptsPanel({ start, record_ours: record }, signal) {
+  const day = f.utcDay(Date.parse(start));
+  const view = await fetchJson(`${serviceUrl()}v1/traffic/calls${queryString({ first_day: day, last_day: day, record })}`, { signal })
+    .then(({ calls }) => attemptList(calls, "The call has not reached the traffic figures yet."), (error) => h("p", { class: "empty-note" }, errorText(error)));
+  return panel("Attempts", view);
+}
 
 /** Return the day of the block with our record, and a label if that was long after the call. */
 async function recordingDay(found, signal) {

@@ -54,16 +54,27 @@ function datesForm(partner, open) {
 export const gapList = (gaps, partner) => h("ul", { class: "gaps" }, gaps.filter((gap) => !isDoubt(gap)).map((gap) => h("li", null, capitalised(gap.text),
   gap.kind === "unpriced" ? [" ", h("a", { href: viewUrl("settlement/unpriced", { partner }) }, "Show these calls")] : null)));
 
+const PREFIXES_SHOWN = 8;
+const sum = (groups, name) => groups.reduce((total, group) => total + group[name], 0);
+
+/** Return the prefixes of some groups of calls, the most frequent first. A long list is folded. */
+function prefixList(groups) {
+  const byPrefix = [...Map.groupBy(groups.filter((group) => group.prefix), (group) => group.prefix)].toSorted(([, one], [, other]) => sum(other, "calls") - sum(one, "calls"));
+  const links = byPrefix.map(([prefix, alike], place) => [place ? ", " : "", link(`settlement/call/${alike[0].record}`, `+${prefix}`), ` (${f.count(sum(alike, "calls"))})`]);
+  return links.length > PREFIXES_SHOWN ? h("details", null, h("summary", null, `${f.count(links.length)} prefixes`), links) : h("span", { class: "second" }, links);
+}
+
 export const showUnpriced = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { groups } = await requestSettlement(`/unpriced${queryString({ partner: query.partner })}`, { signal });
-  const cause = (group) => (group.direction === "" ? "recorded only by the partner" : group.prefix ? `no rate for this prefix${group.product ? ` in the product ${group.product}` : ""}` : "called number unknown");
+  const cause = (group) => (group.direction === "" ? "recorded only by the partner" : group.prefix ? `no rate${group.product ? ` in the product ${group.product}` : ""}` : "called number unknown");
   const advice = session.own_records ? ["To bill calls that have no rate, ", h("a", { href: `../../#/rates?partner=${session.own_records}` }, "upload a rate deck"), " that applies from their day."]
     : ["A rate notice applies only to future calls. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"), ", or on a new agreement with an earlier start date."];
   setContent(page, pageHeading("Calls without a price", query.partner ? ` with ${query.partner}` : ""),
-    section("By month and prefix", allows("propose") ? link("settlement/rates", "Rates") : null,
-      listing("Calls without a price", [["Month"], ["Partner"], ["Direction"], ["Prefix"], ["Cause", "long"], ["Calls", "n"], ["Minutes", "n"], ["Example"]],
-        groups.map((group) => [periodName(group.month), group.partner, group.direction || emptyCell(), group.prefix ? `+${group.prefix}` : emptyCell(), cause(group),
-          f.count(group.calls), minutes(group.seconds), link(`settlement/call/${group.record}`, "Call")]), "All calls have a price."),
+    section("By cause", allows("propose") ? link("settlement/rates", "Rates") : null,
+      listing("Calls without a price", [["Partner"], ["Direction"], ["Cause", "long"], ["Months", "long"], ["Calls", "n"], ["Minutes", "n"], ["Example"]],
+        [...Map.groupBy(groups, (group) => `${group.partner} ${group.direction} ${cause(group)}`).values()].map((alike) => [
+          alike[0].partner, alike[0].direction || emptyCell(), [capitalised(cause(alike[0])), prefixList(alike)], [...new Set(alike.map((group) => periodName(group.month)))].join(", "),
+          f.count(sum(alike, "calls")), minutes(sum(alike, "seconds")), link(`settlement/call/${alike[0].record}`, "Call")]), "All calls have a price."),
       h("p", { class: "note" }, advice)));
   return "Calls without a price";
 });

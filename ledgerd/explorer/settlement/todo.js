@@ -1,6 +1,6 @@
 // The first settlement page: what needs action, the largest amount first, and the state of each account.
 
-import { viewUrl } from "../lib/api.js";
+import { serviceUrl, viewUrl } from "../lib/api.js";
 import { emptyCell, muted, pageHeading } from "../lib/components.js";
 import { h, link, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -16,15 +16,16 @@ const URGENT_MS = 3 * DAY_MS;
 const RECENT_MS = 7 * DAY_MS;
 
 export const showToDo = settlementPage("To do", async (page, { session }, signal) => {
+  const title = serviceUrl() ? "Overview" : "Settlement";
   const [content, trouble] = [h("div"), h("div", { role: "status" })];
   const load = async () => {
     update(content, overview(await loadAccounts((path) => requestSettlement(path, { signal })), session.member_id));
   };
-  setContent(page, pageHeading("Settlement"), trouble, content);
+  setContent(page, pageHeading(title), trouble, content);
   await load();
   refreshRegularly(signal, () => load().then(() => setContent(trouble),
     (error) => setContent(trouble, h("p", { class: "banner warn" }, `${errorText(error)} This page may be out of date.`))));
-  return "Settlement";
+  return title;
 });
 
 /** Return all that this page shows of one chain. `request` returns the JSON at a path below v1/settlement. */

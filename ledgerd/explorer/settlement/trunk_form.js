@@ -1,4 +1,4 @@
-// The form that declares a trunk. It shows recent calls as dialled, understood and priced before it saves.
+// The form that assigns a trunk. It shows recent calls as dialled, understood and priced before it saves.
 
 import { fetchJson } from "../lib/api.js";
 import { field, muted } from "../lib/components.js";
@@ -29,7 +29,7 @@ function trunkOf(values) {
     return [name.trim(), pattern.join("=").trim()];
   });
   const fields = Object.fromEntries(patterns);
-  if (Object.keys(fields).length < patterns.length) throw new Error("Each CDR field can have only one pattern. Declare a trunk for each.");
+  if (Object.keys(fields).length < patterns.length) throw new Error("Each CDR field can have only one pattern. Assign a trunk for each.");
   return {
     partner: values.partner, direction: values.direction, product: values.product.trim(), address: values.address.split(/[\s,;]+/).filter(Boolean),
     port: Number(values.port), tech_prefix: values.tech_prefix.trim(), fields,
@@ -56,6 +56,15 @@ function previewContent(preview, isPriced) {
   ];
 }
 
+/** Return a warning if a partner has rates, but none for the product of its trunk. @param {any} trunk */
+async function productWarning({ partner, product, direction }) {
+  const uploads = await fetchJson(`v1/partners/${partner}/rates`).then((rates) => rates.uploads, () => []);
+  const products = new Set(uploads.filter((upload) => !upload.undone_ms && [upload.direction, ""].includes(direction)).map((upload) => upload.product));
+  if (!products.size || products.has(product)) return null;
+  const named = (name) => (name ? `“${name}”` : "the default product");
+  return h("p", { class: "banner warn", role: "alert" }, `${partner} has no rates for ${named(product)}, so these calls would have no price. It has rates for ${[...products].map(named).join(", ")}.`);
+}
+
 /** @param {string[][]} owners */
 const controls = (owners) => h("div", { class: "fields-grid wide" },
   field("Belongs to", Object.assign(select("partner", owners), { required: true })),
@@ -74,9 +83,9 @@ const controls = (owners) => h("div", { class: "fields-grid wide" },
 
 /**
  * Return the form, and a function that fills it with a trunk. One that has a name is replaced.
- * @param {{owners: string[][], own: string, onSaved: (name: string) => Promise<void>}} options
+ * @param {{owners: string[][], own: string, unshared: string[], onSaved: (name: string) => Promise<void>}} options
  */
-export function declarationForm({ owners, own, onSaved }) {
+export function declarationForm({ owners, own, unshared, onSaved }) {
   const [preview, button] = [h("div"), h("button", null, "Preview")];
   let [editedName, isPreviewed] = ["", false];
 
@@ -96,7 +105,8 @@ export function declarationForm({ owners, own, onSaved }) {
       await onSaved(name);
       return;
     }
-    setContent(preview, previewContent(await fetchJson(`${trunkPath(name)}/preview`, { method: "POST", body }), body.partner !== own));
+    const sample = await fetchJson(`${trunkPath(name)}/preview`, { method: "POST", body });
+    setContent(preview, unshared.includes(body.partner) ? await productWarning(body) : null, previewContent(sample, body.partner !== own));
     setContent(button, "Save trunk");
     isPreviewed = true;
   }
@@ -112,7 +122,7 @@ export function declarationForm({ owners, own, onSaved }) {
   }
 
   /** @type {any} */
-  const form = signingForm("Declare a trunk", (/** @type {any} */ values) => runForm(form, () => submit(values)), controls(owners), preview,
+  const form = signingForm("Assign a trunk", (/** @type {any} */ values) => runForm(form, () => submit(values)), controls(owners), preview,
     h("p", { class: "filter-end" }, button, muted("A call must meet all conditions. Saving adds the held calls to the partner's account.")));
   form.addEventListener("input", clearPreview);
   return { form, fill };

@@ -38,10 +38,10 @@ export const showTrunks = settlementPage("Trunks", async (page, { session }, sig
 /**
  * Show the trunks in `page`.
  * @param {HTMLElement} page
- * @param {{path: string, own: string, partners: string[], mayEdit: boolean, unshared?: string[]}} options `own` stands for "not a partner",
- *   and `unshared` are the partners that see no calls.
+ * @param {{path: string, own: string, partners: string[], mayEdit: boolean, unshared?: string[], only?: string}} options `own` stands for
+ *   "not a partner", and `unshared` are the partners that see no calls. `only` hides the trunks of other partners.
  */
-export async function mountTrunks(page, { path, own, partners, mayEdit, unshared = [] }) {
+export async function mountTrunks(page, { path, own, partners, mayEdit, unshared = [], only = "" }) {
   const ownerName = (name) => (name === own ? "Not a partner" : name);
   const owners = [["", "Choose…"], ...[...partners, own].map((name) => [name, ownerName(name)])];
   const [summary, seen, assigned, status] = [h("div"), h("div"), h("div"), h("p", { class: "unseen", role: "status" })];
@@ -49,7 +49,9 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   const filter = h("input", { type: "search", "aria-label": "Filter trunks", placeholder: "Filter", oninput: () => draw() });
   let state = await fetchJson(path);
   // Only a carrier's service has declared trunks.
-  const declared = state.declared && declaredTrunks({ owners, own, mayEdit, readDeclared: () => state.declared, readPolicy: () => state.one_sided_calls, onChanged });
+  const isShown = (partner) => !only || !partner || partner === only;
+  const readDeclared = () => Object.fromEntries(Object.entries(state.declared).filter(([, trunk]) => isShown(trunk.partner)));
+  const declared = state.declared && declaredTrunks({ owners, own, unshared, mayEdit, readDeclared, readUnnamed, readPolicy: () => state.one_sided_calls, onChanged });
   const earlier = declared && mayEdit && partners.length ? earlierCallsForm(partners) : null;
 
   async function onChanged(done, former) {
@@ -112,18 +114,24 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     return h("form", { class: "assign", onsubmit }, choice, h("button", null, "Assign"));
   }
 
-  function draw() {
-    declared?.refresh().catch((error) => setContent(notice, h("p", { class: "banner warn" }, errorText(error))));
+  /** Return the rows of the trunks that have only an address or a field. */
+  function readUnnamed() {
     const removeButton = (partner, trunk) => mayEdit && h("button", { type: "button", class: "plain", "aria-label": `Remove ${trunk.value}`, onclick: () => remove(partner, trunk) }, "Remove");
     const directionCell = (partner, trunk) => (partner !== own && lacksDirection(trunk) ? tag("outgoing assumed", "warn-tag") : trunk.direction || "both");
+    return Object.entries(state.assigned).filter(([partner]) => isShown(partner)).flatMap(([partner, trunks]) =>
+      trunks.map((trunk) => [ownerName(partner), trunkCell(trunk), directionCell(partner, trunk), removeButton(partner, trunk)]));
+  }
+
+  function draw() {
+    declared?.refresh().catch((error) => setContent(notice, h("p", { class: "banner warn" }, errorText(error))));
     setContent(summary, explanation(state.held));
-    setContent(seen, seenTable(state.seen, filter.value, ownerCell));
-    setContent(assigned, longListing("Assigned trunks", [["Partner"], ["Trunk", "long"], ["Direction"], ["Action", "n"]], Object.entries(state.assigned).flatMap(([partner, trunks]) =>
-      trunks.map((trunk) => [ownerName(partner), trunkCell(trunk), directionCell(partner, trunk), removeButton(partner, trunk)])), "No trunks are assigned yet."));
+    setContent(seen, seenTable(state.seen.filter((trunk) => isShown(trunk.partner)), filter.value, ownerCell));
+    if (declared) return;
+    setContent(assigned, longListing("Assigned trunks", [["Partner"], ["Trunk", "long"], ["Direction"], ["Action", "n"]], readUnnamed(), "No trunks are assigned yet."));
   }
 
   draw();
-  setContent(page, pageHeading("Trunks"), summary, status, notice, declared?.sections, section("Seen in recent calls", h("span", null, filter), seen), section("Assigned", null, assigned),
+  setContent(page, pageHeading("Trunks"), summary, status, notice, declared?.sections, section("Seen in recent calls", h("span", null, filter), seen), declared ? null : section("Assigned", null, assigned),
     !mayEdit ? readOnlyNote() : declared ? [transferForm({ owners, onTransferred }), earlier] : trunkForm(owners, assign));
 }
 

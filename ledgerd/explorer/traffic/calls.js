@@ -1,6 +1,6 @@
 // Single attempts with both their sides, and the search by number.
 
-import { fetchJson, queryString } from "../lib/api.js";
+import { fetchJson, queryString, serviceUrl } from "../lib/api.js";
 import { emptyCell, field } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -26,7 +26,7 @@ export async function callsView(query, signal) {
       return load(0);
     });
     setContent(results, omissionBanner(omissions), section(number ? `Attempts to or from ${number}` : "Attempts", number ? null : toggle,
-      listing("Calls", COLUMNS, calls.map(callRow), "No calls match these days and filters."),
+      attemptList(calls, "No calls match these days and filters."),
       h("p", { class: "downloads" }, offset ? button("Newer", () => load(offset - PAGE_CALLS)) : null, " ", hasMore ? button("Older", () => load(offset + PAGE_CALLS)) : null)));
   };
   const search = (values) => runForm(form, () => {
@@ -44,6 +44,8 @@ addEventListener("hashchange", () => {
   if (!location.hash.includes("view=calls")) number = "";
 });
 
+export const attemptList = (calls, empty) => listing("Calls", COLUMNS, calls.map(callRow), empty);
+
 /** Return the MOS of each side, unless both are that of the call. */
 function sideScores(call) {
   const known = ["customer", "supplier"].filter((role) => call[role]?.mos);
@@ -53,7 +55,7 @@ function sideScores(call) {
 
 function callRow(call) {
   const partner = (side) => (side ? [side.partner, second([side.trunk, side.product].filter(Boolean).join(", ")),
-    side.record ? second(h("a", { href: `chains/${side.chain}/#/record/${side.record}` }, "Record and receipt")) : null] : emptyCell());
+    side.record ? second(h("a", { href: `${serviceUrl()}chains/${side.chain}/#/settlement/call/${side.record}` }, "Details")) : null] : emptyCell());
   const price = (side) => (!side?.record || !call.seconds ? emptyCell() : side.price === null ? h("span", { class: "warn" }, "no price") : `${side.price}\u00a0${side.currency}`);
   const failure = call.sip_code ? f.sip(call.sip_code) : "Not answered";
   return [[f.utcTime(call.start_ms), second(f.utcDay(call.start_ms))],

@@ -89,9 +89,9 @@ async def test_first_steps_lead_from_unpriced_calls_to_a_booked_invoice(alpha, p
     until(lambda: alpha.request("GET", "/chains/beta-own/v1/settlement/unpriced")["groups"])
     await sign_in(alpha, page, faults)
     await page.goto(f"{url}/chains/beta-own/#/settlement/unpriced")
-    await expect(main).to_contain_text("no rate for this prefix in the product gold")
+    await expect(main).to_contain_text("No rate in the product gold")
 
-    await page.get_by_role("link", name="Change the rates").click()
+    await page.get_by_role("link", name="upload a rate deck").click()
     for rate, age in (("0.12", 99), ("0.15", 80)):
         deck = f"Prefix,Destination,Rate (EUR),Increment,Effective\n44,United Kingdom,{rate},1/1,{day(age)}\n"
         await page.get_by_label("Rate deck (CSV").set_input_files(as_file(deck))

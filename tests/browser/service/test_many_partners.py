@@ -7,11 +7,13 @@ from datetime import UTC, datetime, timedelta
 
 import pdfplumber
 import pytest
+from msgspec.structs import replace
 from playwright.async_api import expect
 
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import CHAIN_MS, Analyst
 from tests.integration.legs.kit import upload
+from tests.integration.service.mail_kit import SmtpServer
 from tests.integration.service.whole_way_kit import RefusedError, Service, speed_up, until_equal
 
 pytestmark = BROWSER
@@ -19,9 +21,9 @@ DAY = datetime.now(UTC).date() - timedelta(2)
 MARKUP = "<b>One</b> Ltd"
 CUSTOMERS = {"one": "192.0.2.1", "two": "192.0.2.2", "three": "192.0.2.3"}
 SUPPLIER = "198.51.100.1"
-SHEET = f"""Short name;Partner;Currency;Billing cycle;Rounding;Direction;Addresses;Contact
+SHEET = f"""Short name;Partner;Currency;Billing cycle;Rounding;Direction;Addresses;Contact;E-mail
 one;{MARKUP};EUR;day;;customer;{CUSTOMERS["one"]};Sales
-;Two;EUR;day;2-up;customer;{CUSTOMERS["two"]}
+;Two;EUR;day;2-up;customer;{CUSTOMERS["two"]};;a@two.example
 ;Three;EUR;day;;customer;{CUSTOMERS["three"]}
 ;Supply;USD;day;;supplier;{SUPPLIER}
 """
@@ -30,9 +32,16 @@ AMOUNTS = {"one": "1.11", "two": "1.20", "three": "1.11"}
 
 
 @pytest.fixture
-def alpha(tmp_path, monkeypatch):
+def smtp(tmp_path):
+    with SmtpServer(tmp_path) as server:
+        yield server
+
+
+@pytest.fixture
+def alpha(tmp_path, monkeypatch, smtp):
     speed_up(monkeypatch)
     service = Service(tmp_path, "alpha")
+    service.carrier.settings = replace(service.carrier.settings, mail=smtp.settings)
     service.start()
     yield service
     service.stop()
@@ -84,7 +93,7 @@ async def sell_to_all(page, analyst):
     await analyst.sees("The deck was applied to 3 of 3 customers")
 
 
-async def test_from_a_spreadsheet_to_all_statements(alpha, page, faults):
+async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
     analyst = Analyst(page)
     with pytest.raises(RefusedError, match=r"the column .*Contact"):
         await asyncio.to_thread(alpha.request, "POST", "/v1/partner-sheets", {"file": upload(SHEET)})
@@ -101,15 +110,20 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, page, faults):
         until_equal, lambda: states(alpha), dict.fromkeys(CUSTOMERS, "ready") | {"supply": "blocked"}
     )
 
-    await page.get_by_role("link", name="All partners").click()
+    await page.get_by_role("link", name="Partners", exact=True).click()
     await page.get_by_role("link", name="Close the period").click()
     await page.get_by_label("Periods that end").fill(str(DAY))
     await analyst.press("Check all partners")
     await analyst.press("Close 3 periods")
     await expect(page.get_by_role("cell", name="closed", exact=True)).to_have_count(3, timeout=CHAIN_MS)
-    for label in ("Ending from", "Ending until"):
-        await page.get_by_label(label).fill(str(DAY))
+    await page.get_by_role("link", name="Your name, address").click()
     await page.get_by_label("Your name, address").fill("Alpha Carrier GmbH")
+    await analyst.press("Save your details")
+    await analyst.sees("The details were saved")
+    await page.go_back()
+    for label in ("Ending from", "Ending until"):
+        for form in ("Download all statements", "Send statements by e-mail"):
+            await page.get_by_role("form", name=form).get_by_label(label).fill(str(DAY))
     with zipfile.ZipFile(io.BytesIO(await analyst.download("Download the statements"))) as archive:
         assert archive.namelist() == [f"statement-{name}-{DAY}.pdf" for name in sorted(CUSTOMERS)]
         for name, amount in AMOUNTS.items():
@@ -118,3 +132,11 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, page, faults):
             assert f"{amount} EUR" in text
             assert "Alpha Carrier GmbH" in text
     await analyst.sees("The archive has 3 statements", "Not included:supply:", "is not closed")
+
+    await analyst.press("Review the statements")
+    await analyst.press("Send the selected statements")
+    await analyst.sees("no e-mail address", "not closed")
+    await expect(page.get_by_role("button", name="Send the selected")).to_have_count(0)
+    await asyncio.to_thread(
+        until_equal, lambda: smtp.subjects("a@two.example"), [f"Statement from Alpha Carrier GmbH, {DAY} to {DAY}"]
+    )

@@ -128,8 +128,10 @@ async def test_the_four_questions(alpha, page, faults, tmp_path):
     await expect(page.locator("tbody tr")).to_have_count(2)
     await analyst.sees("503 Service Unavailable", "Answered, 600")
     assert "900003" not in page.url
-    await click("Record and receipt")
-    await expect(page.get_by_role("heading", level=1)).to_contain_text("all")
+    await page.get_by_role("row", name="Answered, 600").get_by_role("link", name="Details").first.click()
+    await expect(page.get_by_role("heading", level=1)).to_contain_text("Call with")
+    await analyst.sees("+447700900003", "503 Service Unavailable", "Answered, 600", "Rate per minute", "Voice quality")
+    await expect(page.get_by_role("region", name="Calls").locator("tbody tr")).to_have_count(2)
 
     assert re.search(r"total +30.0 +3.00 +3.40 +-0.40", alpha.command("traffic", "--by", "supplier-trunk"))
     assert json.loads(alpha.command("traffic", "--json")) == alpha.request("GET", "/v1/traffic?by=destination")

@@ -1,4 +1,4 @@
-"""An analyst declares trunks from the traffic, and answers a question about their numbers."""
+"""An analyst assigns trunks from the traffic, and answers a question about their numbers."""
 
 import pytest
 from playwright.async_api import expect
@@ -29,7 +29,7 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     faults.clear()
     await page.get_by_role("link", name="Answer").click()
 
-    form = page.get_by_role("form", name="Declare a trunk")
+    form = page.get_by_role("form", name="Assign a trunk")
     await page.get_by_role("button", name=f"Review {BETA} 7702").click()
     await form.get_by_label("Belongs to").select_option("beta")
     await form.get_by_label("Name", exact=True).fill("beta-in")
@@ -47,13 +47,13 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     await transfer.get_by_label("New partner").select_option("beta")
     await transfer.get_by_label("From (UTC)").fill(f"{NOON.date()}T23:00")
     await transfer.get_by_role("button", name="Transfer").click()
-    await expect(page.get_by_role("region", name="Declared trunks")).to_contain_text(f"since {NOON.date()}T23:00:00Z")
+    await expect(page.get_by_role("region", name="Assigned trunks")).to_contain_text(f"since {NOON.date()}T23:00:00Z")
     before = alpha.request("GET", "/v1/trunks")["declared"]["gamma"]
     await page.get_by_role("button", name="Edit gamma", exact=True).click()
     await form.get_by_label("Product").fill("premium")
     await form.get_by_role("button", name="Preview").click()
     await form.get_by_role("button", name="Save trunk").click()
-    await expect(page.get_by_role("region", name="Declared trunks")).to_contain_text("premium")
+    await expect(page.get_by_role("region", name="Assigned trunks")).to_contain_text("premium")
     assert alpha.request("GET", "/v1/trunks")["declared"]["gamma"] == before | {"product": "premium"}
 
     alpha.call(f"+{FRENCH}", source="")
@@ -66,5 +66,5 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
 
     await page.get_by_role("button", name="Remove beta-in").click()
     await page.get_by_role("dialog").get_by_role("button", name="Remove").click()
-    await expect(page.get_by_role("region", name="Declared trunks")).not_to_contain_text("beta-in")
+    await expect(page.get_by_role("region", name="Assigned trunks")).not_to_contain_text("beta-in")
     await page.goto("about:blank")

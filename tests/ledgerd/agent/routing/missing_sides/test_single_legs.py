@@ -96,7 +96,9 @@ def test_lost_legs_of_both_directions_are_all_found(tmp_path, seed):
     dice, lost_in, lost_out = random.Random(seed), seed % 3, seed // 3 % 2 * 2
     late_ms, longer_s = [(0, 0), (40_000, 0), (HOUR_MS, 0), (0, 20)][seed % 4]
     whole = [(NOON_MS + 700 * number, dice.randint(1, 900)) for number in range(200)]
-    broken = [(NOON_MS + 2 * HOUR_MS + 1_000_000 * number, 1_000 + 100 * number) for number in range(lost_in + lost_out)]
+    broken = [
+        (NOON_MS + 2 * HOUR_MS + 1_000_000 * number, 1_000 + 100 * number) for number in range(lost_in + lost_out)
+    ]
     legs = [leg("answer", "beta", end_ms, seconds + longer_s) for end_ms, seconds in whole + broken[lost_in:]]
     legs += [leg("originate", "gamma", end_ms + late_ms, seconds) for end_ms, seconds in whole + broken[:lost_in]]
     with closing(Vault(tmp_path / "vault", bytes(32))) as vault:

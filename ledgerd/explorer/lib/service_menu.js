@@ -1,0 +1,53 @@
+// The menu of a carrier's service. It is the same on the service's own pages and on those of its chains.
+
+import { fetchJson, serviceUrl } from "./api.js";
+import { h, setContent } from "./dom.js";
+import { signOut } from "./sign_in.js";
+
+const MENU = [
+  ["Partners", ""], ["Traffic", "traffic"], ["Rates", "rates"], ["Payments", "payments"], ["Trunks", "trunks"], ["Import", "import"],
+  ["Reconciliation", "reconciliation"], ["Erasure", "erasure"], ["Team", "team"], ["Ledger", "ledger"],
+];
+
+/** @param {string} selector @returns {any} */
+const element = (selector) => document.querySelector(selector);
+
+/** Show the menu, with the entry titled `current` marked. @param {string} current */
+export function showServiceMenu(current) {
+  const menu = element("nav.tabs");
+  // Replacing the links would take the focus from the one that was just chosen.
+  if (menu.children.length !== MENU.length) setContent(menu, MENU.map(([title, path]) => h("a", { href: `${serviceUrl()}#/${path}` }, title)));
+  menu.classList.add("service");
+  for (const link of menu.children) link.ariaCurrent = link.textContent === current ? "page" : null;
+}
+
+/** Return the state of the service and its chains, and the user's name and roles, which are null unless signed in. */
+export async function readService(signal) {
+  const status = await fetchJson(`${serviceUrl()}v1/chains`, { signal });
+  const user = await fetchJson(`${serviceUrl()}v1/session`, { signal });
+  return { status, session: user.name ? user : null };
+}
+
+/** Show who is signed in. @param {{status: any, session: any}} service */
+export function showAccount({ status: { member }, session }) {
+  setContent(element("#account"), h("span", null, session ? ["Signed in as ", h("strong", null, session.name), ` for ${member}`] : member),
+    session && !session.is_single_sign_on ? h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out") : null);
+}
+
+/** @type {{status: any, session: any} | null} */
+let known = null;
+
+/** On a chain's page, return the service as it was when the page was loaded, and show who is signed in. */
+export async function knownService(signal) {
+  known ??= await readService(signal);
+  showAccount(known);
+  return known;
+}
+
+/** Give a chain's page the header of the service. Its search and state move to the pages of the ledger. */
+export function adoptServiceHeader() {
+  const tools = h("div", { class: "ledger-tools" }, element("#search"), element("#live"), element("#theme"));
+  element("main").before(h("div", { id: "ledger-pages", class: "wrap" }, h("div", { class: "sections" }, h("nav", { "aria-label": "Ledger" }), tools)));
+  element(".top .wrap").append(h("p", { id: "account" }));
+  Object.assign(element(".brand"), { href: `${serviceUrl()}#/`, ariaLabel: null });
+}

@@ -1,0 +1,38 @@
+// The names, addresses and bank details on statements, and where a partner's statements are sent.
+
+import { fetchJson } from "../lib/api.js";
+import { field, pageHeading } from "../lib/components.js";
+import { h, setContent } from "../lib/dom.js";
+import { readContacts, storeAddress, storedAddress } from "../settlement/addresses.js";
+import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
+import { buttons, doneBanner, note } from "./book_forms.js";
+
+/**
+ * Show the carrier's details, and a partner's, in `page`.
+ * @param {HTMLElement} page @param {{own: string, partner?: string, mayEdit: boolean}} choice @param {string} message What has just been done.
+ */
+export async function mountCompanyDetails(page, choice, message = "") {
+  const { own, partner, mayEdit } = choice;
+  const contacts = await readContacts();
+  const form = (title, member, contact, { addressLabel, emailLabel, hint }) => {
+    const inBrowser = member === own ? "" : member;
+    const save = (body) => runForm(shown, async () => {
+      await fetchJson(`v1/contacts/${member}`, { method: "PUT", body });
+      storeAddress(inBrowser, "");
+      await mountCompanyDetails(page, choice, "The details were saved.");
+      /** @type {HTMLElement | null} */ (page.querySelector(".done"))?.focus();
+    });
+    const shown = signingForm(title, save, h("div", { class: "fields-grid wide" },
+      field(addressLabel, h("textarea", { name: "postal_address", rows: 5, maxlength: 1000, readonly: !mayEdit }, contact?.postal_address || storedAddress(inBrowser))),
+      field(emailLabel, textInput("email", { value: contact?.email.join(", "), placeholder: "e.g. billing@example.net", readonly: !mayEdit }))),
+    note(hint), mayEdit ? buttons(h("button", null, member === own ? "Save your details" : "Save the partner's details")) : null);
+    return shown;
+  };
+  setContent(page, pageHeading("Company details"), doneBanner(message), mayEdit ? null : readOnlyNote(),
+    partner ? form("The partner", partner, contacts.partners[partner], {
+      addressLabel: "Partner's name and address", emailLabel: "E-mail addresses for statements", hint: "Statements are sent only when you select Send on the page Close the period.",
+    }) : null,
+    form("Your company", own, contacts.own, {
+      addressLabel: "Your name, address and bank details", emailLabel: "E-mail addresses for copies and replies (optional)", hint: "These details are on the statements for all partners. Put your name on the first line.",
+    }));
+}

@@ -1,0 +1,51 @@
+// Lists the closed statements with their recipients, and sends those that have not been sent yet.
+
+import { fetchJson, viewUrl } from "../lib/api.js";
+import { emptyCell } from "../lib/components.js";
+import { h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { runForm, signingForm } from "../settlement/forms.js";
+import { capitalised, listing, paymentsText, statementPath, tag } from "../settlement/parts.js";
+import { periodName } from "../settlement/settlement_api.js";
+import { endingFields } from "./all_statements.js";
+import { buttons, grid, note, rowButton } from "./book_forms.js";
+
+const STATES = {
+  open: ["not closed", ""], no_address: ["no e-mail address", "warn-tag"], ready: ["ready", ""], waiting: ["being sent", "warn-tag"], refused: ["refused", "bad"], sent: ["sent", "good"],
+};
+
+const send = (body, signal) => fetchJson("v1/statement-mails", { body, signal });
+const isUnsent = (row) => ["ready", "refused"].includes(row.state);
+
+/** @param {string} own @param {any[]} chains As in the response to v1/chains. @param {AbortSignal} signal */
+export function statementMailsForm(own, chains, signal) {
+  const result = h("div");
+  const chainOf = (partner) => chains.find((chain) => chain.kind === "own" && chain.partners.includes(partner))?.name;
+
+  /** @param {{first_day: string, last_day: string}} days */
+  async function review(days, failures = []) {
+    const { statements, problems } = await send({ ...days, is_preview: true }, signal);
+    const choices = new Map(statements.filter(isUnsent).map((row) => [row, h("input", { type: "checkbox", checked: true, "aria-label": `Send ${periodName(row.period)} to ${row.partner}` })]));
+    const sendChosen = () => runForm(form, async () => {
+      const failed = [];
+      // One request for each statement stays within a proxy's timeout.
+      for (const [{ partner, last_day: day }] of [...choices].filter(([, choice]) => choice.checked)) {
+        const sent = await send({ partner, first_day: day, last_day: day }, signal);
+        failed.push(...sent.statements.filter((row) => row.state === "ready").map((row) => `${partner}: ${row.problem}`));
+      }
+      await review(days, failed);
+    });
+    const rows = statements.map((row) => [choices.get(row) ?? emptyCell(), row.partner,
+      h("a", { href: `chains/${chainOf(row.partner)}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(row.payments, own),
+      row.state === "sent" ? row.recipients.join(", ") : h("a", { href: viewUrl("details", { partner: row.partner }) }, row.recipients.join(", ") || "Add an address"),
+      [tag(...STATES[row.state]), h("span", { class: "second" }, row.problem ? capitalised(row.problem) : row.time_ms && `${f.utcHour(row.time_ms)} UTC`)]]);
+    setContent(result, [...problems, ...failures].map((text) => h("p", { class: "banner warn", role: "alert" }, text)),
+      listing("Statements to send", [["Send"], ["Partner"], ["Period", "long"], ["Amount", "long"], ["To", "long"], ["State", "long"]], rows, "No periods end on these days."),
+      choices.size ? buttons(Object.assign(rowButton("Send the selected statements", sendChosen), { className: "primary" })) : null);
+  }
+
+  const form = signingForm("Send statements by e-mail", ({ first, last }) => runForm(form, () => review({ first_day: first, last_day: last })),
+    grid(...endingFields()), note("Each partner that does not run ledgerd gets its PDF once. Nothing is sent until you confirm."),
+    buttons(h("button", null, "Review the statements")), result);
+  return form;
+}
