@@ -89,3 +89,5 @@ class AccountFacts(msgspec.Struct, frozen=True):
     is_synced: bool = True
     problem: str = ""
     """Why amounts are missing."""
+    earlier_costs: dict[str, tuple[EarlierCost, ...]] = {}
+    """By currency, those that the next statement will have. They are part of ``open``."""

@@ -11,13 +11,37 @@ from __future__ import annotations
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.balances import AccountKey, usable_part
 from ledgerd.bookkeeping.books import CarrierBooks
-from ledgerd.bookkeeping.facts import BilledPeriod
+from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, OpenAmount
 from ledgerd.bookkeeping.records import Entry, Share
 from ledgerd.rating.periods import Days, format_period, is_within
+
+UNBILLED: Final[Days] = (2**20, 2**20)
+"""Stands for the period of the next statement, which follows all others."""
+
+
+def with_expected_offsets(books: CarrierBooks, account: AccountFacts) -> AccountFacts:
+    """Return an account whose open amounts lack what its next statement will take off again."""
+    unbilled = tuple(
+        BilledPeriod(account.partner, UNBILLED, "", currency, 0, 0, booked_day=UNBILLED[0], earlier_costs=costs)
+        for currency, costs in account.earlier_costs.items()
+        if costs
+    )
+    if not unbilled:
+        return account
+    offsets = due_offsets(replace(books, periods=(*books.periods, *unbilled)), 0)
+    expected = [OpenAmount("adjustments", each.currency, each.amount) for each in offsets if UNBILLED in each.periods]
+    adjustments = Counter[str]()
+    for item in (*expected, *(item for item in account.open if item.state == "adjustments")):
+        adjustments[item.currency] += item.amount
+    netted = [OpenAmount("adjustments", currency, amount) for currency, amount in adjustments.items() if amount]
+    return replace(account, open=[*(item for item in account.open if item.state != "adjustments"), *netted])
 
 
 def due_offsets(books: CarrierBooks, time_ms: int) -> list[Entry]:

@@ -21,7 +21,7 @@ from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.facts import FINAL_PERIODS_FILE, AccountFacts, BilledPeriod, OpenAmount
-from ledgerd.bookkeeping.invoice_offsets import due_offsets
+from ledgerd.bookkeeping.invoice_offsets import due_offsets, with_expected_offsets
 from ledgerd.bookkeeping.monthly_fees import due_fees
 from ledgerd.bookkeeping.positions import find_tasks, sum_days, sum_positions
 from ledgerd.bookkeeping.views import MoneyOverview, MoneyProblem
@@ -76,7 +76,7 @@ class MoneyKeeper:
             removed = set() if runner is None else runner.listings.keys() - runner.partners
             for account in self._with_disputes(name, reading.accounts, problems):
                 if account.partner not in removed:
-                    accounts[chain.name_for(account.partner)].append(account)
+                    accounts[chain.name_for(account.partner)].append(with_expected_offsets(books, account))
         balances = compute_balances(books, today)
         totals, partners = sum_positions(balances, accounts)
         unsynced = {name for name, facts in accounts.items() if not all(each.is_synced for each in facts)}

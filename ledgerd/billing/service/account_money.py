@@ -18,7 +18,8 @@ from ledgerd.billing.accounts.views import AccountPeriod, Payment
 from ledgerd.billing.formats.balance import statement_payments, statement_places
 from ledgerd.billing.statements.account_state import NO_CURRENCY, AccountState
 from ledgerd.billing.statements.account_views import list_periods
-from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges, OpenAmount, OpenState
+from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges, EarlierCost, OpenAmount, OpenState
+from ledgerd.bookkeeping.invoice_offsets import UNBILLED
 from ledgerd.rating.money import round_total, to_call_units
 from ledgerd.rating.periods import format_period, overlaps, parse_period_days
 from ledgerd.runtime.clock import now_ms
@@ -45,7 +46,14 @@ def account_facts(
         currencies=sorted({*account.billing_on(now_ms() // DAY_MS).currencies} - {NO_CURRENCY}),
         is_synced=account.is_synced,
         problem=f"the agreed statement for {', '.join(unreadable)} cannot be read" if unreadable else "",
+        earlier_costs=_open_earlier_costs(account),
     )
+
+
+def _open_earlier_costs(account: AccountState) -> dict[str, tuple[EarlierCost, ...]]:
+    lines = make_lines(account.adjustments, account.members, account.places_of) if account.adjustments else []
+    currencies = {line.currency for line in lines}
+    return {currency: find_earlier_costs(lines, UNBILLED, account.partner, currency) for currency in currencies}
 
 
 def billed_periods(account: AccountState) -> list[BilledPeriod]:

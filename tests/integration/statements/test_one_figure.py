@@ -106,6 +106,13 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     alpha.deliver(late, "live")
     rates = {"first_day": str(DAY), "their_prices": deck(cheaper["gamma"]), "mode": "replace", "is_confirmed": True}
     alpha.request("POST", "/v1/partners/gamma/rates", rates)
+    alpha.advance(90)
+    alpha.wait_until_idle()
+    (position,) = (each for each in alpha.request("GET", "/v1/money")["partners"] if each["partner"] == "gamma")
+    owed = (
+        Decimal(position[part]["payable"]) - Decimal(position[part]["receivable"]) for part in ("balance", "running")
+    )
+    assert sum(owed) == amounts_of(calls, cheaper)["gamma"]
     alpha.close(NEXT_DAY)
 
     assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
