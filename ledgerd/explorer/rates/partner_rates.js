@@ -49,11 +49,12 @@ function portedNumbers({ partner, mayEdit, path, done }, rates) {
 }
 
 function uploadForm({ partner, path, uploads, done }) {
-  const area = h("div");
+  const [warning, area] = [h("div"), h("div")];
   const preview = (values) => runForm(form, async () => {
     const shared = { first_day: values.first_day, product: values.product.trim(), notice_days: values.notice_days ? Number(values.notice_days) : null };
     const request = { ...shared, direction: values.direction, mode: values.mode || null, file: await readUpload(values.file) };
     const save = async (fields) => done((await fetchJson(path, { body: { ...shared, ...fields } })).notes);
+    setContent(warning, await productWarning(partner, shared.product));
     await reviewDecks(area, { partner, requests: [request], label: "Apply the rates", save });
   });
   const products = [...new Set(uploads.map((upload) => upload.product))].filter(Boolean);
@@ -67,8 +68,16 @@ function uploadForm({ partner, path, uploads, done }) {
       field("Notice period for increases, days", h("input", { type: "number", name: "notice_days", min: 0, max: 366, placeholder: "as before, or 7" }))),
     h("datalist", { id: "products" }, products.map((value) => h("option", { value }))),
     h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("For days in a closed period, the difference appears on the next statement.")));
-  form.addEventListener("input", () => setContent(area));
-  return [form, area];
+  form.addEventListener("input", () => [warning, area].forEach((part) => setContent(part)));
+  return [form, warning, area];
+}
+
+/** Return a warning if a deck is for a product that none of a partner's trunks has. */
+async function productWarning(partner, product) {
+  const trunks = product ? Object.values((await fetchJson("v1/trunks")).declared).filter((trunk) => trunk.partner === partner) : [];
+  const products = [...new Set(trunks.map((trunk) => trunk.product).filter(Boolean))];
+  return !product || products.includes(product.toLowerCase()) ? null : h("p", { class: "banner warn", role: "alert" },
+    `No trunk of ${partner} has the product “${product}”, so these rates would price no calls.${products.length ? ` Its trunks have ${products.map((name) => `“${name}”`).join(", ")}.` : ""}`);
 }
 
 function uploadList({ partner, mayEdit, path, uploads, done }) {

@@ -95,6 +95,10 @@ async def test_first_steps_lead_from_unpriced_calls_to_a_booked_invoice(alpha, p
     for rate, age in (("0.12", 99), ("0.15", 80)):
         deck = f"Prefix,Destination,Rate (EUR),Increment,Effective\n44,United Kingdom,{rate},1/1,{day(age)}\n"
         await page.get_by_label("Rate deck (CSV").set_input_files(as_file(deck))
+        if age == 99:
+            await page.get_by_label("Product").fill("glod")
+            await page.get_by_role("button", name="Preview", exact=True).click()
+            await expect(main).to_contain_text("No trunk of beta has the product “glod”")
         await page.get_by_label("Product").fill("gold")
         if age == 80:
             await page.get_by_role("button", name="Preview", exact=True).click()

@@ -50,6 +50,9 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     await expect(page.get_by_role("region", name="Assigned trunks")).to_contain_text(f"since {NOON.date()}T23:00:00Z")
     before = alpha.request("GET", "/v1/trunks")["declared"]["gamma"]
     await page.get_by_role("button", name="Edit gamma", exact=True).click()
+    await form.get_by_label("Product").fill("premum")
+    await form.get_by_role("button", name="Preview").click()
+    await expect(form).to_contain_text("gamma has no rates for “premum”")
     await form.get_by_label("Product").fill("premium")
     await form.get_by_role("button", name="Preview").click()
     await form.get_by_role("button", name="Save trunk").click()
