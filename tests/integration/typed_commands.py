@@ -97,6 +97,12 @@ class Terminal:
             time.sleep(0.1)
         return found[1] if found.re.groups else log.read_text()
 
+    def interrupt_last(self) -> None:
+        """Press Ctrl-C in the terminal of the last command that was started, and wait until that has ended."""
+        process = self._started.pop()
+        os.killpg(process.pid, signal.SIGINT)
+        process.wait(TYPED_S)
+
     def close(self) -> None:
         """End what was started."""
         for process in self._started:

@@ -1,4 +1,4 @@
-"""The README's three-node cluster finalises a record and passes an audit."""
+"""The README's cluster finalises records, also without one of its nodes, and passes an audit."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from tests.integration.typed_commands import Terminal
 
 pytestmark = pytest.mark.xdist_group("cluster")
 
-NODES, CHECKS = (logical_lines(block.commands) for block in blocks_of("README.md") if block.section == "Run a cluster")
+NODES, CALL, CHECKS = (
+    logical_lines(block.commands) for block in blocks_of("README.md") if block.section == "Run a cluster"
+)
 CLIENT_SECTION = (ROOT / "docs" / "develop" / "client.md").read_text().split("\n## Submit records\n")[1]
 PROGRAM = re.findall(r"^```python\n(.*?)^```", CLIENT_SECTION, re.MULTILINE | re.DOTALL)[0]
 
@@ -33,26 +35,28 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
         terminal.close()
 
 
-def test_a_record_is_final_on_each_of_three_nodes(terminal: Terminal) -> None:
+def test_a_record_is_final_on_each_node_and_another_after_one_has_stopped(terminal: Terminal) -> None:
     tokens = [terminal.start(command, r"API http://\S+  token (\S+)\n") for command in NODES]
+    terminal.type("\n".join(CALL))
+    records, audit = CHECKS
+    for port in ("8080", "8081", "8082", "8083"):
+        shown = records.replace("8082", port)
+        wait_until(f"the record is final at port {port}", lambda shown=shown: "  alpha  " in terminal.type(shown))
+    terminal.interrupt_last()
     (terminal.folder / "program.py").write_text(PROGRAM)
     terminal.variables["LEDGERCTL_URL"] = terminal.here("http://127.0.0.1:8080")
     assert terminal.type(f"LEDGERCTL_TOKEN={tokens[0]} python program.py") == "stored None\n"
-    records, audit = CHECKS
-    for port in ("8080", "8081", "8082"):
-        shown = records.replace("8082", port)
-        wait_until(f"the record is final at port {port}", lambda shown=shown: "  alpha  " in terminal.type(shown))
-    (record,) = json.loads(terminal.type(f"{records} --json"))["records"]
-    assert record["mos_milli"] == 4_300
-    assert record["co2_ug"] > 0
+    wait_until("the second record is final", lambda: terminal.type(records).count("  alpha  ") == 2)
+    listed = json.loads(terminal.type(f"{records} --json"))["records"]
+    assert [(record["mos_milli"], record["co2_ug"] > 0) for record in listed] == [(4_300, True)] * 2
     verdict = terminal.type(audit)
-    assert re.search(r"^OK: \d+ blocks?, .*\b1 record", verdict, re.MULTILINE), verdict
+    assert re.search(r"^OK: \d+ blocks?, .*\b2 records", verdict, re.MULTILINE), verdict
 
 
 @pytest.mark.system
 @needs_programs
 def test_call_through_the_kamailio_guides_proxy_and_agent_passes_the_audit(terminal: Terminal) -> None:
-    for command in NODES:
+    for command in NODES[:3]:
         terminal.start(command, r"API http://\S+  token (\S+)\n")
     (block,) = (block for block in blocks_of("docs/connect/kamailio.md") if "development cluster" in block.section)
     (agent,) = logical_lines(block.commands)

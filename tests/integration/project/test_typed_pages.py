@@ -70,7 +70,7 @@ ELSEWHERE = {
         1,
         "tests/integration/cluster/test_development_network.py",
     ),
-    ("README.md", "Run a cluster"): (2, "tests/integration/cluster/test_development_network.py"),
+    ("README.md", "Run a cluster"): (3, "tests/integration/cluster/test_development_network.py"),
     ("docs/operate/separate-services.md", "Upgrade a node or agent"): (
         1,
         "tests/integration/cluster/test_upgrade_and_rollback.py",
