@@ -95,6 +95,7 @@ def load_billed(work: Workspace, statements: Sequence[StoredStatement], period: 
             shutil.rmtree(folder)
             batch, size = {}, 0
             show("statements", done, len(chosen))
+    work.sort_by_key("billed")
     work.load("span", _Span, _list_spans(work, statements, period))
 
 

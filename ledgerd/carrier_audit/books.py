@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from ledger.errors import StoreDamaged
+from ledger.errors import LedgerError, StoreDamaged
 from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.findings import Findings
@@ -36,12 +36,18 @@ class _StoredEntry(msgspec.Struct, frozen=True):
 class LogEntry(NamedTuple):
     """An entry of the log."""
 
-    where: str
+    line: int
+    """0 if it is in the books of an earlier release."""
     kind: str
     time_ms: int
     actor: str
     partner: str
     data: Any
+
+    @property
+    def where(self) -> str:
+        """How a problem names it."""
+        return f"{BOOKS_LOG_FILE}, line {self.line}" if self.line else EARLIER_BOOKS_FILE
 
     def decode(self, kind: type[T]) -> T:
         """Return its data. Raises StoreDamaged."""
@@ -150,7 +156,9 @@ class Books:
             entries = msgspec.json.decode(body, type=list[_StoredEntry])
         except ValueError as error:
             raise StoreDamaged("the line cannot be read", where=where, actual=str(error)) from None
-        self.entries += (LogEntry(where, one.kind, one.time_ms, one.actor, one.partner, one.data) for one in entries)
+        self.entries += (
+            LogEntry(len(self.lines), one.kind, one.time_ms, one.actor, one.partner, one.data) for one in entries
+        )
 
     def _add_earlier(self, data: bytes, findings: Findings) -> None:
         """Add the books of an earlier release, which the service copies to the log with their next change."""
@@ -163,7 +171,7 @@ class Books:
         payments = [record for payment in books.payments for record in payment.records()]
         findings.skip(f"That {EARLIER_BOOKS_FILE} is unchanged; it enters the log with the next entry")
         for kind, items in (("period", books.periods), ("record", [*books.log, *payments])):
-            self.entries += (LogEntry(EARLIER_BOOKS_FILE, kind, 0, "", "", item) for item in items)
+            self.entries += (LogEntry(0, kind, 0, "", "", item) for item in items)
 
     def of_kind(self, *kinds: str) -> Iterator[LogEntry]:
         """Yield some entries, the earliest first."""
@@ -183,6 +191,18 @@ class Books:
         """Yield the entries that cancel another."""
         records = ((entry, entry.decode(_Record)) for entry in self.of_kind("record"))
         return ((entry, record) for entry, record in records if record.type == "reversal")
+
+    def verify_unchanged(self, lines: int, line_hash: str) -> None:
+        """Raise LedgerError unless the log begins as it once did, and no step of those lines was given up since."""
+        if self.hashes[lines - 1 : lines] != [line_hash]:
+            raise LedgerError(f"the first {lines:,} lines of {BOOKS_LOG_FILE} have changed")
+        counts = dict[str, int]()
+        for entry in self.of_kind("step", "loss"):
+            count = entry.decode(int) if entry.kind == "loss" else entry.decode(_LoggedStep).number
+            if entry.line <= lines:
+                counts[entry.partner] = count
+            elif entry.kind == "loss" and count < counts.get(entry.partner, 0):
+                raise LedgerError(f"step {count + 1} of the account with {entry.partner} was given up since")
 
     def lost_accounts(self) -> set[str]:
         """Return the partners whose whole account a person has confirmed as lost."""

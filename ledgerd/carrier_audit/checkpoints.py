@@ -8,6 +8,7 @@ from __future__ import annotations
 import hmac
 import re
 import sqlite3
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
@@ -86,7 +87,7 @@ class Checkpoints:
     def __init__(self) -> None:
         self.digests, self.books, self.batches = list[bytes](), list[Anchored](), list[Anchored]()
         self.began_ms = self._first_ms = self._last_ms = 0
-        self._is_adopted = False
+        self._is_adopted, self._heights = False, list[int]()
 
     def add(self, transaction: FinalTransaction) -> None:
         """Note a transaction if it is a checkpoint."""
@@ -94,6 +95,7 @@ class Checkpoints:
             return
         checkpoint, block = msgspec.msgpack.decode(transaction.items[0], type=_Payload), transaction.block
         self.digests.append(tagged_hash("anchor", transaction.items[0]))
+        self._heights.append(block.height)
         self._first_ms, self._last_ms = self._first_ms or block.time_ms, block.time_ms
         self._is_adopted = block.chain.genesis.version < ANCHORS_SINCE
         # The manifests of an adopted chain may be of any age.
@@ -101,6 +103,14 @@ class Checkpoints:
         for ranges, latest in ((self.books, checkpoint.books), (self.batches, checkpoint.batches)):
             if latest.last and not (ranges and ranges[-1].range == latest):
                 ranges.append(Anchored(checkpoint.number, latest))
+
+    def count_until(self, height: int) -> int:
+        """Return the number of the last checkpoint up to a block; 0 if there is none."""
+        return bisect_right(self._heights, height)
+
+    def books_at(self, number: int) -> LogRange | None:
+        """Return the lines of the books that a checkpoint covers."""
+        return next((each.range for each in reversed(self.books) if each.checkpoint <= number), None)
 
     def describe(self) -> Anchoring | None:
         """Return None if there are no checkpoints."""

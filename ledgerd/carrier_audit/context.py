@@ -89,11 +89,7 @@ class AuditContext:
             self.findings.fail(check, self.files.name_of(error.filename), "the file is missing")
         except duckdb.Error as error:
             reason = str(error).partition("\n")[0]
-            if (
-                chain is None
-                or isinstance(error, duckdb.OutOfMemoryException)
-                or str(self.files.scratch / "tmp") in reason
-            ):
+            if chain is None or isinstance(error, duckdb.OutOfMemoryException) or ".tmp" in reason:
                 self.findings.withhold_verdict(f"the temporary database failed: {reason}")
             elif "set lock" in reason:
                 self.findings.withhold_verdict("the service is running. Stop it, or use a backup")

@@ -143,6 +143,17 @@ class AuditedHistory:
     books: Books | None
     statements: Sequence[StoredStatement]
 
+    def verify_books(self, lines: int, line_hash: str) -> None:
+        """Raise LedgerError unless the books begin with some lines."""
+        if self.books is None:
+            raise LedgerError(f"{BOOKS_LOG_FILE} cannot be compared with it")
+        self.books.verify_unchanged(lines, line_hash)
+
+    def verify_anchored(self, checkpoint: int) -> None:
+        """Raise LedgerError unless the books are those of a checkpoint, even if they were started again later."""
+        if (span := self.checkpoints.books_at(checkpoint)) is not None:
+            self.verify_books(span.last, span.digest.hex())
+
 
 class Evidence:
     """The files that the auditor has supplied."""
@@ -193,11 +204,11 @@ class Evidence:
         if isinstance(item, _Report):
             yield from self._confirm_report(item, history, findings)
         elif isinstance(item, _DailyStamp):
-            yield self._confirm_checkpoint(item, history.checkpoints)
+            yield self._confirm_checkpoint(item, history)
         elif isinstance(item, _KeptStatement):
             yield _confirm_statement(item, history)
         elif stamp := next((each for each in stored.values() if sha256(each.message).digest() == item.imprint), None):
-            yield self._confirm_checkpoint(msgspec.structs.replace(stamp, response=item.data), history.checkpoints)
+            yield self._confirm_checkpoint(msgspec.structs.replace(stamp, response=item.data), history)
         elif statement := next((each for each in history.statements if each.sha256 == item.imprint.hex()), None):
             contents = statement.account.read(statement.name_of("statement"))
             time_ms = verify_timestamp(item.data, contents, self._authorities, "")
@@ -217,16 +228,19 @@ class Evidence:
                 if block_id != block.head_id:
                     what = f"chain {names[block.chain_id]} was rewritten or cut off at or before block {block.height}"
                     raise LedgerError(what, expected=block.head_id, actual=block_id)
-                yield f"chain {names[block.chain_id]} and all that it anchors, up to {format_time(time_ms)} UTC"
+                if history.files.own_chain and names[block.chain_id] == history.files.own_chain.name:
+                    history.verify_anchored(history.checkpoints.count_until(block.height))
+                yield f"chain {names[block.chain_id]} and the books, rates and statements that it anchors, up to {format_time(time_ms)} UTC"
         if report.books is not None and (lines := report.books.lines):
-            if history.books is None or history.books.hashes[lines - 1 : lines] != [report.books.sha256]:
-                raise LedgerError(f"the first {lines:,} lines of {BOOKS_LOG_FILE} have changed")
+            history.verify_books(lines, report.books.sha256)
             yield f"the first {lines:,} lines of {BOOKS_LOG_FILE}, with the steps that they name"
 
-    def _confirm_checkpoint(self, stamp: _DailyStamp, checkpoints: Checkpoints) -> str:
-        if stamp.checkpoint < 1 or checkpoints.digests[stamp.checkpoint - 1 : stamp.checkpoint] != [stamp.digest]:
+    def _confirm_checkpoint(self, stamp: _DailyStamp, history: AuditedHistory) -> str:
+        digests = history.checkpoints.digests
+        if stamp.checkpoint < 1 or digests[stamp.checkpoint - 1 : stamp.checkpoint] != [stamp.digest]:
             raise LedgerError(f"the carrier's chain lacks checkpoint {stamp.checkpoint}, or has another one")
-        text = f"the books, rates, statements and manifests up to checkpoint {stamp.checkpoint}"
+        history.verify_anchored(stamp.checkpoint)
+        text = f"the books, rates and statements up to checkpoint {stamp.checkpoint}"
         if not self._authorities:
             return text
         time_ms = verify_timestamp(stamp.response, stamp.message, self._authorities, "")

@@ -53,7 +53,9 @@ _LEGS: Final = """CREATE TABLE leg AS
         units_of(price) AS units, currency, coalesce(call_key, number_key) AS token, facts IS NOT NULL AS has_facts,
         coalesce(facts.mos_milli, 0) AS mos_milli, coalesce(facts.energy_mj, 0) AS energy_mj,
         coalesce(facts.co2_ug, 0) AS co2_ug
-    FROM book.leg WHERE start_ms IS NULL OR start_ms BETWEEN {first_ms} AND {last_ms};
+    FROM book.leg WHERE start_ms IS NULL OR start_ms BETWEEN {first_ms} AND {last_ms} ORDER BY key;
+CREATE TABLE assigned AS
+    SELECT * EXCLUDE (place, mos_scale, is_further, unknown_tag) FROM record WHERE partner <> '' ORDER BY key;
 CREATE TABLE ported AS
     SELECT key_of(partner, place) AS key, any_value(dialled) AS dialled, any_value(lrn) AS lrn
     FROM book.ported GROUP BY ALL"""
@@ -62,7 +64,7 @@ _PAIRS: Final = f"""
 SELECT key, coalesce(r.partner, l.partner) AS partner, r.key IS NOT NULL AS has_record, l.key IS NOT NULL AS has_leg,
     r, l, c, k, p, b.billed, b.key IS NOT NULL AS is_listed,
     coalesce(r.start_ms + coalesce(c.shift_ms, 0), l.start_ms) AS start_ms, coalesce(c.talk_ms, r.talk_ms) AS talk_ms
-FROM (FROM record WHERE partner <> '' AND {{part}}) r
+FROM (FROM assigned WHERE {{part}}) r
     FULL JOIN (FROM leg WHERE {{part}}) l USING (key)
     LEFT JOIN (FROM change WHERE until_step = {NOW} AND {{part}}) c USING (key)
     LEFT JOIN kept k USING (key)
@@ -73,7 +75,8 @@ FROM (FROM record WHERE partner <> '' AND {{part}}) r
     ) b USING (key)"""
 
 _DIFFERENCE: Final = f"""CASE
-    WHEN NOT has_record THEN fault('the leg has no record on the chain that belongs to this account')
+    WHEN NOT has_record OR l.partner <> r.partner
+        THEN fault('the leg has no record on the chain that belongs to this account')
     WHEN r.in_vault = '{FORGED}' THEN fault('the called number in the vault is not the one that the record commits to')
     WHEN NOT has_leg
         THEN if(is_read AND NOT (is_dropped OR is_frozen OR was_lost), fault('the record has no leg'), NULL)
@@ -141,7 +144,8 @@ SELECT key, partner, has_record, has_leg, is_read, is_frozen, is_dropped, is_lis
     if(has_leg, l.units, if(is_answered, billed.units, 0)) AS units, l.product, l.destination,
     if(is_as_billed, NULL, l.prefix) AS prefix,
     coalesce(r.origin, l.origin, 0) AS origin, coalesce(r.call_key, r.number_key, l.token) AS token,
-    k.key IS NOT NULL AS is_kept, if(is_as_billed, '', coalesce(r.number, k.dialled, p.dialled, l.prefix, '')) AS dialled,
+    k.key IS NOT NULL AS is_kept,
+    if(is_as_billed, '', coalesce(r.number, k.dialled, p.dialled, l.prefix, '')) AS dialled,
     CASE WHEN r.lrn <> '' OR r.lrn IS NULL AND r.product IS NOT NULL THEN r.lrn
         ELSE coalesce(k.lrn, p.lrn, r.lrn) END AS lrn,
     {_DIFFERENCE} AS found
@@ -191,9 +195,10 @@ def check_legs(work: Workspace, accounts: Sequence[Account], states: Sequence[Ac
     work.load("kept", KeptNumber, (kept for account in accounts for kept in read_kept_numbers(account)))
     work.load("day", _Day, _list_days(work, {account.partner: account for account in accounts}))
     is_checked = within_sql("pair.start_ms", scope.checked)
-    for part in work.parts("record", "leg"):
+    for part in work.parts("assigned", "leg"):
         work.fill("call", _CALLS.replace("{part}", part).replace("{is_checked}", is_checked))
         work.report("legs", _REPEATED.format(part=part))
+    work.db.execute("DROP TABLE assigned; DROP TABLE leg")
     work.report("legs", "SELECT key, partner, found FROM call")
     work.report("legs", _FALSE_DUPLICATES)
     for texts, note in ((_COUNTED, work.findings.count), (_SKIPPED, work.findings.skip)):

@@ -115,7 +115,7 @@ class Mail:
         return ((letter, part) for letter, part in parts if part and part[0] in tags)
 
     def agreed_statements(self) -> dict[str, Closing | None]:
-        """Return by digest the statements that the carrier and a partner have signed; None if their lines are unknown."""
+        """Return by digest the statements that both parties have signed; None if their lines are unknown."""
         signed = (digest for digest, signers in self._signers.items() if self._own in signers and len(signers) > 1)
         agreed: dict[str, Closing | None] = dict.fromkeys(digest.hex() for digest in signed)
         for partner, letters in self.letters.items():

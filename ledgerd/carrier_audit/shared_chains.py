@@ -62,7 +62,7 @@ WITH every AS (
         coalesce(standing = 'repeat', false), is_corrected FROM book.record WHERE standing IS DISTINCT FROM 'paired'
 )
 SELECT *, key_of('', place) AS key, units_of(price) AS units, coalesce(direction = '{INCOMING}', false) AS is_incoming
-FROM every WHERE {{is_read}}"""
+FROM every WHERE {{is_read}} ORDER BY key"""
 _PAIRS: Final = """
 SELECT key, coalesce(s.partner, r.partner) AS partner, CASE
         WHEN r.key IS NULL THEN fault('the call has no record on the chain')
@@ -190,6 +190,7 @@ class SharedChainAudit:
         work.load("corrected", _Corrected, chain.from_iterable(map(self._read_corrections, readable)))
         work.db.execute(_SIDES.format(is_read=f"start_ms >= {read_ms.start} AND start_ms < {read_ms.stop}"))
         work.db.execute("CREATE TABLE chain_record AS SELECT * REPLACE (key_of('', place) AS key) FROM record")
+        work.sort_by_key("chain_record")
         work.named_in += ["FROM chain_record", "FROM side"]
         height = work.value("SELECT coalesce(min(height), 0) FROM book.about")
         is_checked = within_sql("coalesce(s.start_ms, r.start_ms)", self._scope.checked)

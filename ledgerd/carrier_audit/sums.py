@@ -20,7 +20,8 @@ _FIRST_SIDE, _SECOND_SIDE = slice(2, 5), slice(7, 10)
 """Where stored totals have the calls, seconds and amount by each party's records."""
 _SUMS_OF_CALLS: Final = f"""SELECT partner, start_ms // {DAY_MS}, day, is_incoming, coalesce(currency, ''),
         count(*), sum(seconds_of(talk_ms)), coalesce(sum(units), 0)
-    FROM call WHERE (has_leg OR is_dropped) AND NOT is_duplicate AND (talk_ms > 0 OR units > 0) GROUP BY ALL"""
+    FROM call WHERE has_record AND (has_leg OR is_dropped) AND NOT is_duplicate AND (talk_ms > 0 OR units > 0)
+    GROUP BY ALL"""
 _BY_VIEW: Final = """SELECT partner, count(*), sum(hash(outcome, direction, billed_ms, seconds_ours, price_ours,
         price_theirs, currency, height_ours)) FROM book.call_row WHERE {is_checked} GROUP BY ALL"""
 _BY_TABLE: Final = """SELECT partner, count(*), sum(hash(outcome, direction, start_ms,

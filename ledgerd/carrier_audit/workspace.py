@@ -20,12 +20,12 @@ import msgspec
 
 from ledgerd.carrier_audit.findings import LISTED_MAX, Check, Findings
 
-MEMORY_LIMIT: Final = "450MB"
+MEMORY_LIMIT: Final = "400MB"
 THREADS: Final = 2
 """Each needs buffers within the limit."""
 LOADED_ROWS: Final = 100_000
 FETCHED_ROWS: Final = 20_000
-PART_ROWS: Final = 500_000
+PART_ROWS: Final = 250_000
 """Large joins are made in parts of about this many calls."""
 _KEYS: Final = 2**64
 _SQL_TYPES: Final[dict[object, str]] = {int: "BIGINT", str: "VARCHAR", bool: "BOOLEAN"}
@@ -66,9 +66,10 @@ class Workspace:
         settings: dict[str, Any] = {"memory_limit": MEMORY_LIMIT, "threads": THREADS}
         # The audited file must not make DuckDB load code.
         settings |= {"autoinstall_known_extensions": False, "autoload_known_extensions": False}
-        self.db = duckdb.connect(self.folder / "work.duckdb", config=settings)
+        # Tables in memory are not logged or compressed, and move to this directory beyond the limit.
+        self.db = duckdb.connect(config=settings | {"temp_directory": str(self.folder / "tmp")})
         self.db.execute(f"SET enable_progress_bar = false; {_MACROS}")
-        self.named_in = list[str]()
+        self.named_in, self._filled = list[str](), set[str]()
         self._encoder = msgspec.json.Encoder()
 
     def close(self) -> None:
@@ -109,6 +110,11 @@ class Workspace:
             source = f"read_json({sql_text(file)}, format = 'newline_delimited', columns = {columns})"
             self.db.execute(f"INSERT INTO {table} SELECT *{key} FROM {source}")
 
+    def sort_by_key(self, table: str) -> None:
+        """Order a large table, so that each of its ``parts`` reads only its own rows."""
+        if self.value(f"SELECT count(*) FROM {table}") >= PART_ROWS:
+            self.db.execute(f"CREATE OR REPLACE TABLE {table} AS FROM {table} ORDER BY key")
+
     def parts(self, *tables: str) -> Iterator[str]:
         """Yield conditions on ``key`` that divide the largest of some tables into parts that fit into memory."""
         count = max(self.value(f"SELECT count(*) FROM {table}") for table in tables) // PART_ROWS + 1
@@ -117,7 +123,8 @@ class Workspace:
 
     def fill(self, table: str, query: str) -> None:
         """Add the result of a query to a table, which is created if necessary."""
-        self.db.execute(f"CREATE TABLE IF NOT EXISTS {table} AS FROM ({query}) LIMIT 0; INSERT INTO {table} {query}")
+        self.db.execute(f"INSERT INTO {table} {query}" if table in self._filled else f"CREATE TABLE {table} AS {query}")
+        self._filled.add(table)
 
     def fail(self, check: Check, key: int, partner: str, what: str, **values: object) -> None:
         """Add a problem with a call. values: ``expected`` and ``actual``."""

@@ -1,6 +1,6 @@
 """``ledger-verify carrier`` passes an honest carrier, and names whatever was changed in its files.
 
-``LEDGERD_AUDIT_SEEDS=1-10`` makes every change with each of these seeds. By default, each is made once.
+``LEDGERD_AUDIT_SEEDS=1-10`` makes every change with each of these seeds. By default, every second one is made.
 """
 
 import base64
@@ -15,9 +15,13 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger import merkle
+from ledger.errors import LedgerError
 from ledgerd.billing.service.timestamping import TimestampAuthority
 from ledgerd.carrier_audit.audit import audit_carrier
+from ledgerd.carrier_audit.books import Books
 from ledgerd.carrier_audit.checkpoints import Checkpoints
+from ledgerd.carrier_audit.findings import Findings
+from ledgerd.carrier_audit.sources import open_source
 from ledgerd.carrier_audit.units import parse_period
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
@@ -108,7 +112,7 @@ def test_an_export_passes_without_keys_and_numbers_and_says_what_it_lacks(alpha,
 
 
 @pytest.mark.parametrize("seed", range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1))
-@pytest.mark.parametrize("name", CHANGES)
+@pytest.mark.parametrize("name", list(CHANGES)[:: 1 if "LEDGERD_AUDIT_SEEDS" in os.environ else 2])
 def test_a_changed_dropped_or_repeated_value_fails_the_audit_which_names_it(home, name, seed):
     place = CHANGES[name](home, random.Random(f"{name} {seed}"))
     report = audit_carrier(home)
@@ -167,7 +171,7 @@ def test_evidence_is_confirmed_and_reveals_a_history_that_was_put_back(alpha, tm
         alpha.folder / "export", "--evidence", reports[0], "--evidence", statement, "--json", reports[1]
     )
     assert status == 0, output
-    assert "Verified against the holder of the keys\n  chain alpha-own and all that it anchors" in output
+    assert "Verified against the holder of the keys\n  chain alpha-own and the books" in output
     assert "the statements for beta up to number 3" in output
     status, output = audit(earlier, "--evidence", reports[1], "--evidence", statement)
     assert status == 1
@@ -175,6 +179,18 @@ def test_evidence_is_confirmed_and_reveals_a_history_that_was_put_back(alpha, tm
     assert "statement.zip: statement 3 from alpha to beta is missing" in output
     assert "Verified" not in output
     assert "unrecognised evidence" in audit(earlier, "--evidence", alpha.carrier.path / "books.head")[1]
+
+
+def test_evidence_reveals_steps_that_were_given_up_and_books_that_were_started_again(home):
+    with open_source(home) as files:
+        earlier, lines = Books(files, Findings()), kit.read_books(home)
+        head = len(lines), earlier.hashes[-1]
+        kit.write_books(home, [*lines, [{"kind": "loss", "time_ms": 0, "actor": "", "partner": "beta", "data": 7}]])
+        with pytest.raises(LedgerError, match="step 8 of the account with beta was given up"):
+            Books(files, Findings()).verify_unchanged(*head)
+        kit.write_books(home, [*lines[1:], lines[0]])
+        with pytest.raises(LedgerError, match="have changed"):
+            Books(files, Findings()).verify_unchanged(*head)
 
 
 @pytest.mark.system("openssl")

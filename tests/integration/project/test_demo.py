@@ -70,6 +70,7 @@ def test_two_carriers_settle_their_calls(environment: dict[str, str]) -> None:
     rows = re.findall(r" s  (?:beta|gamma|delta)((?: +-?[\d.]*){5})$", done.stdout, re.MULTILINE)
     columns = list(zip(*map(str.split, rows), strict=True))
     assert [any(cell != "-" for cell in column) for column in columns] == [True] * 5
+    assert re.search(r"OK: the chains.*NOT OK: .*the price does not follow from the rates", done.stdout, re.DOTALL)
 
 
 @pytest.mark.system

@@ -60,6 +60,8 @@ ELSEWHERE = {
     ("docs/operate/service.md", "Check it"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/leaving.md", "Close the chain"): (2, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/leaving.md", "Continue on a successor"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
+    ("docs/audit/carrier-audit.md", "Audit a carrier"): (1, "tests/integration/carrier_audit/test_carrier_audit.py"),
+    ("docs/audit/carrier-audit.md", "Export for an auditor"): (1, "tests/integration/project/test_demo.py"),
     ("docs/operate/upkeep.md", "Backup and restore"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/availability.md", "Set up the standby"): (2, "tests/integration/carrier/test_availability.py"),
     ("docs/operate/workers.md", "Add a worker"): (3, "tests/integration/workers/test_workers.py"),

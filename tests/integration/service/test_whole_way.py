@@ -14,8 +14,10 @@ from pathlib import Path
 import pytest
 
 from ledgerd.agent.dead_letters.queue import letters_file
+from ledgerd.carrier_audit.audit import audit_carrier
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
+from tests.integration.carrier_audit.kit import run_sql
 from tests.integration.service.billing_model import NAMES, NUMBERS, Agreement, Call, Model
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until, until_equal
 from tests.waiting import WAIT_S
@@ -278,6 +280,13 @@ def test_every_call_of_a_history_is_signed_for_once(two, seed):
     history.sign_everything()
     for one in two.both:
         one.audit()
+    database = max(two.alpha.carrier.chains_path.glob("*/settlement/calls.duckdb"), key=count_priced_calls)
+    run_sql(database, "UPDATE settled SET price_ours = price_ours + 1")
+    assert "prices" in audit_carrier(two.alpha.carrier.path).problem_counts
+
+
+def count_priced_calls(database):
+    return run_sql(database, "SELECT count(price_ours) FROM settled")
 
 
 def test_calls_that_were_lost_between_the_stages_are_billed(two):
