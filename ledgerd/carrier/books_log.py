@@ -24,7 +24,7 @@ from typing import Final, Literal, TypeVar
 
 import msgspec
 
-from ledger.errors import StoreDamaged
+from ledger.errors import ConfigError, StoreDamaged
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory, write_all
 from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 from ledgerd.runtime.keyfile import read_secret
@@ -61,6 +61,19 @@ def make_entry(kind: EntryKind, data: object, *, actor: str, time_ms: int, partn
 def damaged_books(reason: str, where: str = BOOKS_LOG_FILE, hint: str = _RESTORE_HINT) -> StoreDamaged:
     """Return the error for books that cannot be trusted."""
     return StoreDamaged(f"the books are missing or damaged: {reason}", where=where, hint=hint)
+
+
+class BooksChanged(StoreDamaged):
+    """The log has a line that ledgerd has not written."""
+
+
+def changed_books(line: int) -> BooksChanged:
+    """Return the error for the first line whose seal does not fit."""
+    hint = (
+        f"Restore {BOOKS_LOG_FILE} and {BOOKS_HEAD_FILE} from a backup that was made before the change. Then restart "
+        "the service, repeat the later entries, and confirm the books"
+    )
+    return BooksChanged(f"the books were changed outside ledgerd, in or before line {line}", BOOKS_LOG_FILE, hint=hint)
 
 
 @dataclass(frozen=True)
@@ -142,7 +155,7 @@ class BooksLog:
             if self._version != self._read_version():
                 return self.verify()
             if self._damage is not None:
-                raise StoreDamaged.from_error(self._damage)
+                raise type(self._damage).from_error(self._damage)
             return self._contents
 
     def verify(self) -> LogContents:
@@ -154,7 +167,7 @@ class BooksLog:
             text = read_if_present(self.path) or b""
             self._version, self._damage = version, None
             try:
-                self._contents = _parse(text, head, self._contents)
+                self._contents = self._refuse_wrong_seals(_parse(text, head, self._contents))
             except StoreDamaged as error:
                 self._damage = error
                 raise
@@ -173,6 +186,16 @@ class BooksLog:
                     self._write(file.fileno(), contents, msgspec.json.encode(entries))
         except OSError as error:
             raise store_error_of(error, self.path) from None
+
+    def _refuse_wrong_seals(self, contents: LogContents) -> LogContents:
+        """Whether a line may lack a seal depends on the checkpoints, and is not checked here."""
+        known = len(self._contents.hashes) if contents.continues(self._contents) else 0
+        # A secret that cannot be read is reported by itself.
+        with suppress(ConfigError):
+            seals = self.check_seals(contents, known) if known < len(contents.hashes) else {}
+            if wrong := [line for line, is_valid in seals.items() if is_valid is False]:
+                raise changed_books(wrong[0])
+        return contents
 
     def check_seals(self, contents: LogContents, after: int) -> dict[int, bool | None]:
         """Return by number whether each line after some has a valid seal; None if it has none. Raises ConfigError."""

@@ -19,9 +19,9 @@ from ledger.errors import LedgerError, StoreDamaged
 from ledger.state.anchors import ANCHORS_SINCE, NO_CHECKPOINT, NO_RANGE
 from ledger.state_entries import AnchorEntry, CarrierCheckpoint, LogRange
 from ledger.util.time_units import DAY_MS
-from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
+from ledgerd.backup.installation import BOOKS_LOG_FILE
 from ledgerd.carrier.books_confirmation import CONFIRMATION
-from ledgerd.carrier.books_log import BooksLog, LogContents
+from ledgerd.carrier.books_log import BooksLog, LogContents, changed_books
 from ledgerd.carrier.directory import Carrier
 from ledgerd.remote import Client
 from ledgerd.remote.decisions import RuleChangeRequest, make_decision, submit_signature
@@ -30,17 +30,6 @@ from ledgerd.runtime.clock import now_ms
 
 NOT_ANCHORED: Final = AnchorEntry(NO_CHECKPOINT, NO_RANGE)
 ADOPTION_WAIT_S: Final = 120.0
-
-
-class BooksChanged(StoreDamaged):
-    """The log has a line that ledgerd has not written."""
-
-    def __init__(self, line: int) -> None:
-        hint = (
-            f"Restore {BOOKS_LOG_FILE} and {BOOKS_HEAD_FILE} from a backup that was made before the change. Then "
-            "restart the service, repeat the later entries, and confirm the books"
-        )
-        super().__init__(f"the books were changed outside ledgerd, in or before line {line}", BOOKS_LOG_FILE, hint=hint)
 
 
 class BooksBehind(StoreDamaged):
@@ -96,7 +85,7 @@ def next_books_range(log: BooksLog, anchor: AnchorEntry) -> LogRange:
             not anchor.latest.number or line < first.last or (line == first.last and _has_range(contents, first))
         )
         if not is_valid and not (is_valid is None and is_earlier):
-            raise BooksChanged(line)
+            raise changed_books(line)
     if is_continued and not seals:
         return anchored
     if not is_continued and not _is_confirmed_since(contents, anchored.time_ms):

@@ -29,7 +29,8 @@ from ledgerd.billing.statements.final_records import FinalRecords
 from ledgerd.billing.statements.statement_history import ClosingHistory
 from ledgerd.billing.statements.unshifted_calls import find_unshifted
 from ledgerd.billing.terms.own_account_terms import read_account_terms, read_own_corrections
-from ledgerd.carrier.checkpoints import BooksBehind, BooksChanged, next_books_range, read_anchor
+from ledgerd.carrier.books_log import BooksChanged
+from ledgerd.carrier.checkpoints import BooksBehind, next_books_range, read_anchor
 from ledgerd.carrier.reconciliation import OpenItem
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms

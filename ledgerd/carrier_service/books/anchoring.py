@@ -20,10 +20,9 @@ from ledger.transaction import Kind
 from ledgerd.agent.routing.router import Router
 from ledgerd.backup.books_gap import open_books_gap, read_books_gap
 from ledgerd.billing.statements.own_account_log import OwnAccountLog
-from ledgerd.carrier.books_log import file_version, open_books_log
+from ledgerd.carrier.books_log import BooksChanged, file_version, open_books_log
 from ledgerd.carrier.checkpoints import (
     BooksBehind,
-    BooksChanged,
     NewManifests,
     next_books_range,
     read_anchor,

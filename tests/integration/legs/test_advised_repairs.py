@@ -45,6 +45,7 @@ def test_books_are_completed_with_the_later_payments(alpha, has_backup):
     alpha.restart()
     alpha.record_payment()
     alpha.fill_gap()
+    assert "The books are confirmed" in alpha.run("books", "confirm", "--yes")
     alpha.check_amounts()
 
 

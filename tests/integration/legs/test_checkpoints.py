@@ -73,11 +73,11 @@ def test_changes_are_anchored_within_a_minute_and_an_idle_carrier_writes_nothing
     assert alpha.close_day() == amounts_of(CALLS)
     alpha.advance(10)
     assert alpha.has_anchored_books()
-    # The periods are booked a little later.
-    alpha.advance(70)
-    last = alpha.checkpoint()
     assert alpha.has_anchored_batches()
-    alpha.advance(70)
+    # The start books the closed periods.
+    alpha.advance(45)
+    last = alpha.checkpoint()
+    alpha.advance(90)
     assert (alpha.checkpoint(), alpha.tasks()) == (last, [])
 
 
@@ -114,7 +114,11 @@ def test_changed_books_are_never_anchored(alpha):
         assert (alpha.checkpoint().books, alpha.tasks()) == (anchored, ["books"])
         with pytest.raises(RefusedError, match="changed outside ledgerd"):
             alpha.close_day("beta")
+    alpha.stop()
+    alpha.write_books([*earlier, cheaper])
+    assert "changed outside ledgerd" in " ".join(alpha.run("doctor", "--quiet").split())
     alpha.write_books(honest)
+    alpha.restart()
     alpha.advance(12)
     assert (alpha.close_day(), alpha.tasks()) == (amounts_of(CALLS), [])
 

@@ -19,7 +19,7 @@ CHANGES = {
     f"UPDATE book.leg SET recorded_talk_ms = 200000, price = 2 {ONE}": "another recorded duration, duration, price",
     f"UPDATE book.leg SET corrected_talk_ms = 0, price = 0 {ONE}": "is missing",
     f"UPDATE book.leg SET prefix = '49', destination = 'Germany', price = 9 {ONE}": "another destination, price",
-    f"UPDATE book.leg SET prefix = '4499' {ONE}": "another destination",
+    f"UPDATE book.leg SET prefix = '49' {ONE}": "another destination",
     f"UPDATE book.leg SET direction = 'incoming' {ONE}": "another direction",
     f"UPDATE book.leg SET currency = 'USD' {ONE}": "currency",
     f"UPDATE book.leg SET start_ms = start_ms + 86400000 * 5 {ONE}": "is missing",
