@@ -7,11 +7,13 @@ from contextlib import closing
 from hashlib import sha256
 
 import pytest
+from typer.testing import CliRunner
 
 from ledger.codec import decode
 from ledger.state_entries import AnchorEntry
 from ledgerd.carrier_service import own_partners
-from tests.integration.legs.kit import Carrier, amounts_of, make_calls
+from ledgerd.cli.settle import settle
+from tests.integration.legs.kit import DAY, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -141,7 +143,9 @@ def test_books_that_lost_their_end_wait_for_a_confirmation(alpha):
     alpha.command("books", "confirm", "--yes")
     alpha.advance(10)
     assert (alpha.has_anchored_books(), alpha.checkpoint().books.restarts, alpha.tasks()) == (True, 1, [])
-    assert alpha.close_day("gamma") == {"gamma": amounts_of(CALLS)["gamma"]}
+    words, env = ["statement", "send", "gamma", str(DAY)], {"LEDGERD_HOME": str(alpha.carrier.path)}
+    output = CliRunner().invoke(settle.app, words, env=env).output
+    assert f"{amounts_of(CALLS)['gamma']:.2f} EUR" in output
 
 
 def test_an_earlier_chain_closes_periods_until_one_command_anchors_it(tmp_path, monkeypatch):

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.xdist_group("documents")
 
 VERIFY = "tests/ledgerd/cli/verify"
 ELSEWHERE = {
+    ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
     ("docs/audit/audit.md", "Receipts"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
     ("docs/audit/audit.md", "Showing who called whom"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
