@@ -7,11 +7,13 @@ from contextlib import closing
 from hashlib import sha256
 
 import pytest
+from typer.testing import CliRunner
 
 from ledger.codec import decode
 from ledger.state_entries import AnchorEntry
 from ledgerd.carrier_service import own_partners
-from tests.integration.legs.kit import Carrier, amounts_of, make_calls
+from ledgerd.cli.settle import settle
+from tests.integration.legs.kit import DAY, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -73,11 +75,11 @@ def test_changes_are_anchored_within_a_minute_and_an_idle_carrier_writes_nothing
     assert alpha.close_day() == amounts_of(CALLS)
     alpha.advance(10)
     assert alpha.has_anchored_books()
-    # The periods are booked a little later.
-    alpha.advance(70)
-    last = alpha.checkpoint()
     assert alpha.has_anchored_batches()
-    alpha.advance(70)
+    # The start books the closed periods.
+    alpha.advance(45)
+    last = alpha.checkpoint()
+    alpha.advance(90)
     assert (alpha.checkpoint(), alpha.tasks()) == (last, [])
 
 
@@ -114,7 +116,11 @@ def test_changed_books_are_never_anchored(alpha):
         assert (alpha.checkpoint().books, alpha.tasks()) == (anchored, ["books"])
         with pytest.raises(RefusedError, match="changed outside ledgerd"):
             alpha.close_day("beta")
+    alpha.stop()
+    alpha.write_books([*earlier, cheaper])
+    assert "changed outside ledgerd" in " ".join(alpha.run("doctor", "--quiet").split())
     alpha.write_books(honest)
+    alpha.restart()
     alpha.advance(12)
     assert (alpha.close_day(), alpha.tasks()) == (amounts_of(CALLS), [])
 
@@ -137,7 +143,9 @@ def test_books_that_lost_their_end_wait_for_a_confirmation(alpha):
     alpha.command("books", "confirm", "--yes")
     alpha.advance(10)
     assert (alpha.has_anchored_books(), alpha.checkpoint().books.restarts, alpha.tasks()) == (True, 1, [])
-    assert alpha.close_day("gamma") == {"gamma": amounts_of(CALLS)["gamma"]}
+    words, env = ["statement", "send", "gamma", str(DAY)], {"LEDGERD_HOME": str(alpha.carrier.path)}
+    output = CliRunner().invoke(settle.app, words, env=env).output
+    assert f"{amounts_of(CALLS)['gamma']:.2f} EUR" in output
 
 
 def test_an_earlier_chain_closes_periods_until_one_command_anchors_it(tmp_path, monkeypatch):
