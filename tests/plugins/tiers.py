@@ -16,7 +16,7 @@ SIMULATIONS = "tests/simulation/test_schedules.py"
 UPGRADE = "tests/integration/cluster/test_upgrade_and_rollback.py::test_upgrade_and_rollback_under_load_lose_no_record"
 JOURNEYS = (
     # The README's cluster, audited with ledger-verify.
-    "tests/integration/cluster/test_development_network.py::test_a_record_is_final_on_each_of_three_nodes",
+    "tests/integration/cluster/test_development_network.py::test_a_record_is_final_on_each_node_and_another_after_one_has_stopped",
     # ./scripts/demo: four nodes, of which one is killed and restarted.
     "tests/integration/project/test_demo.py::test_demo_completes_and_passes_all_checks",
     # The tutorial: init, invite, join and serve, up to a signed balance.
