@@ -49,6 +49,7 @@ from ledgerd.billing.service.proven_statement import write_proven_statement
 from ledgerd.billing.service.statement_files import render_statement_pdf, write_calls_csv
 from ledgerd.billing.statements.account_views import iter_posted_calls, read_account, review_statement
 from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
+from ledgerd.billing.statements.booked_amounts import with_total
 from ledgerd.billing.statements.issuer_keys import IssuerKeys
 from ledgerd.billing.statements.period_workbook import render_period_workbook
 from ledgerd.billing.sums.billing_totals import CarrierTotals, line_amounts, read_destination_lines
@@ -206,7 +207,7 @@ class PageService:
                 settlement.member_id, read_own_partner(folder), step_names(filter(settlement.allows, Step))
             ),
             "accounts": lambda request: self._read_accounts(request.partner),
-            "review": self._review,
+            "review": lambda request: with_total(self._review(request), settlement.journal_of(request.partner)),
             "statements": lambda request: responses.FoundStatements(find_digests(settlement, request.subject)),
             "balances": lambda request: read_stated_balances(settlement, request.partner),
             "overview": self._read_overview,

@@ -179,6 +179,8 @@ class StatementReview(msgspec.Struct, frozen=True):
     tolerated: list[ToleratedDifference] = []
     is_own_records: bool = False
     """Whether it is based on your records alone. Sending it then closes the period, and its state is ``agreed``."""
+    total: list[Payment] = []
+    """``payments`` with the period's fees and notes in the books, as on the PDF; empty if it has none."""
 
 
 class AccountPeriod(msgspec.Struct, frozen=True):

@@ -206,10 +206,14 @@ class AccountState(ABC):
             hint = "Settle the days before and after the change separately"
             obstacles.append(Obstacle("terms", "the currency changes within this period", hint))
         has_calls = any(days[0] <= group.day <= days[1] for group in self.books.groups)
-        if received is None and len(draft.entries) == len(SIDES) and not has_calls:
+        if received is None and len(draft.entries) == len(SIDES) and not has_calls and not self._has_fees(days):
             obstacles.append(Obstacle("empty", "there are no calls or adjustments in this period"))
         obstacles += self._find_conflicts(days, draft, received)
         return sorted(obstacles, key=lambda obstacle: bool(obstacle.accept))
+
+    def _has_fees(self, days: Days) -> bool:  # noqa: ARG002
+        """Return whether the document for a period has a fee besides its calls."""
+        return False
 
     def _find_uncertain_amounts(self, days: Days, draft: Draft) -> Iterable[Obstacle]:  # noqa: ARG002
         """Return the obstacles for parts of a draft that have no price, or no evidence."""

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.accounts.earlier_costs import find_earlier_costs
 from ledgerd.billing.accounts.lines import make_lines
@@ -79,6 +81,28 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
         due_date=format_day(books.due_day(review.partner, days)),
         accounts={currency: list(_account_rows(movements, currency, days)) for currency in currencies},
     )
+
+
+def with_total(review: StatementReview, journal: OwnJournal | None) -> StatementReview:
+    """Return a statement with its field ``total``. Damaged books are among its obstacles."""
+    with suppress(StoreError):
+        booked = add_booked_amounts(review, journal).review
+        if len(booked.lines) > len(review.lines):
+            return replace(review, total=booked.payments)
+    return review
+
+
+def find_fee_days(books: CarrierBooks, partner: str) -> set[int]:
+    """Return the days on which the fees that we charge a partner count, up to yesterday."""
+    books = replace(books, log=(*books.log, *due_fees(books, now_ms() // DAY_MS)))
+    movements = _movements_until(books, partner, now_ms() // DAY_MS - 1)
+    return {each.effective_day for each in movements if each.type == "fee" and each.contra == "fee_revenue"}
+
+
+def read_books_of(journal: OwnJournal) -> CarrierBooks:
+    """Return the books of the carrier that has an account; empty ones outside a carrier. Raises StoreError."""
+    home = home_of_account(journal.path.parent)
+    return CarrierBooks() if home is None else BooksFile(home).read()
 
 
 def _with_closings(books: CarrierBooks, journal: OwnJournal, review: StatementReview) -> CarrierBooks:

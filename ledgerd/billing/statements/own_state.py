@@ -23,6 +23,7 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.member_client import MemberClient
 from ledgerd.billing.statements.account_doubts import find_assumed_directions, find_missing_lrns
 from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
+from ledgerd.billing.statements.booked_amounts import find_fee_days, read_books_of
 from ledgerd.billing.statements.chain_comparison import compare_with_chain
 from ledgerd.billing.statements.closed_files import store_closed_files
 from ledgerd.billing.statements.final_records import FinalRecords
@@ -79,6 +80,9 @@ class OwnAccountState(AccountState):
     def _find_doubtful_calls(self, days: Days) -> Iterator[OpenItem]:
         span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)
         return find_unshifted(self._journal, self.tables, self.partner, span_ms)
+
+    def _has_fees(self, days: Days) -> bool:
+        return any(days[0] <= day <= days[1] for day in find_fee_days(read_books_of(self._journal), self.partner))
 
     def find_damage(self) -> Iterator[Obstacle]:
         """Yield an obstacle if the journal, the rates or the log of the books are damaged."""

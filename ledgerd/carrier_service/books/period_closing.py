@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from datetime import date
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal, TypeVar, cast
 
 import msgspec
 from aiohttp import web
@@ -19,7 +19,10 @@ from ledgerd.account_pages.page_requests import BalanceRequest, WebPageRequest
 from ledgerd.account_pages.page_service import PageService
 from ledgerd.account_pages.stated_balances import StatedBalance
 from ledgerd.billing.accounts.lines import UNREAD_GAP
-from ledgerd.billing.accounts.views import AccountPeriod, Payment, StatementReview
+from ledgerd.billing.accounts.views import Account, AccountPeriod, Payment, StatementReview
+from ledgerd.billing.statements.booked_amounts import find_fee_days
+from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.bookkeeping.views import MoneyProblem
 from ledgerd.carrier.directory import Chain
@@ -29,7 +32,7 @@ from ledgerd.carrier_service.money_routes import author_of, check_partner
 from ledgerd.carrier_service.reconcile import Scope, reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.routes import Content, Route
-from ledgerd.rating.periods import EPOCH, parse_period_days
+from ledgerd.rating.periods import EPOCH, Cycle, format_day, format_period, parse_period_days, period_of
 from ledgerd.workers.open_items import find_missing_messages
 
 T = TypeVar("T")
@@ -60,6 +63,8 @@ class PeriodOutcome(msgspec.Struct, frozen=True):
     """``ready`` occurs only in a preview. ``sent``: the statement awaits the partner's approval."""
     payments: list[Payment]
     obstacles: list[str]
+    total: list[Payment] = []
+    """``payments`` with the period's fees and notes, as on the PDF; empty if it has none."""
 
 
 class ClosingReport(msgspec.Struct, frozen=True):
@@ -76,7 +81,7 @@ class _ChainCloser:
     def __init__(self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str) -> None:
         self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
 
-    def add_to(self, report: ClosingReport, removed: set[str]) -> None:
+    def add_to(self, report: ClosingReport, removed: set[str], books: CarrierBooks) -> None:
         """Close the periods of each partner that was not removed, the earliest first. Raises LedgerError."""
         overview, last_day = self._pages.read_chain_overview(), self._request.last_day.isoformat()
         report.problems.extend(
@@ -91,7 +96,7 @@ class _ChainCloser:
                     MoneyProblem(self._chain.name_for(account.partner), "the latest calls have not been read yet")
                 )
             is_awaiting_partner = False
-            for period in reversed(account.periods):
+            for period in _with_fee_periods(account, books):
                 if period.last_day <= last_day and period.state not in {"agreed", "superseded"}:
                     outcome = self._close(account.partner, period, is_awaiting_partner=is_awaiting_partner)
                     is_awaiting_partner |= outcome.state == "sent"
@@ -108,6 +113,7 @@ class _ChainCloser:
         )
         try:
             review = self._ask(WebPageRequest("review", partner, parse_period_days(period.period)), StatementReview)
+            blocked = replace(blocked, total=review.total)
             if obstacles := _list_obstacles(review, is_awaiting_partner=is_awaiting_partner):
                 return replace(blocked, obstacles=obstacles)
             if review.state == "draft":
@@ -128,6 +134,25 @@ class _ChainCloser:
             # The preview does not show why a signature is refused, so the report must have the repair.
             raise LedgerError(f"{fault.what}. {fault.hint}" if request.balance and fault.hint else fault.what)
         return msgspec.json.decode(response.document, type=kind)
+
+
+def _with_fee_periods(account: Account, books: CarrierBooks) -> list[AccountPeriod]:
+    """Return the periods of an account, the earliest first, with those that have only a fee."""
+    periods = list(account.periods)
+    # A fee from before the last closing is in that statement's balance.
+    closed_until = max((each.last_day for each in periods if each.state == "agreed"), default="")
+    for day in sorted(find_fee_days(books, account.partner)) if account.is_own_records else ():
+        if closed_until < format_day(day) and not any(
+            each.first_day <= format_day(day) <= each.last_day for each in periods
+        ):
+            first, last = period_of(day, cast("Cycle", account.cycle))
+            taken = [parse_period_days(each.period) for each in periods]
+            first = max([first, *(other_last + 1 for _, other_last in taken if other_last < day)])
+            last = min([last, *(other_first - 1 for other_first, _ in taken if other_first > day)])
+            periods.append(
+                AccountPeriod(format_period((first, last)), format_day(first), format_day(last), "due", "", [])
+            )
+    return sorted(periods, key=lambda each: each.first_day)
 
 
 def _list_obstacles(review: StatementReview, *, is_awaiting_partner: bool) -> list[str]:
@@ -175,7 +200,8 @@ async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str)
             continue
         removed = runner.listings.keys() - runner.partners
         try:
-            await asyncio.to_thread(_ChainCloser(runner.chain, pages, asked, actor).add_to, report, removed)
+            books = await asyncio.to_thread(BooksFile(service.carrier.path).read)
+            await asyncio.to_thread(_ChainCloser(runner.chain, pages, asked, actor).add_to, report, removed, books)
         except LedgerError as error:
             report.problems.append(MoneyProblem(name, error.what))
         blocked_partners = {period.partner for period in report.periods if period.obstacles}

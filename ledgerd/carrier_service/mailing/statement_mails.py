@@ -17,10 +17,10 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, LedgerError
 from ledgerd.account_pages.page_requests import WebPageRequest
 from ledgerd.account_pages.page_service import PageService
-from ledgerd.billing.accounts.views import AccountPeriod, Payment
+from ledgerd.billing.accounts.views import AccountPeriod, Payment, StatementReview
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.contacts import Contact, read_by_name, read_contacts, write_by_name
 from ledgerd.carrier.directory import Carrier
@@ -55,6 +55,7 @@ class StatementMail(msgspec.Struct, frozen=True, kw_only=True):
     period: str
     last_day: str
     payments: list[Payment]
+    """For a closed period, with its fees and notes."""
     state: Literal["open", "no_address", "ready", "waiting", "refused", "sent"]
     """``open``: the period is not closed. ``waiting``: the mail server has not accepted the message yet."""
     recipients: tuple[str, ...]
@@ -110,6 +111,7 @@ class _Mailer:
         )
         if period.state != "agreed":
             return mail
+        mail = replace(mail, payments=self._read_total(partner, period))
         if (posted := self._posted.get(key := _key_of(period))) is None:
             return replace(mail, state="ready" if recipients else "no_address")
         if refusal := self._outbox.refusal_of(key):
@@ -136,6 +138,12 @@ class _Mailer:
         write_by_name(self._carrier.statement_mails, self._posted)
         record_activity(self._carrier, "books", f"Sent the statement for {period.period} by e-mail", mail.partner)
         return self._describe(mail.partner, period)
+
+    def _read_total(self, partner: str, period: AccountPeriod) -> list[Payment]:
+        response = self._pages.answer(WebPageRequest("review", partner, parse_period_days(period.period)))
+        if response.fault is not None:
+            raise LedgerError(response.fault.what, where=f"{partner}, {period.period}")
+        return msgspec.json.decode(response.document, type=StatementReview).total or period.payments
 
     def _contact(self, name: str) -> Contact:
         return self._contacts.get(name, Contact())

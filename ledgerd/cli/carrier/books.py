@@ -359,7 +359,8 @@ def close(
         print_json(report)
     else:
         for row in report["periods"]:
-            payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in row["payments"]]
+            due = row.get("total") or row["payments"]
+            payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in due]
             details = "; ".join(row["obstacles"] or payments)
             print_line(escape_unprintable(f"{row['partner']} {row['period']} {row['state']}: {details}"))
         if not report["periods"]:

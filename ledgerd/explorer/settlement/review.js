@@ -79,7 +79,8 @@ function owedTo(member, payments, currency) {
   return !payment ? "0.00" : payment.pays === member ? negated(payment.amount) : payment.amount;
 }
 
-function amountsPanel({ partner, state, payments, our_payments: ours }, own) {
+function amountsPanel({ partner, state, total, payments: ofCalls, our_payments: ours }, own) {
+  const payments = total.length ? total : ofCalls;
   const currencies = [...new Set([...payments, ...ours].map((payment) => payment.currency))];
   const figure = (title, amount, currency, note, kind) => h("div", { class: kind }, h("h2", null, title),
     h("p", { class: "value" }, headlineAmount(amount.replace("-", ""), currency), h("span", { class: "unit" }, ` ${currency}`)), h("p", { class: "note" }, note));
@@ -89,7 +90,8 @@ function amountsPanel({ partner, state, payments, our_payments: ours }, own) {
     const [stated, expected] = [payments, ours].map((side) => owedTo(own, side, currency));
     const gain = sumAmounts([stated, negated(expected)]);
     return h("section", { class: `panel bill ${isCompared ? "" : "single"}`, "aria-label": `Amount to pay in ${currency}` },
-      figure(state === "received" ? `${partner}'s statement` : "Amount to pay", stated, currency, payer(stated)),
+      figure(state === "received" ? `${partner}'s statement` : "Amount to pay", stated, currency,
+        [payer(stated), total.length ? [". This includes the period's ", h("a", { href: serviceUrl() + viewUrl("account", { partner }) }, "fees and notes"), `. For the calls alone, ${paymentsText(ofCalls, own)}.`] : null]),
       isCompared ? [figure("According to your records", expected, currency, payer(expected)),
         figure("Difference", gain, currency, isZero(gain) ? "The amounts agree" : gain.startsWith("-") ? `In ${partner}'s favour` : "In your favour", isZero(gain) ? "alike" : "apart")] : null);
   });
@@ -190,7 +192,7 @@ function approvalForm(review, own, onSigned) {
         h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency, obstacle.kind)), h("span", { class: "second" }, explanation(obstacle), remedy(obstacle, partner))))
       : h("p", { class: "banner warn" }, explanation(obstacle)))),
     h("p", null, effect, " Later changes will appear as adjustments on the next statement."),
-    h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(review.payments, own)}`),
+    h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(review.total.length ? review.total : review.payments, own)}`),
       isOurs ? null : h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Send your own statement instead")));
 }
 

@@ -11,6 +11,7 @@ import pytest
 from python_calamine import CalamineWorkbook
 
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
+from tests.integration.service.test_own_records import check
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.statements.kit import get
 from tests.ledgerd.billing.statements.test_balance_pdf import text_of
@@ -86,6 +87,8 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     alpha.request("POST", f"/v1/books/entries/{mistake['id']}/reversal", {"reason": "internal remark"})
     total = first["beta"] + 150 - 5
     assert f"Total {total}" in alpha.pdf("beta", DAY)
+    preview = alpha.request("POST", "/v1/books/closing", {"last_day": str(DAY), "partner": "beta", "is_preview": True})
+    assert [Decimal(each["amount"]) for period in preview["periods"] for each in period["total"]] == [total]
     alpha.close(DAY)
 
     # Before the service has copied the period to its books, and afterwards.
@@ -124,3 +127,23 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     assert alpha.balance("beta") == balance
     assert f"Total {amounts_of(next_calls, cheaper)['gamma']:.2f}" in alpha.pdf("gamma", NEXT_DAY)
     assert alpha.balance("gamma") == -amounts_of(calls, cheaper)["gamma"]
+
+
+def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
+    alpha.wait_until_idle()
+    alpha.enter("fee", "beta", 150, "Trunk rental", creditor="us")
+    alpha.enter("fee", "gamma", 20, "Their rental", creditor="partner")
+    alpha.close(NEXT_DAY)
+    accounts = [
+        alpha.request("GET", f"/chains/{name}-own/v1/settlement/accounts")["accounts"] for name in ("beta", "gamma")
+    ]
+    closed = [[(row["period"], row["state"]) for row in account["periods"]] for (account,) in accounts]
+    assert closed == [[(str(DAY), "agreed")], []]
+    assert {"Interconnect statement beta-0001", "Total 150.00"} <= set(alpha.pdf("beta", DAY))
+    alpha.command("partner", "statement", "beta", DAY, file := tmp_path / "statement.zip")
+    assert check(file).exit_code == 0
+    alpha.deliver(late := make_calls(3), "live")
+    alpha.request(
+        "POST", "/chains/beta-own/v1/settlement/balances", {"partner": "beta", "period": str(NEXT_DAY), "step": "send"}
+    )
+    assert alpha.balance("beta") == 150 + amounts_of(late)["beta"]
