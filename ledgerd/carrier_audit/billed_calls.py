@@ -12,8 +12,8 @@ from io import BytesIO
 from itertools import chain, groupby
 from typing import Final, NamedTuple
 
-from ledgerd.carrier_audit.prices import rated_digits
-from ledgerd.carrier_audit.rates import Schedule, Tariff, open_schedule
+from ledgerd.carrier_audit.pricing.prices import rated_digits
+from ledgerd.carrier_audit.pricing.rates import Schedule, Tariff, open_schedule
 from ledgerd.carrier_audit.record_rows import INCOMING, OUTGOING
 from ledgerd.carrier_audit.statement_files import StoredStatement
 from ledgerd.carrier_audit.units import format_amount

@@ -26,7 +26,7 @@ from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.books import Books
 from ledgerd.carrier_audit.chains import FinalTransaction
 from ledgerd.carrier_audit.findings import Findings
-from ledgerd.carrier_audit.rates import Schedule
+from ledgerd.carrier_audit.pricing.rates import Schedule
 from ledgerd.carrier_audit.sources import CarrierFiles
 from ledgerd.carrier_audit.steps import Array
 from ledgerd.carrier_audit.units import format_time
@@ -114,8 +114,8 @@ class Checkpoints:
 
     def describe(self) -> Anchoring | None:
         """Return None if there are no checkpoints."""
-        times = map(format_time, (self._first_ms, self._last_ms))
-        return Anchoring(len(self.digests), *times, is_adopted=self._is_adopted) if self.digests else None
+        first, last = format_time(self._first_ms), format_time(self._last_ms)
+        return Anchoring(len(self.digests), first, last, is_adopted=self._is_adopted) if self.digests else None
 
 
 def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, findings: Findings) -> None:
@@ -202,7 +202,7 @@ def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_m
             findings.skip("Checkpoints of manifests that were lost with the router's vault", len(ranges) - len(kept))
             ranges = kept
         ranges.append(anchored)
-    lowest = db.execute("SELECT min(number) FROM manifest").fetchone()[0] if db else None
+    lowest = db.execute("SELECT min(number) FROM manifest").fetchone()[0] if db else 0
     is_stored = "SELECT 1 FROM manifest WHERE number = ? AND time_ms = ?"
     while ranges and not (db and db.execute(is_stored, [ranges[-1].range.last, ranges[-1].range.time_ms]).fetchone()):
         findings.skip("The latest checkpoints of manifests, which the copy of the router's vault predates", 1)

@@ -230,7 +230,7 @@ class Evidence:
                     raise LedgerError(what, expected=block.head_id, actual=block_id)
                 if history.files.own_chain and names[block.chain_id] == history.files.own_chain.name:
                     history.verify_anchored(history.checkpoints.count_until(block.height))
-                yield f"chain {names[block.chain_id]} and the books, rates and statements that it anchors, up to {format_time(time_ms)} UTC"
+                yield f"chain {names[block.chain_id]} and what it anchors, up to {format_time(time_ms)} UTC"
         if report.books is not None and (lines := report.books.lines):
             history.verify_books(lines, report.books.sha256)
             yield f"the first {lines:,} lines of {BOOKS_LOG_FILE}, with the steps that they name"

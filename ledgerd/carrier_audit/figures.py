@@ -12,7 +12,7 @@ import msgspec
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.books import Books
-from ledgerd.carrier_audit.rates import Upload
+from ledgerd.carrier_audit.pricing.rates import Upload
 from ledgerd.carrier_audit.scope import within_sql
 from ledgerd.carrier_audit.steps import Correction, CorrectionKind, Step, TimeShift
 from ledgerd.carrier_audit.units import Days, date_of, format_amount, format_days, format_time, overlaps

@@ -15,7 +15,7 @@ import msgspec
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_audit.accounts import NOW, Account
-from ledgerd.carrier_audit.destinations import KeptNumber, read_kept_numbers
+from ledgerd.carrier_audit.pricing.destinations import KeptNumber, read_kept_numbers
 from ledgerd.carrier_audit.record_rows import ABSENT, ERASED, FORGED, INCOMING, OUTGOING, PROVEN
 from ledgerd.carrier_audit.records import DUPLICATE_MS
 from ledgerd.carrier_audit.scope import SHIFT_DAYS, Scope, within_sql

@@ -21,12 +21,12 @@ from ledgerd.carrier_audit.chains import ChainSummary, FinalTransaction
 from ledgerd.carrier_audit.checkpoints import check_named_data
 from ledgerd.carrier_audit.context import AuditContext
 from ledgerd.carrier_audit.corrections import load_changes
-from ledgerd.carrier_audit.destinations import VaultReader
 from ledgerd.carrier_audit.figures import list_account_changes, sum_accounts, sum_records
 from ledgerd.carrier_audit.legs import LEG_PLACES, AccountState, check_legs
 from ledgerd.carrier_audit.period_totals import check_period_totals
-from ledgerd.carrier_audit.prices import check_prices
-from ledgerd.carrier_audit.rates import Upload, open_schedule, verify_schedule
+from ledgerd.carrier_audit.pricing.destinations import VaultReader
+from ledgerd.carrier_audit.pricing.prices import check_prices
+from ledgerd.carrier_audit.pricing.rates import Upload, open_schedule, verify_schedule
 from ledgerd.carrier_audit.record_rows import RecordRow
 from ledgerd.carrier_audit.records import DUPLICATE_MS, RecordLoader, read_moved_records
 from ledgerd.carrier_audit.references import References

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.carrier_audit.rates import Upload
+from ledgerd.carrier_audit.pricing.rates import Upload
 from ledgerd.carrier_audit.scope import SHIFT_DAYS
 from ledgerd.carrier_audit.statement_files import StoredStatement
 from ledgerd.carrier_audit.steps import Cause

@@ -18,7 +18,7 @@ from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.chains import LINKED_VERSIONS, STREAM_VERSION, ChainRecord, FinalTransaction
-from ledgerd.carrier_audit.destinations import VaultReader
+from ledgerd.carrier_audit.pricing.destinations import VaultReader
 from ledgerd.carrier_audit.record_rows import RecordRow
 from ledgerd.carrier_audit.references import References
 from ledgerd.carrier_audit.steps import CorrectionKind

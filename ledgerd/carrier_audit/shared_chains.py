@@ -17,12 +17,12 @@ import msgspec
 
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier_audit.agreed_rates import AgreedTerms, read_agreements
 from ledgerd.carrier_audit.chains import LINKED_VERSIONS, FinalTransaction
 from ledgerd.carrier_audit.context import AuditContext
 from ledgerd.carrier_audit.corrections import CORRECTION_DAYS_MAX, TALK_MS_MAX
 from ledgerd.carrier_audit.figures import Change, describe_correction, describe_shift, sum_accounts, sum_records
 from ledgerd.carrier_audit.letters import Mail
+from ledgerd.carrier_audit.pricing.agreed_rates import AgreedTerms, read_agreements
 from ledgerd.carrier_audit.record_rows import INCOMING, RecordRow
 from ledgerd.carrier_audit.records import describe_record
 from ledgerd.carrier_audit.references import References

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from ledgerd.carrier_audit.conditions import _states_by_area
-from ledgerd.carrier_audit.rates import Schedule
+from ledgerd.carrier_audit.pricing.rates import Schedule
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import PriceListConditions, states_by_area_code
 from ledgerd.rating.decks.rate_table import RateTerms

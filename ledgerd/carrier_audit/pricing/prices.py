@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.chains import ShowProgress
-from ledgerd.carrier_audit.rates import NO_RATE, Tariff, open_schedule
+from ledgerd.carrier_audit.pricing.rates import NO_RATE, Tariff, open_schedule
 from ledgerd.carrier_audit.record_rows import INCOMING, OUTGOING
 from ledgerd.carrier_audit.units import format_amount
 from ledgerd.carrier_audit.workspace import FETCHED_ROWS, Workspace

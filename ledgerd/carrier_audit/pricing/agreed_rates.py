@@ -15,7 +15,7 @@ from ledger.state.agreements import Offer
 from ledgerd.carrier_audit.accounts import midnight_ms
 from ledgerd.carrier_audit.conditions import Conditions, lists_of_callers, met_conditions
 from ledgerd.carrier_audit.letters import Mail
-from ledgerd.carrier_audit.rates import Rate, Rounding
+from ledgerd.carrier_audit.pricing.rates import Rate, Rounding
 from ledgerd.carrier_audit.units import date_of
 
 _BILLING_TAG, _PRODUCTS_TAG = 2, 11

@@ -1,0 +1,1 @@
+"""Works out the destinations, rates and prices of calls, independently of the service's rating."""
