@@ -171,7 +171,7 @@ def test_evidence_is_confirmed_and_reveals_a_history_that_was_put_back(alpha, tm
         alpha.folder / "export", "--evidence", reports[0], "--evidence", statement, "--json", reports[1]
     )
     assert status == 0, output
-    assert "Verified against the holder of the keys\n  chain alpha-own and the books" in output
+    assert "Verified against the holder of the keys\n  chain alpha-own and what it anchors" in output
     assert "the statements for beta up to number 3" in output
     status, output = audit(earlier, "--evidence", reports[1], "--evidence", statement)
     assert status == 1
