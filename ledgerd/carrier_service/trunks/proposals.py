@@ -24,6 +24,7 @@ from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration, TrunkRule
 from ledgerd.cdr.trunks.detection import DialPlan, detect_plans
 from ledgerd.cdr.trunks.number_formats import VALID, dial_string, fit_of, region_of
+from ledgerd.cdr.trunks.trunk_fields import without_numbers
 from ledgerd.runtime.clock import now_ms
 
 SOURCES_MAX: Final = 30
@@ -49,14 +50,17 @@ def propose_trunks(router: Router, describer: CallDescriber) -> TrunkProposals:
                 doubts.setdefault((trunk.rule.name, side), (trunk.rule, tried))
             if source := next((each for each in trunks_of_call(tried.call) if each.direction == side), None):
                 by_source[source].append(tried)
-    busiest = sorted(by_source.items(), key=lambda item: -len(item[1]))[:SOURCES_MAX]
+    listed = without_numbers(by_source, may_see_numbers=describer.may_see_numbers)
+    busiest = sorted(listed, key=lambda source: -len(by_source[source]))[:SOURCES_MAX]
     questions: dict[str, FormatQuestion] = {}
     for (_, side), (rule, tried) in doubts.items():
         name, trunk_to_answer = _trunk_for_answer(table, rule, side, questions)
         questions[name] = FormatQuestion(name=name, trunk=trunk_to_answer, example=describer.describe(tried, side))
     tied = (trunk for tried in calls for trunk in tried.matched.trunks if trunk.rivals)
     return TrunkProposals(
-        proposals=[each for source, own in busiest for each in _propose(source, own, numbers.region, describer)],
+        proposals=[
+            each for source in busiest for each in _propose(source, by_source[source], numbers.region, describer)
+        ],
         questions=list(questions.values()),
         ties=sorted(map(sorted, {frozenset([trunk.rule.name, *trunk.rivals]) for trunk in tied})),
         one_sided=_count_one_sided(router, calls),

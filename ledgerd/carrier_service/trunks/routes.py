@@ -33,6 +33,7 @@ from ledgerd.carrier_service.trunks.proposals import propose_trunks
 from ledgerd.carrier_service.trunks.samples import CallDescriber
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.cdr.trunks.transfers import Transfer
+from ledgerd.cdr.trunks.trunk_fields import without_numbers
 from ledgerd.http.errors import NotFound
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.schemas.types import MemberName
@@ -72,6 +73,7 @@ async def get_trunks(request: web.Request) -> Trunks:
     seen, counts, waiting = await service.read_router(
         lambda router: (router.seen_trunks(), router.held.counts(), router.held.waiting())
     )
+    seen = without_numbers(seen, may_see_numbers=service.tokens.may_see_numbers(request))
     held = HeldCalls(counts[UNASSIGNED], {partner: each.calls for partner, each in waiting.items()})
     assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}
     policy: OneSidedPolicy = "ask" if service.trunks.holds_one_sided else "own"
