@@ -21,6 +21,7 @@ PHONE: Final = re.compile(
 )
 _PLAIN: Final = re.compile(r"\+?[0-9]*")
 _URI: Final = re.compile(r"=|(?:.*<)?(?:sips?|tel):", re.IGNORECASE)
+_FORMER_MEXICAN_DIGITS: Final = 13
 _ITALY: Final = "39"
 """The only large country whose numbers keep their leading zero after the country code."""
 
@@ -114,6 +115,14 @@ def national_lengths(country: str) -> tuple[int, ...]:
     kinds = (*usual,) or (metadata.general_desc,)
     lengths = {length for kind in kinds if kind for length in kind.possible_length}
     return tuple(sorted(length for length in lengths if length > 0))
+
+
+def in_present_form(digits: str) -> str:
+    """Return an international number as its country's plan has it now.
+
+    Mexico dropped the 1 before mobile numbers in 2019, but switches still send it and decks still list 521.
+    """
+    return "52" + digits[3:] if len(digits) == _FORMER_MEXICAN_DIGITS and digits.startswith("521") else digits
 
 
 def is_phone_number(text: str) -> bool:

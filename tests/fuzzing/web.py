@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import csv
 import json
 import re
+from functools import cache
 from random import Random
 from typing import Final
 from urllib.parse import parse_qsl
@@ -11,7 +13,7 @@ from urllib.parse import parse_qsl
 from ledger.cdr import QualityMethod
 from ledger.codec import encode
 from ledger.commitment import PRIVATE_FIELDS
-from ledger.errors import ConfigError, EncodingError, FieldError
+from ledger.errors import ConfigError, EncodingError, FieldError, InputError
 from ledger.readable_json import parse_json, to_readable
 from ledgerd.api.ingest.record_parsing import _parts_of_json
 from ledgerd.api.records.filters import read_filters
@@ -19,12 +21,16 @@ from ledgerd.api.records.search_pages import PageToken, _read_token, _write_toke
 from ledgerd.client.errors import LedgerdError
 from ledgerd.client.live_events import EventReader
 from ledgerd.client.node_requests import Answer, is_temporary, json_of_success
-from ledgerd.file_checks.verdict.profiles import format_profile, parse_profile
+from ledgerd.file_checks.calls.switch_records import RecordConverter
+from ledgerd.file_checks.verdict.choices import SWITCHES
+from ledgerd.file_checks.verdict.profiles import Profile, format_profile, parse_profile, switch_profile
 from ledgerd.http.errors import ApiError
 from ledgerd.http.form_fields import parse_form
 from ledgerd.http.messages import TokenCheck, check_query
+from tests.fuzzing.files import folder_with
 from tests.fuzzing.target import Target
 from tests.ledger.record_samples import good_record
+from tests.ledgerd.file_checks.exports.switch_kit import WRITERS, model
 from tests.ledgerd.http.http_peer import Peer, post
 
 CHUNKED: Final = b"POST /c HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\nT: x\r\n\r\n"
@@ -122,6 +128,30 @@ def check_profile(data: bytes) -> None:
     assert parse_profile(format_profile(profile).encode(), "profile") == profile
 
 
+def switch_profiles() -> list[bytes]:
+    return [format_profile(Profile(switch_profile(name))).encode() for name in SWITCHES]
+
+
+def switch_records() -> list[bytes]:
+    return [WRITERS[name](model(count=3)).encode() for name in ("oracle", "ribbon", "sansay")]
+
+
+def check_switch_records(data: bytes) -> None:
+    """Convert records with each layout that they fit, and find a row for each line that was not ignored."""
+    for converter in record_converters():
+        if converter.recognises(data.decode("utf-8", "replace").splitlines()):
+            with folder_with("calls", data) as folder:
+                counts = converter.convert("calls", [folder / "calls"], folder / "table", called_column="")
+                with (folder / "table").open(encoding="utf-8", newline="") as table:
+                    assert len(list(csv.reader(table))) == 1 + counts.calls + counts.unfit
+
+
+@cache
+def record_converters() -> list[RecordConverter]:
+    layouts = (switch_profile(name).layout for name in SWITCHES)
+    return [RecordConverter(layout) for layout in layouts if layout is not None and layout.records]
+
+
 TARGETS: Final = (
     Target("http-server", lambda: [GET, CHUNKED, post(b"x=1") + post(b""), post(b"x", "/forbidden")], check_server),
     Target("http-form", lambda: [b"caller=%2b44&call_id=1%40a+b&id=", b"caller=\xc3\xa9"], check_form),
@@ -132,5 +162,6 @@ TARGETS: Final = (
     Target("json-record", records, check_record, (EncodingError,)),
     Target("client-answer", lambda: [json.dumps(PROBLEM).encode(), b'{"final":{"height":1}}'], check_answer),
     Target("client-events", lambda: [EVENTS], check_events),
-    Target("supplier-profile", lambda: [PROFILE], check_profile, (ConfigError,)),
+    Target("supplier-profile", lambda: [PROFILE, *switch_profiles()], check_profile, (ConfigError,)),
+    Target("switch-records", switch_records, check_switch_records, (InputError,)),
 )

@@ -99,8 +99,20 @@ class NumberReader:
     def read_called(self, sides: CallSides, matched: MatchedTrunks, caller: str = "") -> dict[str, CalledNumber]:
         """Return the called number at INCOMING and at OUTGOING."""
         inward, outward = _rule_at(matched, INCOMING), _rule_at(matched, OUTGOING)
-        if (row := sides.as_written()) is not sides and _overrides_profile(row.callee, sides.callee, inward, outward):
-            sides = row
+        if (row := sides.as_written()) is sides:
+            return self._read_sides(sides, inward, outward, caller)
+        if _overrides_profile(row.callee, sides.callee, inward, outward):
+            return self._read_sides(row, inward, outward, caller)
+        # The row has the customer's number, if the call has a customer.
+        declared_format = inward.number_format if inward.partner else outward.number_format
+        if declared_format and sides.has_guessed_prefix:
+            written = self._read_sides(row, inward, outward, caller)
+            return {side: _unless_impossible(called) for side, called in written.items()}
+        return self._read_sides(sides, inward, outward, caller)
+
+    def _read_sides(
+        self, sides: CallSides, inward: TrunkRule, outward: TrunkRule, caller: str
+    ) -> dict[str, CalledNumber]:
         received = _as_declared(sides.called(INCOMING), inward)
         sent = _as_declared(sides.called(OUTGOING, seeks_prefix=bool(outward.tech_prefix)), outward)
         if received.number == sent.number and 0 < len(sent.number) <= PREFIXED_DIGITS_MIN + SURPLUS_DIGITS:
@@ -278,6 +290,11 @@ def _unless_prefixed(called: CalledNumber, other: CalledNumber, rule: TrunkRule)
     else:
         is_prefixed = len(digits) >= PREFIXED_DIGITS_MIN + SURPLUS_DIGITS and _has_surplus_digits(digits)
     return replace(called, number="") if is_prefixed else called
+
+
+def _unless_impossible(called: CalledNumber) -> CalledNumber:
+    """Put a number in doubt if its trunk declares no tech prefix, but only a guessed one makes it a number."""
+    return replace(called, number="") if called.number and fit_of(called.number[1:]) == IMPOSSIBLE else called
 
 
 def _has_surplus_digits(digits: str) -> bool:

@@ -15,6 +15,7 @@ from ledgerd.cdr.joining import call_documents
 from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction, may_be_outgoing_leg
+from ledgerd.cdr.platforms.mapping.export_rows import DETAILS_FIELD
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.dial_targets import number_sent_by_dial
 from ledgerd.cdr.trunks.number_formats import dial_string
@@ -80,6 +81,11 @@ class CallSides(msgspec.Struct, gc=False):
         fields = self.parse()
         written = dial_string(_field_in(fields, (_AS_WRITTEN,)) or "") if _AS_WRITTEN in fields else ""
         return replace(self, callee=written, is_recorded=False, _signalled=None) if written else self
+
+    @property
+    def has_guessed_prefix(self) -> bool:
+        """Whether the reader of an export has removed a tech prefix from ``callee`` that the user did not name."""
+        return self.field((DETAILS_FIELD, "has_guessed_prefix")) is not None
 
     def parse(self) -> Mapping[str, object]:
         """Return the fields of the CDR, and keep them for all further questions."""

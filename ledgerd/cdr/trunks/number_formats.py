@@ -23,6 +23,7 @@ from ledgerd.cdr.numbers import (
     keep_compiled_plans,
 )
 from ledgerd.cdr.trunks.ranges_in_use import is_in_use
+from ledgerd.tables.phone_numbers import in_present_form
 
 INTERNATIONAL: Final = "international"
 EXIT_CODES: Final = ("00", "011")
@@ -113,6 +114,7 @@ def _block_of(digits: str) -> str:
 def _fit_of_block(digits: str) -> int:
     if not (code := country_code_of(digits)):
         return IMPOSSIBLE
+    digits = in_present_form(digits)
     national = digits.removeprefix(code)
     # Several leading zeros count as one.
     if is_in_use(int(code), "0" * national.startswith("0") + str(int(national))):

@@ -16,6 +16,12 @@ class ExportOptions:
 
     HELP_SECTION: ClassVar[str] = "Call exports"
 
+    switch: Annotated[
+        str,
+        typer.Option(
+            help="Switch that wrote the file: mvts, oracle, ribbon, sansay, vos3000, yeti or none. [default: detected]"
+        ),
+    ] = ""
     columns: Annotated[
         list[str] | None,
         typer.Option(metavar="FIELD=COLUMN", help="Specify a column that is not detected automatically."),

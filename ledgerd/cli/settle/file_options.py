@@ -110,6 +110,12 @@ class FileOptions(DeckOptions):
             show_default=False,
         ),
     ] = None
+    switch: Annotated[
+        str,
+        typer.Option(
+            help="Switch that wrote our file: mvts, oracle, ribbon, sansay, vos3000, yeti or none. [default: detected]"
+        ),
+    ] = ""
     columns: Annotated[list[str] | None, column_names_option("both call files")] = None
     ours_columns: Annotated[list[str] | None, column_names_option("our file")] = None
     theirs_columns: Annotated[list[str] | None, column_names_option("their file")] = None

@@ -117,9 +117,13 @@ CALL_COLUMNS: Final = ColumnVocabulary(
             disconnectcause hangupcause terminationcause cause causecode q850cause endreason answered success
         direction: direction calldirection richtung sens direccion direzione richting kierunek направление calltype type
         cause:
-        customer:
-        supplier:
-        outgoing_called:
+        customer: customer_address: supplier: supplier_address:
+        incoming_called: outgoing_called: outgoing_caller: outgoing_call_id:
+        sip_code: q850_cause: post_dial: outgoing_sip_code: outgoing_q850_cause: outgoing_post_dial:
+        mos: r_factor: loss: packets_received: packets_lost: delay: jitter:
+        outgoing_mos: outgoing_r_factor: outgoing_loss: outgoing_packets_received: outgoing_packets_lost:
+        outgoing_delay: outgoing_jitter:
+        supplier_charge: supplier_billed:
         part_number:
         part_flag:
         last_attempt:

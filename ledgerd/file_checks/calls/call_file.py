@@ -18,7 +18,8 @@ from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
 from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
-from ledgerd.file_checks.calls.platform_files import COLUMNS, open_call_table
+from ledgerd.file_checks.calls.platform_files import COLUMNS
+from ledgerd.file_checks.calls.switch_files import open_source
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
 from ledgerd.tables.column_names import column_hint, find_columns
 from ledgerd.tables.file_reading import ColumnReading, FileReading
@@ -41,6 +42,7 @@ FULL_MINUTES_MIN: Final = 5
 CONSECUTIVE_DAYS_MIN: Final = 3
 """So many different dates within a month or two show the order of day and month."""
 BILLING_DAYS_MAX: Final = 62
+ALTERNATIVES_MAX: Final = 5
 LABELS: Final = {
     "start": "start", "answer": "answer", "end": "end", "called": "called number", "lrn": "LRN", "caller": "caller",
     "call_id": "Call-ID", "status": "status", "direction": "direction", "charge": "charge", "billed": "billed duration",
@@ -54,6 +56,8 @@ class CallFile:
     Attributes:
         name: ``ours`` or ``theirs``.
         file: the file's name, for messages.
+        switch: the profile with which it is read, if any.
+        offered_switch: a profile that it fits, but that the user's choices rule out.
         roles: its columns by field.
         talk_sources: possible sources of the calls' durations; the first one is used.
         date_orders: for dates such as 10/12/26, the days in each possible order; the first one is used.
@@ -64,22 +68,16 @@ class CallFile:
     def __init__(self, db: DuckDBPyConnection, name: str, files: Files, folder: Path, choices: Choices) -> None:
         """Open the file and find its columns. Raises ConfigError if it has no calls or lacks a necessary column."""
         self._db, self.name, self.choices, self.own = db, name, choices, choices.for_side(name)
-        self.sheet, self._platform = open_call_table(as_file_list(files), self.own, folder)
+        opened = open_source(as_file_list(files), self.own, choices.where, folder)
+        self.sheet, self._platform, self.switch, self.offered_switch = opened
         self.own = self._platform.choices if self._platform else self.own
         self.file = Path(self.sheet.name).name
-        hint = Text(
-            "To name the columns of each file separately, use ",
-            Setting("ours_columns"),
-            " and ",
-            Setting("theirs_columns"),
-        )
-        named = find_columns(
-            self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name, hint
-        )
         self.sample = Sample(db, self.sheet, f"{name}_head")
+        self.own = self.switch.apply(self.own, self.sample.columns) if self.switch else self.own
+        named = self._find_named_columns()
         if not self.sample.size:
             raise InputError(NO_CALLS, where=self.sheet.name, expected="rows below the header")
-        self.roles = ColumnRoles(self.sample.columns, named, self.own.columns)
+        self.roles = ColumnRoles(self.sample.columns, named, self.own.columns, may_guess=self.switch is None)
         self.columns = self.roles.chosen
         self._check_columns([self.sample.columns[place] for place in named.get("called", ())])
         self.evidence: dict[str, str] = {}
@@ -87,13 +85,33 @@ class CallFile:
         self._numbers: dict[Column, list[str]] = {}
         self.date_orders = self._find_date_orders()
         self.use_date_order(next(iter(self.date_orders), ""))
+        spans = spans_ms(self.roles) if self.switch else []
         self.talk_sources = find_talk_sources(
             self.roles, self.own.duration_unit, is_given="talk" in self.own.columns, is_by_minute=self.is_by_minute
         )
+        if not self.talk_sources and self.switch and {"answer", "end"} <= self.columns.keys():
+            # Some switches leave the duration empty for unanswered calls, and a file may have no others.
+            self.talk_sources = [TalkSource(begun="answer", evidence="the file contains answer and end times")]
         if not self.talk_sources:
             raise self._missing("no duration or end time column found", "talk")
+        if self.switch and (talk := self.talk_sources[0]).column is not None:
+            self.switch.check_durations(self.sheet.name, talk.column.name, spans, talk.durations_ms)
         self.numbering = Numbering(DialPlan())
         self.callers_plan, self.callers_country = DialPlan(), ""
+
+    def _find_named_columns(self) -> dict[str, list[int]]:
+        """Return the columns that the user named, and those whose names suggest a field that no profile decides."""
+        hint = Text(
+            "To name the columns of each file separately, use ",
+            Setting("ours_columns"),
+            " and ",
+            Setting("theirs_columns"),
+        )
+        vocabulary = CALL_COLUMNS._replace(needed=())
+        named = find_columns(self.sheet.names, vocabulary, self.own.columns, self.sheet.name, hint)
+        if self.switch is None:
+            return named
+        return {field: places for field, places in named.items() if field in self.own.columns or field == "talk"}
 
     def _missing(self, what: str, field: str) -> InputError:
         columns = ", ".join(self.sheet.names)[:400]
@@ -139,11 +157,11 @@ class CallFile:
 
     def _find_date_orders(self) -> dict[str, list[date]]:
         column = self._main_time
-        orders = find_date_orders(column.time_cells[:FIRST_CELLS], self.choices.dates)
+        orders = find_date_orders(column.time_cells[:FIRST_CELLS], self.own.dates)
         if orders:
             # The first twelve days of a month do not show whether the month comes first: look at all days.
             dates = self.sample.distinct(f"regexp_extract({column.sql}, '{NUMERIC_DATE}')")
-            orders = find_date_orders((text.strip(" T,") for text in dates), self.choices.dates) or orders
+            orders = find_date_orders((text.strip(" T,") for text in dates), self.own.dates) or orders
         return dict(sorted(orders.items(), key=lambda order: max(order[1]) - min(order[1])))
 
     def use_date_order(self, order: str) -> None:
@@ -173,7 +191,7 @@ class CallFile:
         for field in (field for field in CALL_TIMES if field in self.columns and not self.sample.is_whole):
             column = self.columns[field]
             unread = self.sample.distinct(f"CASE WHEN ({self.time_sql(field)}) IS NULL THEN {column.sql} END", 100)
-            orders = find_date_orders(unread, self.choices.dates)
+            orders = find_date_orders(unread, self.own.dates)
             if len(orders) == 1 and not self.date_orders:
                 (column.date_order,) = orders
             # Dates whose order is in doubt stay unreadable.
@@ -288,7 +306,8 @@ class CallFile:
             yield Guess(COLUMN, reading, alternatives, self.evidence.get("called", ""), confirm)
 
     def _talk_column_guesses(self) -> Iterator[Guess]:
-        column, rivals = self.talk_sources[0].column, list(other_columns(self.talk_sources))
+        is_unnamed = "talk" in self.roles.by_content
+        column, rivals = self.talk_sources[0].column, list(other_columns(self.talk_sources, is_unnamed=is_unnamed))
         if column is None or not rivals:
             return
         evidence = self.evidence.get("talk", "")
@@ -296,9 +315,9 @@ class CallFile:
             evidence = evidence or "the other duration columns are never shorter, so they include ringing or rounding"
         alternatives = tuple(
             Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
-            for source, is_longer in rivals[:3]
+            for source, is_longer in rivals
             if source.column is not None and not is_longer
-        )
+        )[:ALTERNATIVES_MAX]
         reading = f"durations in {self.file} are taken from {column.name}"
         yield Guess(COLUMN, reading, alternatives, evidence, self.column_option("talk", column))
 
@@ -353,9 +372,8 @@ class CallFile:
         talk = source.column.name if source.column else ""
         columns.append(ColumnReading("talk", "duration", talk, source.description, tuple(dict.fromkeys(others))))
         if self._platform is None:
-            return FileReading(
-                self.name, self.file, self.sheet.names, tuple(columns), tuple(self.sheet.describe_parts())
-            )
+            remarks = (*([self.switch.remark] if self.switch else []), *self.sheet.describe_parts())
+            return FileReading(self.name, self.file, self.sheet.names, tuple(columns), remarks)
         own_names = tuple(name for name in self.sheet.names if name not in COLUMNS.values())
         own_columns = tuple(column for column in columns if column.field not in COLUMNS)
         return FileReading(self.name, self.file, own_names, own_columns, (self._platform.remark,))

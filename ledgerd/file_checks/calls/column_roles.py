@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
+from itertools import pairwise
 from statistics import median
 from typing import Final
 
@@ -49,8 +50,14 @@ class ColumnRoles:
         by_content: the fields whose column has no known name.
     """
 
-    def __init__(self, columns: Sequence[Column], named: Mapping[str, list[int]], given: Iterable[str]) -> None:
-        """Assign the columns. named: by field, those whose names suggest it. given: the fields that the user named."""
+    def __init__(
+        self, columns: Sequence[Column], named: Mapping[str, list[int]], given: Iterable[str], *, may_guess: bool = True
+    ) -> None:
+        """Assign the columns.
+
+        named: by field, those whose names suggest it. given: the fields that the user named. may_guess: also assign
+        columns by their contents alone.
+        """
         self._columns, self._given = columns, set(given)
         self._named = {field: [columns[place] for place in places] for field, places in named.items()}
         self._taken = {self._named[field][0] for field in self._given}
@@ -59,9 +66,12 @@ class ColumnRoles:
         self.by_content: set[str] = set()
         self._assign_named_times()
         self._assign_numbers()
-        self._assign_unnamed_times()
-        self._assign_unnamed_numbers()
-        self._assign_labels()
+        if may_guess:
+            self._assign_unnamed_times()
+            self._assign_unnamed_numbers()
+        self._assign_named_labels()
+        if may_guess:
+            self._assign_unnamed_labels()
 
     def named(self, field: str) -> list[Column]:
         """Return the unassigned columns whose names suggest a field."""
@@ -144,8 +154,19 @@ class ColumnRoles:
             )
             if not whole:
                 self._complete_day(fullest)
+                whole = self._days_with_clocks(times)
         if "start" in self.chosen:
             self._assign_later_times(self.chosen["start"], [column for column in whole if column not in self._taken])
+
+    def _days_with_clocks(self, days: Sequence[Column]) -> list[Column]:
+        """Return the times that are written as a date, followed by a column with the time of day."""
+        times = []
+        for day, clock in pairwise(self._columns):
+            is_free = day in days and self._taken.isdisjoint((day, clock)) and bool(clock.filled)
+            if is_free and ":" in clock.filled[0] and not clock.is_time and (time := day.joined_with(clock)).is_time:
+                self._taken.add(clock)
+                times.append(time)
+        return times
 
     def _assign_later_times(self, start: Column, times: Sequence[Column]) -> None:
         """Take the times shortly after the start for the answer, and the next ones for the end."""
@@ -218,7 +239,7 @@ class ColumnRoles:
 
     # -- labels ------------------------------------------------------------------------------------------------------
 
-    def _assign_labels(self) -> None:
+    def _assign_named_labels(self) -> None:
         def is_identifier(column: Column) -> bool:
             return len(column.values) > len(column.filled) / LABELS_MAX
 
@@ -229,6 +250,8 @@ class ColumnRoles:
         self._assign("direction", filter(is_direction, self.named("direction")))
         is_status = partial(has_answer_status, is_named=True, is_given="status" in self._given)
         self._assign("status", filter(is_status, self.named("status")))
+
+    def _assign_unnamed_labels(self) -> None:
         labels = [column for column in self.free() if len(column.values) <= 2 * LABELS_MAX]
         # A few durations such as 200 and 486 look like SIP responses.
         labels = [column for column in labels if not (column in self.named("talk") and column.duration_formats)]

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.deck_choices import NONE
 from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, LAST_DIGITS, DialPlan, national_lengths
+from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, LAST_DIGITS, DialPlan, in_present_form, national_lengths
 
 COUNTRY: Final = "number format"
 TECH_PREFIX: Final = "tech prefix"
@@ -58,6 +58,7 @@ def has_possible_length(beginning: int, length: int) -> bool:
     country = country_of(beginning)
     if not country:
         return False
+    length = len(in_present_form(str(beginning)[:length].ljust(length, "0")))
     metadata = PhoneMetadata.metadata_for_region_or_calling_code(
         int(country), region_code_for_country_code(int(country))
     )
@@ -73,7 +74,7 @@ def _score(number: int) -> int:
     country = country_of(number)
     if not country:
         return IMPOSSIBLE
-    national = str(number)[len(country) :] or "0"
+    national = in_present_form(str(number))[len(country) :] or "0"
     if is_valid_number(PhoneNumber(int(country), int(national), italian_leading_zero=national[0] == "0")):
         return VALID
     return POSSIBLE if has_possible_length(number, len(str(number))) else IMPOSSIBLE
@@ -386,7 +387,7 @@ class NumberEvidence:
             and gain.plan.read(gain.group[0]) != result
         )
         alternatives = [Alternative(f"the prefix is {rival}", {"strip_prefix": (rival,)}) for rival in rivals]
-        if len(best.group) < CERTAIN_NUMBERS:
+        if len(best.group) < CERTAIN_NUMBERS or _may_be_country_code(best.prefix, best.group):
             alternatives.append(Alternative("they have no prefix", {"strip_prefix": (NONE,)}))
         evidence = "" if alternatives else "they fit no numbering plan with the prefix"
         return Guess(TECH_PREFIX, reading, tuple(alternatives[-RIVALS_MAX:]), evidence, strip.options)
@@ -408,6 +409,12 @@ class _Gain(NamedTuple):
     def rank(self) -> tuple[bool, float, int]:
         """Return a key that is largest for the best prefix; of equally good ones, the shortest."""
         return self.is_evident(), round((self.after - self.before) * len(self.group)), -len(self.prefix)
+
+
+def _may_be_country_code(prefix: str, numbers: Sequence[str]) -> bool:
+    """Return whether a prefix may begin numbers with one digit more than their country's plan knows of."""
+    country = country_of(int(prefix[:3])) if prefix[0] != "0" else ""
+    return bool(country) and max(map(len, numbers)) <= len(country) + max(national_lengths(country)) + 1
 
 
 def _countries_after(prefix: str, numbers: Sequence[str]) -> Sequence[str]:

@@ -52,22 +52,32 @@ class SideColumn(NamedTuple):
 
 
 def find_side_columns(file: CallFile) -> dict[str, SideColumn]:
-    """Return the columns for ``customer`` and ``supplier``.
+    """Return the columns for ``customer`` and ``supplier``, and for their addresses if these are named too.
 
     A side that the user has not named is detected only if both sides are then known, because a file with one side
     usually has the calls of one partner.
     """
     columns = columns_by_side(file)
-    return {
+    addresses = {
+        field: SideColumn(file.roles.named(field)[0].name, side.address_field)
+        for role, side in _SIDES.items()
+        if (field := f"{role}_address") in file.own.columns
+    }
+    return addresses | {
         role: SideColumn(column.name, _cdr_field(column, _SIDES[role]))
         for role, column in columns.items()
-        if len(columns) == len(_SIDES) or role in file.own.columns
+        if role in file.own.columns or (len(columns) == len(_SIDES) and f"{role}_address" not in addresses)
     }
 
 
 def columns_by_side(file: CallFile) -> dict[str, Column]:
     """Return the column for ``customer`` and for ``supplier``, as far as the user names or the file shows one."""
-    given = {role: columns[0] for role in _SIDES if role in file.own.columns and (columns := file.roles.named(role))}
+    given = {
+        role: file.roles.named(field)[0]
+        for role in _SIDES
+        for field in (f"{role}_address", role)
+        if field in file.own.columns
+    }
     return {role: column for role, side in _SIDES.items() if (column := _detect(file, side)) is not None} | given
 
 

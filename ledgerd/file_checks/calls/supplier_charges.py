@@ -174,12 +174,11 @@ class SupplierCharges:
 def _find_charge_columns(file: CallFile) -> list[Column]:
     """Return the columns that may have the charge for each call, the most likely first."""
     durations = {source.column for source in file.talk_sources[:1]}
-    named = [column for column in file.roles.named(CHARGE) if column not in durations and _has_amounts(column)]
+    named = [column for column in file.roles.named(CHARGE) if column not in durations]
     if CHARGE in file.own.columns:
-        return named
+        return list(filter(_has_amounts, named))
     talks = file.sample_durations_ms()
-    # A price may be that of the call or of a minute.
-    named = [column for column in named if not _MAY_BE_RATE.search(column.name) or _follows_duration(column, talks)]
+    named = [column for column in named if has_charges(file, column)]
     unnamed = (
         column for column in file.roles.free() if not file.roles.is_suggested(column) and column not in durations
     )
@@ -187,6 +186,13 @@ def _find_charge_columns(file: CallFile) -> list[Column]:
     return named or [
         c for c in decimals if _has_amounts(c) and _follows_duration(c, talks) and not _is_duration(c, talks)
     ]
+
+
+def has_charges(file: CallFile, column: Column) -> bool:
+    """Return whether a column whose name suggests a charge has one. A price may be that of the call or of a minute."""
+    if not _has_amounts(column):
+        return False
+    return not _MAY_BE_RATE.search(column.name) or _follows_duration(column, file.sample_durations_ms())
 
 
 def _amounts(column: Column) -> list[float | None]:

@@ -12,7 +12,7 @@ from typing import Final
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import RINGING_MS_MAX, ColumnRoles
-from ledgerd.tables.duration_columns import DurationFormat, find_unit_in_name
+from ledgerd.tables.duration_columns import UNIT_MS, DurationFormat, find_unit_in_name
 
 TALK_SHARE_MIN: Final = 0.2
 """A column whose sum is a smaller share than this of the largest sum has ringing or hold times."""
@@ -23,6 +23,8 @@ USUAL_MEAN_MS: Final = (2_000, 1_200_000)
 UNITS_IN_USE: Final = ("seconds", "minutes", "milliseconds", "minutes:seconds", "minutes:seconds:00", "hours:minutes")
 """The units that are considered without any evidence for them."""
 DISTINCT_DURATIONS_MIN: Final = 5
+RINGING_SPREAD_MS: Final = 15_000
+"""By how much longer calls may seem to have rung longer than short ones."""
 _MONEY: Final = re.compile(r"cost|price|amount|tarif|preis|rate[ _]?per", re.IGNORECASE)
 _HUNDREDTHS: Final = re.compile(r"[0-9]+[.,][0-9]{1,2}")
 
@@ -211,11 +213,36 @@ def _has_hundredths(source: TalkSource) -> bool:
     return is_believable and bool(source.column and source.column.mostly(_HUNDREDTHS.fullmatch))
 
 
-def other_columns(sources: Sequence[TalkSource]) -> Iterator[tuple[TalkSource, bool]]:
-    """Yield the other columns that could have the talk time, each with whether it is never shorter than the first."""
+def other_columns(sources: Sequence[TalkSource], *, is_unnamed: bool = False) -> Iterator[tuple[TalkSource, bool]]:
+    """Yield the other columns that could have the talk time, each with whether it is the first plus some ringing.
+
+    is_unnamed: no name shows that the first has durations, so it may as well be a delay or a packet count.
+    """
     first = sources[0]
     for source in sources[1:]:
-        if source.is_usual and source.column is not first.column and source.mean_ms >= TALK_SHARE_MIN * first.mean_ms:
-            pairs = zip(source.durations_ms, first.durations_ms, strict=True)
-            shorter = sum((other or 0) < (talk or 0) - 1000 for other, talk in pairs)
-            yield source, shorter <= len(first.durations_ms) // 50
+        if not source.is_usual or source.column is first.column:
+            continue
+        # Unless the unit is known, shorter values may be longer times in another unit.
+        may_be_longer = is_unnamed and not source.has_known_unit and _is_larger_as_written(source, first)
+        if source.mean_ms >= TALK_SHARE_MIN * first.mean_ms or may_be_longer:
+            pairs = [
+                (talk or 0, other or 0) for talk, other in zip(first.durations_ms, source.durations_ms, strict=True)
+            ]
+            is_longer = sum(other < talk - 1000 for talk, other in pairs) <= len(pairs) // 50
+            yield source, is_longer and (not is_unnamed or _adds_only_ringing(pairs))
+
+
+def _is_larger_as_written(source: TalkSource, first: TalkSource) -> bool:
+    units = [UNIT_MS.get(each.unit_option, 0) for each in (source, first)]
+    return all(units) and source.mean_ms / units[0] > first.mean_ms / units[1]
+
+
+def _adds_only_ringing(pairs: Sequence[tuple[int, int]]) -> bool:
+    """Return whether the second durations exceed the first by no more than ringing, however long the calls are."""
+    excesses = [other - talk for talk, other in sorted(pairs, key=lambda pair: pair[1]) if talk]
+    if sum(excess <= RINGING_MS_MAX for excess in excesses) < FITTING_SHARE * len(excesses):
+        return False
+    third = len(excesses) // 3
+    if third < DISTINCT_DURATIONS_MIN:
+        return True
+    return median(excesses[-third:]) <= 2 * median(excesses[:third]) + RINGING_SPREAD_MS

@@ -17,6 +17,15 @@ from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import have_same_numbers
 from ledgerd.file_checks.calls.talk_sources import spans_ms
+from ledgerd.file_checks.exports.quality_columns import (
+    QUALITY_FIELDS,
+    Parser,
+    has_mos_scale,
+    parse_loss,
+    parse_mos,
+    parse_scaled,
+    positive_numbers,
+)
 from ledgerd.tables.cell_values import clean_cell
 from ledgerd.tables.column_names import split_column_name
 from ledgerd.tables.duration_columns import UNIT_MS, find_unit_in_name, is_no_value
@@ -25,7 +34,6 @@ POST_DIAL_MS_MAX: Final = 300_000
 POST_DIAL_S_USUAL_MAX: Final = 30
 POST_DIAL_MS_USUAL: Final = (1_000, 30_000)
 """Without a unit, these values would be implausible in seconds, hundredths of a second and microseconds."""
-MOS_MILLI: Final = (1_000, 5_000)
 Q850_CAUSE_MAX: Final = 127
 CELLS_REMEMBERED: Final = 4096
 
@@ -45,9 +53,10 @@ _RESULT: Final = re.compile(r"sip|response|status|code|cause|reason|result|dispo
 _Q850: Final = re.compile(r"q ?\.?(?:850|931)|is(?:dn|up)|cause")
 _POST_DIAL: Final = re.compile(r"\bpdd|post ?dial")
 _MOS: Final = re.compile(r"\bmos(?:cq|lq)?\b")
+_LOSS: Final = re.compile(r"\bloss\b")
+_PERCENT: Final = re.compile(r"%|percent|pct", re.IGNORECASE)
 _NOT_THE_MEAN: Final = re.compile(r"\b(?:min|max|worst|best|minimum|maximum)\b")
 _CAUSE_NUMBER: Final = re.compile(r"([0-9]{1,3})(?:\.0|[ :-]+\D*)?|\D*[(\[]([0-9]{1,3})[)\]]")
-_DECIMAL: Final = re.compile(r"[0-9]{1,12}(?:[.,][0-9]{1,20})?")
 
 
 class _Reader(NamedTuple):
@@ -68,25 +77,29 @@ class DetailColumns:
     """The columns for the fields of ``RowDetails``.
 
     Attributes:
+        columns: by the field of a profile, such as ``post_dial``.
         notes: on the columns that are left out.
     """
 
     def __init__(self, file: CallFile) -> None:
-        """Find the columns by their names and contents."""
+        """Take the columns that are declared, and find the others by their names and contents."""
         self._file, self._readers, self.notes = file, list[_Reader](), list[str]()
-        self._names = {column: split_column_name(column.name) for column in file.sample.columns}
+        self.columns: dict[str, Column] = {}
+        self._declared = {field: file.roles.named(field)[0] for field in file.own.columns}
+        # A switch's profile declares all that can be read.
+        undeclared = [] if file.switch else [c for c in file.sample.columns if not self._is_declared_detail(c)]
+        self._names = {column: split_column_name(column.name) for column in undeclared}
         statuses = [column for column in self._named(_RESULT) if _has_sip_codes(column)]
         if (status := file.columns.get("status")) is not None and _has_sip_codes(status):
             statuses.insert(0, status)
-        self._add_both_sides("sip_code", statuses, lambda _: _parse_sip_code)
+        self._add_both_sides("sip_code", "sip_code", statuses, lambda _: _parse_sip_code)
         causes = [
             c for c in self._named(_Q850) if c not in statuses and c.mostly(lambda x: _parse_cause(x) is not None)
         ]
-        self._add_both_sides("q850_cause", causes, lambda _: _parse_cause)
-        self._add_both_sides("post_dial_ms", self._named(_POST_DIAL), self._post_dial_parser)
-        scores = [column for column in self._named(_MOS) if not _NOT_THE_MEAN.search(self._names[column])]
-        self._add_both_sides("mos_milli", scores, self._mos_parser)
-        self._add("lrn", file.columns.get("lrn"), _parse_text)
+        self._add_both_sides("q850_cause", "q850_cause", causes, lambda _: _parse_cause)
+        self._add_both_sides("post_dial", "post_dial_ms", self._named(_POST_DIAL), self._post_dial_parser)
+        self._add_quality()
+        self._add("lrn", "lrn", file.columns.get("lrn"), _parse_text)
         self._add_outgoing_side()
         self._add_stated_duration()
 
@@ -98,21 +111,45 @@ class DetailColumns:
             if (cell := cells[place]) and (value := parse(cell.strip())) is not None
         }
 
+    def _is_declared_detail(self, column: Column) -> bool:
+        return any(column is own for field, own in self._declared.items() if field not in {"status", "cause"})
+
     def _named(self, words: re.Pattern[str]) -> list[Column]:
         return [column for column, name in self._names.items() if words.search(name)]
 
-    def _add(self, field: str, column: Column | None, parse: Callable[[str], Any] | None) -> None:
+    def _add(self, field: str, detail: str, column: Column | None, parse: Callable[[str], Any] | None) -> None:
+        """field: as in a profile. detail: as in ``RowDetails``."""
         if column is not None and parse is not None:
-            place = self._file.sample.columns.index(column)
-            self._readers.append(_Reader(field, place, lru_cache(CELLS_REMEMBERED)(parse)))
+            place, self.columns[field] = self._file.sample.columns.index(column), column
+            self._readers.append(_Reader(detail, place, lru_cache(CELLS_REMEMBERED)(parse)))
 
     def _add_both_sides(
-        self, field: str, columns: Sequence[Column], parser_for: Callable[[Column], Callable[[str], Any] | None]
+        self, field: str, detail: str, columns: Sequence[Column], parser_for: Callable[[Column], Parser | None]
     ) -> None:
-        own = next((column for column in columns if _side_of(column) is not _OUTGOING), None)
-        outgoing = next((column for column in columns if _side_of(column) is _OUTGOING), None)
-        for name, column in zip((field, f"outgoing_{field}"), filter(None, (own, outgoing)), strict=False):
-            self._add(name, column, parser_for(column))
+        own = self._declared.get(field) or next((c for c in columns if _side_of(c) is not _OUTGOING), None)
+        outgoing = self._declared.get(f"outgoing_{field}") or next(
+            (c for c in columns if _side_of(c) is _OUTGOING), None
+        )
+        # A single column describes the whole call.
+        for side, column in zip(("", "outgoing_"), filter(None, (own, outgoing)), strict=False):
+            self._add(field if column is own else f"outgoing_{field}", side + detail, column, parser_for(column))
+
+    def _add_quality(self) -> None:
+        means = {column for column, name in self._names.items() if not _NOT_THE_MEAN.search(name)}
+        detected = {
+            "mos": [column for column in self._named(_MOS) if column in means],
+            "loss": [column for column in self._named(_LOSS) if column in means and _PERCENT.search(column.name)],
+        }
+        for field, (detail, parse) in QUALITY_FIELDS.items():
+            self._add_both_sides(field, detail, detected.get(field, ()), partial(self._quality_parser, field, parse))
+
+    def _quality_parser(self, field: str, parse_declared: Parser, column: Column) -> Parser | None:
+        if column in self._declared.values():
+            return parse_declared
+        if field == "mos" and not has_mos_scale(column):
+            self.notes.append(f"{column.name} left out: expected a MOS from 1 to 5")
+            return None
+        return parse_mos if field == "mos" else parse_loss
 
     def _add_outgoing_side(self) -> None:
         chosen = self._file.columns
@@ -125,11 +162,13 @@ class DetailColumns:
             if column not in callers
             and (_CALLED.search(self._names[column]) or have_same_numbers(column, chosen["called"]))
         ]
-        if "outgoing_called" in self._file.own.columns:
-            called = self._file.roles.named("outgoing_called")
         call_ids = [column for column in others if _CALL_ID.search(self._names[column])]
-        for field, columns in (("callee", called), ("caller", callers), ("call_id", call_ids)):
-            self._add(f"outgoing_{field}", next(iter(columns), None), _parse_text)
+        for field, detail, columns in (
+            ("outgoing_called", "outgoing_callee", called),
+            ("outgoing_caller", "outgoing_caller", callers),
+            ("outgoing_call_id", "outgoing_call_id", call_ids),
+        ):
+            self._add(field, detail, self._declared.get(field) or next(iter(columns), None), _parse_text)
 
     def _add_stated_duration(self) -> None:
         """Read the duration column too, if the calls last from their answer to their end, and it agrees with that."""
@@ -141,23 +180,16 @@ class DetailColumns:
             pairs = [(span, talk or 0) for span, talk in zip(spans, source.durations_ms, strict=True) if span]
             agreeing = sum(abs(talk - span) <= 1000 for span, talk in pairs)
             if source.format is not None and pairs and agreeing >= FITTING_SHARE * len(pairs):
-                self._add("stated_talk_ms", source.column, source.format.read)
+                self._add("talk", "stated_talk_ms", source.column, source.format.read)
                 return
 
-    def _post_dial_parser(self, column: Column) -> Callable[[str], int | None] | None:
-        unit = find_unit_in_name(column.name) or _evident_delay_unit(column)
+    def _post_dial_parser(self, column: Column) -> Parser | None:
+        unit = self._file.own.post_dial_unit or find_unit_in_name(column.name) or _evident_delay_unit(column)
         if unit in UNIT_MS:
-            return partial(_parse_scaled, factor=UNIT_MS[unit], bounds=(1, POST_DIAL_MS_MAX))
-        if _positive_numbers(column):
+            return partial(parse_scaled, factor=UNIT_MS[unit], bounds=(1, POST_DIAL_MS_MAX))
+        if positive_numbers(column):
             self.notes.append(f"{column.name} left out: expected its unit in the column name, e.g. PDD (ms)")
         return None
-
-    def _mos_parser(self, column: Column) -> Callable[[str], int | None] | None:
-        parse = partial(_parse_scaled, factor=1000, bounds=MOS_MILLI)
-        if (scores := _positive_numbers(column)) and 1000 * median(scores) > MOS_MILLI[1]:
-            self.notes.append(f"{column.name} left out: expected a MOS from 1 to 5")
-            return None
-        return parse
 
 
 def _side_of(column: Column) -> re.Pattern[str] | None:
@@ -176,7 +208,7 @@ def _has_sip_codes(column: Column) -> bool:
 
 def _evident_delay_unit(column: Column) -> str:
     """Return the only unit in which a column has plausible delays; empty if there is none."""
-    if not (delays := _positive_numbers(column)):
+    if not (delays := positive_numbers(column)):
         return ""
     if POST_DIAL_MS_USUAL[0] <= median(delays) <= POST_DIAL_MS_USUAL[1]:
         return "milliseconds"
@@ -184,21 +216,8 @@ def _evident_delay_unit(column: Column) -> str:
     return "seconds" if has_fractions and median(delays) <= POST_DIAL_S_USUAL_MAX else ""
 
 
-def _positive_numbers(column: Column) -> list[float]:
-    return [number for cell in column.filled if (number := _parse_decimal(cell))]
-
-
-def _parse_decimal(text: str) -> float | None:
-    return float(text.replace(",", ".")) if _DECIMAL.fullmatch(text) else None
-
-
-def _parse_scaled(text: str, factor: float, bounds: tuple[int, int]) -> int | None:
-    value = round((_parse_decimal(text) or 0) * factor)
-    return value if bounds[0] <= value <= bounds[1] else None
-
-
 def _parse_sip_code(text: str) -> int | None:
-    status = parse_sip_status(text.removesuffix(".0"))
+    status = parse_sip_status(text.removesuffix(".0").removeprefix("SIP,"))
     return int(status) if status else None
 
 

@@ -24,6 +24,7 @@ from ledgerd.cdr.platforms.mapping.export_rows import (
     row_identity,
 )
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.trunk_fields import NUMBER_FIELD
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
@@ -33,6 +34,7 @@ from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, Pa
 from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, find_side_columns
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
+from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.time_precision import time_step_ms
 from ledgerd.file_checks.verdict.choices import Choices
@@ -89,7 +91,12 @@ class ExportFile(PricedFiles):
         prefer_incoming_side(file)
         caller = file.columns["caller"].sql if "caller" in file.columns else "''"
         cells = f"[{', '.join(column.sql for column in file.sample.columns)}]"
-        texts = {"cells": cells, "called_text": file.columns["called"].sql, "caller_text": caller}
+        called = written = file.columns["called"].sql
+        if "incoming_called" in file.own.columns:
+            written = f"coalesce(nullif(trim({file.roles.named('incoming_called')[0].sql}), ''), {called})"
+        texts = {"cells": cells, "called_text": called, "caller_text": caller}
+        self._written_column = "called_text" if written == called else "written_text"
+        texts[self._written_column] = written
         return {"ours": texts | failover_columns(file)}
 
     def _prepare_calls(self) -> None:
@@ -116,6 +123,12 @@ class ExportFile(PricedFiles):
     def guesses(self) -> list[Guess]:
         """Return the choices between plausible readings. Which trunk is whose is decided when calls are routed."""
         guesses, column = [*self.file.guesses(), *self.parts.guesses], self.file.columns.get("direction")
+        if self.file.switch is not None:
+            return guesses
+        declared = (self.file.roles.named(field)[0] for field in self.file.own.columns)
+        guesses += prefix_column_guesses(
+            self.file, {*self.file.columns.values(), *self.details.columns.values(), *declared}
+        )
         if self.choices.direction:
             return guesses
         if column is None:
@@ -131,11 +144,21 @@ class ExportFile(PricedFiles):
         values = f"{', '.join(_Call._fields)}, '{self.parts.durations}'"
         return int(self.first_row(f"SELECT sum(hash({values})) FROM export_call")[0])
 
+    def talk_seconds(self) -> int:
+        """Return the duration of all answered calls."""
+        return int(self.first_row("SELECT coalesce(sum((talk_ms + 999) // 1000), 0) FROM ours")[0])
+
+    @property
+    def guessed_prefixes(self) -> tuple[str, ...]:
+        """The tech prefixes that are removed although the user did not name them."""
+        return () if self.choices.strip_prefix else self.file.numbering.plan.prefixes
+
     def rows(self, source: str) -> Iterator[ExportRow]:
         """Yield the calls and the unreadable rows. source: the trunk of a row that names none."""
         fields, names = ", ".join(f"call.{field}" for field in _Call._fields), self.file.sheet.names
-        trunk_fields = [name for name in names if _TRUNK_NAME.search(name)]
-        trunk_column = next((column.name for column in self.file.roles.named_columns("trunk")), "")
+        trunk_fields = [name for name in names if _TRUNK_NAME.search(name) and not NUMBER_FIELD.search(name)]
+        named_trunks = [] if self.file.switch else self.file.roles.named_columns("trunk")
+        trunk_column, guessed = next((column.name for column in named_trunks), ""), self.guessed_prefixes
         two_way = {name for name in ("trunk", trunk_column, *trunk_fields) if not _ONE_SIDE.search(name)}
         needs_trunk = source != IMPORTED or not self.side_columns
         step_ms, notes = time_step_ms(self.db, self.file), tuple(self.details.notes)
@@ -143,7 +166,7 @@ class ExportFile(PricedFiles):
         insert_integers(self.db, "export_attempt", ("row",), attempts)
         self._create_part_table()
         number_similar_rows(self.db)
-        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.called_text, occurrence,
+        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.{self._written_column}, occurrence,
                 is_attempt, is_repeat,
                 CASE WHEN part.row IS NOT NULL THEN (part.number, has_more, has_earlier) END, {fields}
             FROM ours_text texts LEFT JOIN export_call call ON call.row = texts.rowid
@@ -151,10 +174,11 @@ class ExportFile(PricedFiles):
                 LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
             WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}')
             ORDER BY coalesce(sent_after, texts.rowid), sent_after IS NOT NULL AND NOT has_more::BOOLEAN, 1""")
+        side_columns = [tuple(column) for column in self.side_columns.values()]
         while batch := cursor.fetchmany(BATCH_ROWS):
             for number, why, cells, called_text, occurrence, is_attempt, is_repeat, part, *values in batch:
                 document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
-                sides = {field: document[name] for name, field in self.side_columns.values() if name in document}
+                sides = {field: document[name] for name, field in side_columns if name in document}
                 if not any(map(document.get, trunk_fields)) and (needs_trunk or trunk_column or not sides):
                     document["trunk"] = document.get(trunk_column, source)
                 call = _Call(*values)
@@ -171,6 +195,8 @@ class ExportFile(PricedFiles):
                 details = RowDetails(time_step_ms=step_ms, notes=notes, **self.details.read(cells))
                 if details.outgoing_callee == document["called_as_written"]:
                     details.outgoing_callee = ""
+                if guessed:
+                    details.has_guessed_prefix = document["called_as_written"].lstrip("+").startswith(guessed)
                 if part is None:
                     details.is_attempt, details.is_repeat = is_attempt, is_repeat
                 else:

@@ -3,30 +3,51 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.file_checks.calls.call_labels import OUTBOUND
 from ledgerd.file_checks.exports.export_file import ExportFile
+from ledgerd.file_checks.exports.prefixed_numbers import PREFIX_COLUMN
 from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES, Choices, add_options
 from ledgerd.rating.decks.deck_choices import NONE
-from ledgerd.tables.guesses import Guess, OptionValue
+from ledgerd.tables.guesses import Alternative, Guess, OptionValue
 
 _KEPT_COLUMNS: Final = ("start", "answer", "end", "called", "caller", "call_id", "status", "direction")
+
+
+class _Reading(NamedTuple):
+    """What some choices make of a file."""
+
+    fingerprint: int
+    seconds: int
 
 
 def open_questions(path: Path, export: ExportFile) -> list[Guess]:
     """Return the guesses that the file does not settle, with those alternatives that give other calls."""
     questions = []
     for guess in (guess for guess in export.guesses() if not guess.evidence):
-        differing = tuple(
-            other
-            for other in guess.alternatives
-            if _fingerprint(path, add_options(export.choices, other.options)) not in {None, export.fingerprint()}
-        )
-        if differing or not guess.alternatives:
-            questions.append(guess._replace(alternatives=differing))
+        # Only the trunks show whether a tech prefix changes a call, and they may be declared later.
+        if guess.subject == PREFIX_COLUMN or not guess.alternatives:
+            questions.append(guess)
+            continue
+        own = _Reading(export.fingerprint(), export.talk_seconds())
+        readings = ((other, _read(path, add_options(export.choices, other.options))) for other in guess.alternatives)
+        differing = [
+            _with_effect(other, reading, own)
+            for other, reading in readings
+            if reading is not None and reading.fingerprint != own.fingerprint
+        ]
+        if differing:
+            questions.append(guess._replace(alternatives=tuple(differing)))
     return questions
+
+
+def _with_effect(other: Alternative, reading: _Reading, own: _Reading) -> Alternative:
+    if reading.seconds == own.seconds:
+        return other
+    minutes, own_minutes = (f"{each.seconds / 60:,.1f}" for each in (reading, own))
+    return other._replace(reading=f"{other.reading} ({minutes} minutes instead of {own_minutes})")
 
 
 def settled_choices(path: Path, export: ExportFile) -> Choices:
@@ -47,13 +68,16 @@ def settled_choices(path: Path, export: ExportFile) -> Choices:
     }
     if talk.unit_option in ALLOWED_VALUES["duration_unit"] and talk.mean_ms:
         options["duration_unit"] = talk.unit_option
+    if file.switch is not None:
+        options |= {"switch": file.switch.name, "columns": {}}
     settled = add_options(given, options)
-    return settled if _fingerprint(path, settled) == export.fingerprint() else given
+    reading = _read(path, settled)
+    return settled if reading is not None and reading.fingerprint == export.fingerprint() else given
 
 
-def _fingerprint(path: Path, choices: Choices) -> int | None:
+def _read(path: Path, choices: Choices) -> _Reading | None:
     try:
         with ExportFile(path, choices) as export:
-            return export.fingerprint()
+            return _Reading(export.fingerprint(), export.talk_seconds())
     except ConfigError:
         return None

@@ -14,11 +14,16 @@ import msgspec
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.file_checks.verdict.layouts import Layout
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices, parse_country
 from ledgerd.rating.periods import parse_holiday, parse_period
 from ledgerd.tables.guesses import OptionValue
 
+SWITCHES: Final = ("mvts", "oracle", "ribbon", "sansay", "vos3000", "yeti")
+"""The included profiles, which are in the directory ``switches``."""
 ALLOWED_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
+    "switch": (*SWITCHES, NONE),
+    "post_dial_unit": ("seconds", "centiseconds", "milliseconds"),
     "dates": ("day-first", "month-first", "year-first"),
     "direction": ("outbound", "inbound", "all"),
     "rate_by": ("lrn", "number"),
@@ -50,10 +55,18 @@ class CallFileChoices(NamedTuple):
     timezone: str
     duration_unit: str
     part_durations: str = ""
+    dates: str = ""
+    post_dial_unit: str = ""
+    switch: str = ""
+    layout: Layout | None = None
 
 
 class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """How to read call files, rate decks and an invoice. ``ledger-settle invoice --help`` describes each option."""
+
+    # The switch that wrote our file: an included profile, or a layout of the user's.
+    switch: str = ""
+    layout: Layout | None = None
 
     # Column names by field, such as ``called``.
     columns: dict[str, str] = msgspec.field(default_factory=dict)
@@ -68,6 +81,7 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
     theirs_duration_unit: str = ""
     part_durations: str = ""
     theirs_part_durations: str = ""
+    post_dial_unit: str = ""
 
     # Numbers.
     strip_prefix: tuple[str, ...] = ()
@@ -91,11 +105,23 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
         """Return the choices for the call file ``ours`` or ``theirs``."""
         if side == "ours":
             return CallFileChoices(
-                self.columns | self.ours_columns, self.timezone, self.duration_unit, self.part_durations
+                columns=self.columns | self.ours_columns,
+                timezone=self.timezone,
+                duration_unit=self.duration_unit,
+                part_durations=self.part_durations,
+                dates=self.dates,
+                post_dial_unit=self.post_dial_unit,
+                switch=self.switch,
+                layout=self.layout,
             )
-        zone = self.theirs_timezone or self.timezone
         return CallFileChoices(
-            self.columns | self.theirs_columns, zone, self.theirs_duration_unit, self.theirs_part_durations
+            # With a layout, ``columns`` are those of its records.
+            columns=({} if self.layout else self.columns) | self.theirs_columns,
+            timezone=self.theirs_timezone or self.timezone,
+            duration_unit=self.theirs_duration_unit,
+            part_durations=self.theirs_part_durations,
+            dates=self.dates,
+            switch=NONE if self.switch == NONE else "",
         )
 
     def checked(self) -> Choices:
@@ -116,6 +142,8 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
                 raise ConfigError(
                     "invalid prefix", where=Setting("strip_prefix"), expected="digits, e.g. 4401", actual=prefix
                 )
+        if self.layout is not None:
+            self.layout.check()
         for condition in self.where:
             parse_condition(condition)
         for end in self.period.split("..", 1) if self.period else ():

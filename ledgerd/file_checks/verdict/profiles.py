@@ -1,4 +1,4 @@
-"""Reads and writes supplier profiles: TOML files with the choices that apply to a supplier's files every month.
+"""Reads and writes profiles: TOML files with the choices that apply to all files of a supplier or a switch.
 
 Source: docs/settle/browser-check.md, "Supplier profiles".
 """
@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import tomllib
 from collections.abc import Mapping
+from functools import cache
+from importlib.resources import files
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
@@ -83,6 +85,12 @@ def read_profile(path: Path) -> Profile:
     return parse_profile(read_small_file(path, "profile", bytes_max=PROFILE_BYTES_MAX), str(path))
 
 
+@cache
+def switch_profile(name: str) -> Choices:
+    """Return the included profile of one of the ``SWITCHES``."""
+    return parse_profile((files(__package__) / "switches" / f"{name}.toml").read_bytes(), name).choices
+
+
 def parse_profile(data: bytes, name: str) -> Profile:
     """Parse the contents of a profile. Raises ConfigError that names the file and the key."""
     try:
@@ -120,6 +128,8 @@ def format_profile(profile: Profile) -> str:
     defaults = msgspec.structs.asdict(Choices())
     choices = msgspec.structs.asdict(profile.choices)
     table = {name: value for name, value in choices.items() if name not in NOT_SAVED and value != defaults[name]}
+    if profile.choices.layout is not None:
+        table["layout"] = msgspec.json.decode(msgspec.json.encode(profile.choices.layout))
     if letter := msgspec.to_builtins(profile.letter):
         table[_LETTER] = letter
     if profile.decks:

@@ -8,7 +8,8 @@ from zoneinfo import available_timezones
 
 from msgspec import Struct
 
-from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES
+from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES, SWITCHES
+from ledgerd.file_checks.verdict.profiles import switch_profile
 from ledgerd.rating.decks.deck_choices import NONE
 from ledgerd.rating.decks.destination_names import country_names
 
@@ -55,6 +56,11 @@ def _labelled(*values: str) -> list[tuple[str, str]]:
     return [(value, capitalise(value.replace("-", " "))) for value in values]
 
 
+def _switches() -> list[tuple[str, str]]:
+    titles = [(name, layout.title) for name in SWITCHES if (layout := switch_profile(name).layout)]
+    return [*titles, (NONE, "Other")]
+
+
 def _countries() -> list[tuple[str, str]]:
     from phonenumbers import COUNTRY_CODE_TO_REGION_CODE
 
@@ -87,10 +93,12 @@ def page_controls() -> list[Control]:
         Control("include_lines", "invoice", "Lines to count as calls", "list", example="Text on the line"),
         Control("exclude_lines", "invoice", "Lines that are not calls", "list", example="e.g. rental, SMS"),
         Control("period", "ours", "Period", "period"),
+        Control("switch", "ours", "Switch", values=_switches()),
         Control("timezone", "ours", "Time zone", values=zones),
         Control("dates", "ours", "Date order", values=_labelled(*ALLOWED_VALUES["dates"])),
         Control("duration_unit", "ours", "Duration unit", values=units),
         Control("part_durations", "ours", "Partial records", values=parts),
+        Control("post_dial_unit", "ours", "Post-dial delay unit", values=_labelled(*ALLOWED_VALUES["post_dial_unit"])),
         Control("country", "ours", "Country of national numbers", values=_countries()),
         Control("strip_prefix", "ours", "Prefixes to remove", "list", example="e.g. 4401, 9"),
         Control("direction", "ours", "Direction", values=_labelled(*ALLOWED_VALUES["direction"])),

@@ -13,7 +13,7 @@ from ledgerd.rating.decks.deck_columns import NO_COLUMN
 
 _COLUMN_ROLES: Final = {"columns": "ours"} | {f"{role}_columns": role for role in ROLE_NAMES}
 """The file whose columns each setting names. The page has no lists that apply to both call files."""
-_OTHER_LABELS: Final = {**ROLE_NAMES, "memory_mib": "The server's memory limit"}
+_OTHER_LABELS: Final = {**ROLE_NAMES, "memory_mib": "The server's memory limit", "layout": "The profile's layout"}
 
 
 @cache

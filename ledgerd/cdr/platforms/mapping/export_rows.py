@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from functools import lru_cache
 from hashlib import sha256
+from operator import attrgetter
 from typing import Final
 
 import msgspec
 
 from ledger.cdr import Leg, Observer, QualityMethod
 from ledger.errors import FieldError
+from ledger.models.quality_rating import PPM
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.fields import UNSET
 from ledgerd.cdr.platforms.hangup_causes import SIP_OF_Q850
@@ -60,6 +62,11 @@ class RowDetails(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     q850_cause: int = 0
     post_dial_ms: int | None = None
     mos_milli: int = 0
+    loss_ppm: int | None = None
+    packets_received: int = 0
+    packets_lost: int | None = None
+    delay_us: int = 0
+    jitter_us: int | None = None
     lrn: str = ""
     outgoing_caller: str = ""
     outgoing_callee: str = ""
@@ -68,6 +75,13 @@ class RowDetails(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     outgoing_q850_cause: int = 0
     outgoing_post_dial_ms: int | None = None
     outgoing_mos_milli: int = 0
+    outgoing_loss_ppm: int | None = None
+    outgoing_packets_received: int = 0
+    outgoing_packets_lost: int | None = None
+    outgoing_delay_us: int = 0
+    outgoing_jitter_us: int | None = None
+    has_guessed_prefix: bool = False
+    """The called number lacks a tech prefix that the user did not name, so a trunk's number format overrides it."""
     is_attempt: bool = False
     is_repeat: bool = False
     may_be_part: bool = False
@@ -84,6 +98,8 @@ class _RowDocument(msgspec.Struct, rename={"reading": READING_FIELD, "details": 
     src_ip: str = ""
 
 
+_outgoing_details: Final = attrgetter(*(name for name in RowDetails.__struct_fields__ if name.startswith("outgoing_")))
+_NO_OUTGOING_DETAILS: Final = _outgoing_details(RowDetails())
 _decode: Final = msgspec.json.Decoder(_RowDocument).decode
 _encode: Final = msgspec.json.Encoder().encode
 
@@ -128,7 +144,7 @@ def make_export_call(reading: RowReading, details: RowDetails, address: str, raw
         end_ms=end_ms,
         sip_code=200 if answer_ms else _failure_code(details.sip_code, details.q850_cause),
         q850_cause=details.q850_cause,
-        qualities=_qualities(details.mos_milli) if answer_ms else (),
+        qualities=_incoming_quality(details) if answer_ms else (),
         raw=raw,
         platform=EXPORT_PLATFORM,
         leg=Leg.TERMINATING if reading.leg == INBOUND_LEG else None,
@@ -152,13 +168,36 @@ def _failure_code(sip_code: int, q850_cause: int) -> int:
     return sip_code if sip_code >= _FAILURE_MIN else SIP_OF_Q850.get(q850_cause, 0)
 
 
-def _qualities(mos_milli: int) -> tuple[SourceQuality, ...]:
-    if not mos_milli:
+def _incoming_quality(row: RowDetails) -> tuple[SourceQuality, ...]:
+    if not (row.mos_milli or row.delay_us):
         return ()
-    return (SourceQuality(Observer.BOTH, 1, SourceQualityReading(mos_milli), method=QualityMethod.MEASURED),)
+    loss_ppm = _loss_ppm(row.loss_ppm, row.packets_received, row.packets_lost)
+    return _qualities(row.mos_milli, row.delay_us, row.jitter_us, loss_ppm)
+
+
+def _outgoing_quality(row: RowDetails) -> tuple[SourceQuality, ...]:
+    if not (row.outgoing_mos_milli or row.outgoing_delay_us):
+        return ()
+    loss_ppm = _loss_ppm(row.outgoing_loss_ppm, row.outgoing_packets_received, row.outgoing_packets_lost)
+    return _qualities(row.outgoing_mos_milli, row.outgoing_delay_us, row.outgoing_jitter_us, loss_ppm)
+
+
+def _loss_ppm(stated_ppm: int | None, received: int, lost: int | None) -> int | None:
+    return PPM * lost // (received + lost) if stated_ppm is None and received and lost is not None else stated_ppm
+
+
+def _qualities(mos_milli: int, delay_us: int, jitter_us: int | None, loss_ppm: int | None) -> tuple[SourceQuality, ...]:
+    """Return the quality of a side. Without a MOS, the simplified formula gives one, because the codec is unknown."""
+    method = QualityMethod.MEASURED if mos_milli else QualityMethod.SIMPLIFIED
+    if not mos_milli and (jitter_us is None or loss_ppm is None):
+        return ()
+    reading = SourceQualityReading(mos_milli, jitter_us=jitter_us, loss_ppm=loss_ppm)
+    return (SourceQuality(Observer.BOTH, 1, reading, method=method, one_way_us=delay_us or None),)
 
 
 def _outgoing_side(details: RowDetails, *, is_answered: bool) -> OutgoingSide | None:
+    if _outgoing_details(details) == _NO_OUTGOING_DETAILS:
+        return None
     side = OutgoingSide(
         caller=_party(details.outgoing_caller, "outgoing caller"),
         callee=_party(details.outgoing_callee, "outgoing callee"),
@@ -166,7 +205,7 @@ def _outgoing_side(details: RowDetails, *, is_answered: bool) -> OutgoingSide | 
         sip_code=0 if is_answered else _failure_code(details.outgoing_sip_code, details.outgoing_q850_cause),
         q850_cause=details.outgoing_q850_cause,
         post_dial_ms=details.outgoing_post_dial_ms,
-        qualities=_qualities(details.outgoing_mos_milli) if is_answered else (),
+        qualities=_outgoing_quality(details) if is_answered else (),
     )
     return None if side == _NO_SIDE else side
 

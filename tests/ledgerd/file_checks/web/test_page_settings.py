@@ -21,7 +21,7 @@ from ledgerd.rating.decks.column_names import DECK_COLUMNS
 
 def test_every_choice_has_a_control_and_a_name() -> None:
     controls = {setting.field for setting in page_controls()} | {f"{role}_columns" for role in FIELDS}
-    assert set(Choices.__struct_fields__) - controls == {"columns", "memory_mib"}
+    assert set(Choices.__struct_fields__) - controls == {"columns", "layout", "memory_mib"}
     messages = [page_error(ConfigError("invalid value", where=Setting(field))) for field in Choices.__struct_fields__]
     assert [message for message in messages if "--" in message or "_" in message] == []
 
