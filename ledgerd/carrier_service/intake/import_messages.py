@@ -6,6 +6,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from ledgerd.carrier_service.intake.source_messages import ChargeComparison, FileSource, SavedProfileUse
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.verdict.choices import Choices
@@ -21,6 +22,9 @@ class ImportRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """Only report what would be imported."""
     choices: dict[str, Any] = {}
     """Such as `timezone`, `dates` and `ours_columns`, or the `choices` of an answer in the preview."""
+    saved_profile: SavedProfileUse = "answers"
+    """What the profile for files with these columns does. `answers`: it only answers questions. `use`: it applies
+    as a whole. `replace`: it is not read. With the last two, an import saves the columns as confirmed."""
     partner: MemberName | None = None
     """With `direction` and `product`: whose calls these are, if the file names no trunks."""
     direction: Literal["outgoing", "incoming"] = "outgoing"
@@ -37,6 +41,7 @@ class ImportJob(msgspec.Struct, frozen=True, kw_only=True):
     file: str
     request: ImportRequest
     choices: Choices
+    saved_profiles: dict[str, Choices] = {}
     sources: dict[str, Any]
     region: str
     carrier: str
@@ -66,6 +71,9 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     choices: Choices
     controls: list[Control] = []
     columns: FileColumns | None = None
+    source: FileSource = msgspec.field(default_factory=FileSource)
+    comparison: ChargeComparison | None = None
+    """In the preview of a file that has the switch's own charges or billed durations."""
     calls: int = 0
     answered: int = 0
     seconds: int = 0

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import ExitStack
 from itertools import chain, count
-from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError, EncodingError, LedgerError
@@ -24,6 +23,8 @@ from ledgerd.carrier_service.intake.import_messages import (
     ReadDocument,
     SampleCall,
 )
+from ledgerd.carrier_service.intake.source_messages import StatedCharges
+from ledgerd.carrier_service.intake.stated_charges import ChargeCollector, collector_for
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
 from ledgerd.cdr.call_routes import talk_seconds
@@ -32,7 +33,6 @@ from ledgerd.cdr.platforms.base import OPTION_DEPENDENT_KINDS, Adapter, FoundDoc
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, Source, SourceCall, encode_call
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.file_checks.web.column_lists import unread_column_lists
 from ledgerd.file_checks.web.messages import Question
 from ledgerd.file_checks.web.wording import page_error
 
@@ -42,20 +42,22 @@ _PARTNER_QUESTION: Final = (
 )
 
 
-def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | ImportReport]:
-    """Read a file. The report comes last."""
-    report = ImportReport(choices=job.choices)
+def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | ImportReport | StatedCharges]:
+    """Read a file. The report comes last, except for the charges that the service adds to it."""
+    report, charges = ImportReport(choices=job.choices), None
     try:
         with ExitStack() as stack:
-            yield from _read_calls(job, open_call_file(job, report, stack), report)
+            charges = yield from _read_calls(job, open_call_file(job, report, stack), report)
     except LedgerError as error:
         report.refusal = page_error(error)
-        if not report.platform and report.columns is None:
-            report.columns = unread_column_lists({"ours": [Path(job.file)]})["ours"]
     yield report
+    if charges is not None:
+        yield charges.message()
 
 
-def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Iterator[Progress | NewTrunks | Batch]:
+def _read_calls(
+    job: ImportJob, file: OpenCallFile, report: ImportReport
+) -> Generator[Progress | NewTrunks | Batch, None, ChargeCollector | None]:
     request, table = job.request, RoutingTable(job.carrier, job.assigned, declared=job.declared)
     report.names_no_trunks = not _names_trunks(file, table)
     if report.names_no_trunks and not (request.partner or report.platform):
@@ -66,6 +68,7 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
     table = RoutingTable(job.carrier, job.assigned, declared=trunks | job.declared)
     undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
     is_storing = not (request.is_preview or report.questions)
+    charges = collector_for(file.export, table, job.region) if request.is_preview and not report.questions else None
     for documents, percent in _in_large_batches(file.read(next(iter(trunks), IMPORTED))):
         batch = Batch(int(file.adapter.kind), [], [])
         for document in documents:
@@ -73,6 +76,8 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
             if not _count(source, job, table, report):
                 continue
             batch.rows.append(_digest_of(source, file.adapter))
+            if charges is not None and isinstance(source, SourceCall):
+                charges.add(source)
             if not is_storing:
                 continue
             fault = source if isinstance(source, str) else ""
@@ -90,8 +95,9 @@ def _read_calls(job: ImportJob, file: OpenCallFile, report: ImportReport) -> Ite
         yield Progress("Importing the calls" if is_storing else "Counting the calls", percent)
         if report.questions and report.sample:
             # The answers may change every figure.
-            return
+            return None
     report.is_imported = is_storing
+    return charges
 
 
 def _digest_of(source: Source | str, adapter: Adapter) -> RowDigest | None:

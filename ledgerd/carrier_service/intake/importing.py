@@ -23,6 +23,7 @@ from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.trunks_file import declare_trunk
+from ledgerd.carrier_service.intake.charge_comparison import compare_charges
 from ledgerd.carrier_service.intake.import_messages import (
     Batch,
     ImportJob,
@@ -31,6 +32,8 @@ from ledgerd.carrier_service.intake.import_messages import (
     NewTrunks,
     ReadDocument,
 )
+from ledgerd.carrier_service.intake.source_messages import StatedCharges
+from ledgerd.carrier_service.intake.source_profiles import read_source_profiles, save_source_profile
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.rereading.imported_rows import ImportedRows
 from ledgerd.carrier_service.service import SERVICE, CarrierService
@@ -50,7 +53,7 @@ BACKLOG_MAX: Final = 2 * READ_DOCUMENTS
 """An import pauses while more documents than this wait for the router, so that new calls are not delayed."""
 PAUSE_S: Final = 0.05
 _WORKER: Final = "ledgerd.carrier_service.intake.import_worker"
-_decode: Final = msgspec.msgpack.Decoder(NewTrunks | Batch | ImportReport).decode
+_decode: Final = msgspec.msgpack.Decoder(NewTrunks | Batch | ImportReport | StatedCharges).decode
 
 
 async def post_import(request: web.Request) -> UploadState:
@@ -66,6 +69,7 @@ async def post_import(request: web.Request) -> UploadState:
         file=choose_file_name(file.name, []),
         request=asked,
         choices=choices,
+        saved_profiles=await asyncio.to_thread(read_source_profiles, service.carrier),
         sources=dict(service.platform.sources),
         region=service.platform.region,
         carrier=service.carrier.name,
@@ -94,8 +98,11 @@ async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJ
                     for name, trunk in message.trunks.items():
                         await asyncio.to_thread(declare_trunk, service.carrier, name, trunk, may_replace=True)
                     service.reload_trunks()
+                elif isinstance(message, StatedCharges):
+                    report.comparison = await asyncio.to_thread(compare_charges, service, message)
                 else:
                     report = message
+                    await asyncio.to_thread(save_source_profile, service.carrier, job, report)
     report.reread, report.repeated = reread, repeated
     if stored:
         await service.read_router(lambda router: ImportedRows(router.vault).prune(now_ms()))

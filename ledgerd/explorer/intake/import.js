@@ -6,6 +6,8 @@ import * as f from "../lib/format.js";
 import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
 import { controlField, controlValue, readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { listing, minutes, utcMinute } from "../settlement/parts.js";
+import { clearColumnsOnNewSwitch, columnFields, sourceNotes } from "./file_columns.js";
+import { chargeComparison, differenceText } from "./switch_charges.js";
 
 const REREAD = [["", "Skip them"], ["yes", "Import them as further calls"]];
 const DIRECTIONS = [["outgoing", "Calls to the partner"], ["incoming", "Calls from the partner"]];
@@ -33,7 +35,7 @@ export function mountImport(page, carrier) {
 function filePanel(file, carrier) {
   const [upload, content] = [uploadedFile(file), h("div")];
   /** @type {any[]} */
-  let [request, report] = [{}, null];
+  let [request, report] = [{ saved_profile: "use" }, null];
   const run = (changed, isPreview) => runForm(form, async () => {
     report = await upload.run("import", { ...changed, is_preview: isPreview }, progressBar(form));
     request = changed;
@@ -46,7 +48,7 @@ function filePanel(file, carrier) {
     run({ ...entered(), choices: { ...entered().choices, ...Object.fromEntries(changes) } }, true);
   };
   const start = async () => {
-    const risk = request.includes_reread && rereadText(report, request) || overlapText(report);
+    const risk = request.includes_reread && rereadText(report, request) || overlapText(report) || differenceText(report);
     if (!risk || await ask(risk, "Import anyway")) run(request, false);
   };
   function previewView() {
@@ -55,15 +57,17 @@ function filePanel(file, carrier) {
       report.refusal ? h("p", { class: "banner warn", role: "alert" }, report.refusal) : null,
       report.questions.map(({ text, answers }) => h("p", { class: "banner" }, text,
         answers.map(({ label, choices }) => [" ", h("button", { type: "button", onclick: () => answer(choices) }, label)]))),
-      isSettled ? [figures(report, carrier), warning(rereadText(report, request)), warning(overlapText(report))] : null,
+      isSettled ? [figures(report, carrier), warning(rereadText(report, request)), warning(overlapText(report)), sourceNotes(report), chargeComparison(report)] : null,
       report.sample.length ? listing("First calls", [["Start, UTC"], ["Caller"], ["Called number"], ["Seconds", "n"]],
         report.sample.map((call) => [f.utcSecond(call.setup_ms), call.caller, call.called, f.count(call.seconds)]), "") : null,
       h("details", { open: !isSettled || report.names_no_trunks && !request.partner }, h("summary", null, "Settings"), settingFields(report, request)),
+      columnFields(report),
       h("p", { class: "filter-end" },
         isSettled && report.calls + report.parts ? h("button", { type: "button", class: "primary", onclick: start }, "Import") : null, h("button", null, "Update the preview")),
     ];
   }
   const form = signingForm(file.name, () => run(entered(), true), content);
+  clearColumnsOnNewSwitch(form);
   // Only what has been previewed can be imported.
   form.addEventListener("input", () => form.querySelector("button.primary")?.remove());
   return { form, preview: () => run(request, true) };
@@ -84,7 +88,7 @@ function figures(report, { own, partners }) {
     : `with ${name}${partners.includes(name) ? "" : " (held until you add this partner)"}`);
   const lines = (counts, describe) => (Object.keys(counts).length ? Object.entries(counts).map(([key, count]) => h("div", null, describe(key, count))) : null);
   return factList(
-    ["Format", report.platform || "Call export"],
+    ["Format", report.platform || report.source.switch || "Call export"],
     ["Calls", `${f.count(report.calls)}, of which ${f.count(report.answered)} answered, ${minutes(report.seconds)} minutes`],
     ["Period", report.calls ? `${utcMinute(report.first_ms)} to ${utcMinute(report.last_ms)}` : null],
     ["Partners", lines(report.by_partner, (name, count) => `${f.plural(count, "call")} ${owner(name)}`)],
@@ -100,16 +104,13 @@ const importedView = (report, request, carrier) => [
     report.by_partner[""] ? [" Next, ", h("a", { href: "#/trunks" }, "assign their trunks"), "."] : null),
   warning(rereadText(report, request)), figures(report, carrier)];
 
-function settingFields({ names_no_trunks: needsPartner, controls, columns, choices, refusal, reread }, request) {
-  const columnField = ({ field: name, label, column }) => field(label,
-    select(`column.${name}`, [["", column ? `${column} (auto)` : "Automatic"], ...columns.names.map((text) => [text, text])], { ...choices.columns, ...choices.ours_columns }[name]));
+function settingFields({ names_no_trunks: needsPartner, controls, choices, reread }, request) {
   return [h("div", { class: "fields-grid" },
     needsPartner ? [field("Partner", textInput("partner", { list: "partners", value: request.partner ?? "" })), field("The file contains", select("side", DIRECTIONS, request.direction)),
       field("Product", textInput("product", { value: request.product ?? "", placeholder: "Default" }))] : null,
     controls.map((control) => controlField(control, choices[control.field])),
     reread ? field("Calls that were read differently before", select("reread", REREAD, request.includes_reread ? "yes" : "")) : null,
-    field("Only calls before (UTC)", h("input", { type: "datetime-local", name: "before_ms", value: request.before_ms ? new Date(request.before_ms).toISOString().slice(0, 16) : "" }))),
-  columns?.names.length ? h("details", { open: Boolean(refusal) }, h("summary", null, "Columns"), h("div", { class: "fields-grid" }, columns.columns.map(columnField))) : null];
+    field("Only calls before (UTC)", h("input", { type: "datetime-local", name: "before_ms", value: request.before_ms ? new Date(request.before_ms).toISOString().slice(0, 16) : "" })))];
 }
 
 function requestOf(values, { controls, columns }) {
@@ -118,6 +119,7 @@ function requestOf(values, { controls, columns }) {
   choices.ours_columns = given((columns?.columns ?? []).map(({ field: name }) => [name, values[`column.${name}`]]));
   return given(Object.entries({
     includes_reread: Boolean(values.reread),
+    saved_profile: "replace",
     choices, partner: values.partner?.trim(), direction: values.side, product: values.product?.trim(), before_ms: values.before_ms && Date.parse(`${values.before_ms}Z`),
   }));
 }

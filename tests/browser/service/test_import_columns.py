@@ -1,0 +1,55 @@
+"""An analyst chooses the columns of an unknown table beside their values, and sees the switch's own charges."""
+
+import pytest
+from playwright.async_api import expect
+
+from ledgerd.file_checks.verdict.profiles import read_profile
+from tests.browser.kit import BROWSER
+from tests.browser.service.test_import import as_file, sign_in
+from tests.integration.service.history_kit import day, newcomer
+
+pytestmark = BROWSER
+
+
+@pytest.fixture
+def alpha(tmp_path, monkeypatch):
+    with newcomer(tmp_path, monkeypatch) as service:
+        service.add_supplier("beta", trunks=["192.0.2.1"])
+        yield service
+
+
+def table(age):
+    """Our rate is a cent a second, and the switch charges twice that for the first call."""
+    rows = (
+        f"{day(age)} 12:0{n}:07,+44207946000{n},+44131496000{n},{60 + n},192.0.2.9,192.0.2.1,{cost}\n"
+        for n, cost in enumerate(("1.20", "0.61", "0.62", "0.63"))
+    )
+    return as_file(f"When,Party 1,Party 2,Billsec,Orig IP,Term IP,Vendor cost\n{''.join(rows)}")
+
+
+async def test_columns_are_confirmed_once_and_become_a_profile(alpha, page, faults):
+    await sign_in(alpha, page, faults)
+    await page.get_by_role("link", name="Import", exact=True).click()
+    files, form = page.get_by_label("Call files", exact=True), page.get_by_role("form", name="calls.csv").first
+    await files.set_input_files(table(3))
+    called = form.get_by_label("Called number", exact=True)
+    await called.select_option("Party 1")
+    await expect(form.get_by_role("row").filter(has=page.get_by_label("Called number", exact=True))).to_contain_text(
+        "+442079460000, +442079460001"
+    )
+    await form.get_by_label("Time zone").select_option("Europe/Berlin")
+    await form.get_by_role("button", name="Update the preview").click()
+    await expect(form.get_by_role("table", name="Charges by day")).to_contain_text(f"{day(3)}413.06 EUR2.46 EUR")
+    async with page.expect_download() as download:
+        await form.get_by_role("button", name="Download the profile").click()
+    choices = read_profile(await (await download.value).path()).choices
+    assert (choices.timezone, choices.columns["called"]) == ("Europe/Berlin", "Party 1")
+    await form.get_by_role("button", name="Import", exact=True).click()
+    await expect(page.get_by_role("dialog")).to_contain_text("differ from ours for 1 call with beta")
+    await page.get_by_role("button", name="Import anyway").click()
+    await expect(form).to_contain_text("The file was imported")
+
+    await files.set_input_files(table(5))
+    await expect(form).to_contain_text("The profile from an earlier import was used, with the time zone Europe/Berlin")
+    await expect(form.get_by_role("table", name="First calls")).to_contain_text("+442079460003")
+    await page.goto("about:blank")
