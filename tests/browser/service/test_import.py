@@ -192,8 +192,7 @@ async def test_only_new_rows_of_known_days_warn_of_double_billing(alpha, page, f
         file = as_file(export({9: 100, 8: seconds}, trunk="out")) | {"name": f"{seconds}.csv"}
         await page.get_by_label("Call files", exact=True).set_input_files(file)
         form = page.get_by_role("form", name=file["name"])
-        await form.get_by_label("Time zone").select_option("UTC")
-        await form.get_by_role("button", name="Update the preview").click()
+        await expect(form).to_contain_text("an earlier import was used, with the time zone UTC")
         await expect(form).to_contain_text(f"{repeated}, which will not be billed twice")
         await expect(form.get_by_text("provided that its time zone is right")).to_have_count(warnings)
     await page.goto("about:blank")
