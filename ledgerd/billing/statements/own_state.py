@@ -15,6 +15,7 @@ from ledgerd.billing.accounts.views import Account, Gap, Obstacle
 from ledgerd.billing.formats.account_parts import StatementDetails, clean_actor
 from ledgerd.billing.formats.comments import normalize_comment
 from ledgerd.billing.formats.statement import StatementWithSecret, statement_digest
+from ledgerd.billing.journal.logged_steps import log_of_account
 from ledgerd.billing.journal.own_accounts import OwnAccount
 from ledgerd.billing.journal.own_journal import JournalEntry
 from ledgerd.billing.journal.own_steps import Closing
@@ -22,10 +23,15 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.member_client import MemberClient
 from ledgerd.billing.statements.account_doubts import find_assumed_directions, find_missing_lrns
 from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
+from ledgerd.billing.statements.booked_amounts import find_fee_days, read_books_of
+from ledgerd.billing.statements.chain_comparison import compare_with_chain
 from ledgerd.billing.statements.closed_files import store_closed_files
+from ledgerd.billing.statements.final_records import FinalRecords
 from ledgerd.billing.statements.statement_history import ClosingHistory
 from ledgerd.billing.statements.unshifted_calls import find_unshifted
 from ledgerd.billing.terms.own_account_terms import read_account_terms, read_own_corrections
+from ledgerd.carrier.books_log import BooksChanged
+from ledgerd.carrier.checkpoints import BooksBehind, next_books_range, read_anchor
 from ledgerd.carrier.reconciliation import OpenItem
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
@@ -34,8 +40,16 @@ from ledgerd.runtime.clock import now_ms
 class OwnAccountState(AccountState):
     """The account with a partner that does not run ledgerd."""
 
-    def __init__(self, client: MemberClient, account: OwnAccount, tables: DatabaseReader, final_height: int) -> None:
+    def __init__(
+        self,
+        client: MemberClient,
+        account: OwnAccount,
+        tables: DatabaseReader,
+        final_height: int,
+        records: FinalRecords,
+    ) -> None:
         """Raises LedgerError."""
+        self._records = records
         self._journal, history = account.journal, ClosingHistory(account.own, account.journal)
         self._schedule, self._corrections = account.schedule.read(), read_own_corrections(account)
         self._links = [link for link in client.key_store.read_reference_keys() if link.member_id == account.partner]
@@ -67,12 +81,22 @@ class OwnAccountState(AccountState):
         span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)
         return find_unshifted(self._journal, self.tables, self.partner, span_ms)
 
+    def _has_fees(self, days: Days) -> bool:
+        return any(days[0] <= day <= days[1] for day in find_fee_days(read_books_of(self._journal), self.partner))
+
     def find_damage(self) -> Iterator[Obstacle]:
         """Yield an obstacle if the journal, the rates or the log of the books are damaged."""
         try:
             self._journal.verify_with_log()
+            self._check_anchored_books()
+        except (BooksChanged, BooksBehind) as error:
+            yield Obstacle("damaged", error.what, error.hint)
         except StoreDamaged as error:
             yield Obstacle("damaged", error.what, "Run the doctor to find the file, and restore it from a backup")
+
+    def _check_anchored_books(self) -> None:
+        if (log := log_of_account(self._journal.path.parent)) is not None:
+            next_books_range(log, read_anchor(self._client.signer))
 
     def find_doubts(self, days: Days | None = None) -> Iterator[Gap]:
         """Yield why the amount of an open period is in doubt; with None, why any amount of the account is."""
@@ -81,10 +105,12 @@ class OwnAccountState(AccountState):
         yield from find_missing_lrns(self, self._schedule, days or open_days)
 
     def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> None:  # noqa: ARG002
-        """Raise LedgerError if the partner was removed, or the books are damaged."""
+        """Raise LedgerError if the partner was removed, the books are damaged, or the calls differ from the chain."""
         if self._journal.listing.standing == "removed":
             raise ConfigError("this partner has been removed", actual=self.partner, hint="Add it again")
         self._journal.check_for_closing()
+        self._check_anchored_books()
+        compare_with_chain(self, self._journal, self._records, [days, *(entry.days for entry in draft.entries)])
 
     def sign(
         self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]

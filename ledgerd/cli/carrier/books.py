@@ -359,7 +359,8 @@ def close(
         print_json(report)
     else:
         for row in report["periods"]:
-            payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in row["payments"]]
+            due = row.get("total") or row["payments"]
+            payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in due]
             details = "; ".join(row["obstacles"] or payments)
             print_line(escape_unprintable(f"{row['partner']} {row['period']} {row['state']}: {details}"))
         if not report["periods"]:
@@ -407,6 +408,32 @@ def confirm(
         typer.confirm("Have you resent the CDRs of this interval, and repeated its changes and erasures?", abort=True)
     confirm_books(carrier)
     print_line("The books are confirmed. Close the missing periods again, and then record their payments.")
+
+
+@books_app.command()
+def anchor(
+    key: Annotated[
+        Path | None,
+        typer.Option("--governance-key", metavar="FILE", help="[default: govern.pem in the carrier's directory]"),
+    ] = None,
+    home: Home = None,
+) -> None:
+    """Anchor the books, rates and batches on a carrier's chain that an earlier release created.
+
+    The service must be running. Earlier releases cannot run the chain afterwards.
+
+    Example: ledgerctl books anchor --governance-key /media/keys/govern.pem
+    """
+    from ledgerd.carrier.checkpoints import adopt_anchors
+    from ledgerd.carrier.directory import Carrier
+    from ledgerd.runtime.keyfile import read_key
+
+    carrier = Carrier.open(home)
+    if not carrier.own_chain.path.exists():
+        print_line("There is nothing to anchor until you add a partner without ledgerd.")
+        return
+    latest = adopt_anchors(carrier, read_key(key or carrier.govern_key, is_dev=False))
+    print_line(f"The books, rates and batches are anchored on {carrier.own_chain.name} (checkpoint {latest.number}).")
 
 
 def _confirm_loss(carrier: Carrier, partner: str, *, is_confirmed: bool) -> None:
