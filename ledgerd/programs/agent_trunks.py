@@ -21,6 +21,7 @@ from ledgerd.agent.routing.seen_trunks import TRUNKS_MAX, Assignment, SeenTrunk,
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, table_of, trunks_in, trunks_of_cdr
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
+from ledgerd.cdr.trunks.trunk_fields import without_numbers
 from ledgerd.runtime.logs import get_log
 from ledgerd.vault.reference_secrets import read_reference_secrets
 from ledgerd.vault.vault import Vault
@@ -57,7 +58,7 @@ class TrunkAssignments:
             SeenTrunk(trunk.field, trunk.value, trunk.direction, count, 0, 0, table.owner_of(trunk))
             for trunk, count in calls.most_common(TRUNKS_MAX)
         ]
-        return TrunkList(assigned, seen)
+        return TrunkList(assigned, without_numbers(seen, may_see_numbers=True))
 
     async def assign(self, assignment: Assignment) -> None:
         """Replace a partner's trunks from the next call on. Raises LedgerError."""
