@@ -43,6 +43,7 @@ from ledgerd.carrier_service.erasure.requests import ERASURE_ROUTES, add_erasure
 from ledgerd.carrier_service.extensions import api_routes
 from ledgerd.carrier_service.intake.importing import IMPORT_ROUTE
 from ledgerd.carrier_service.intake.rejected_calls import REJECTED_CALL_ROUTES
+from ledgerd.carrier_service.intake.source_routes import SOURCE_ROUTES, add_sources
 from ledgerd.carrier_service.invitation_routes import INVITATION_ROUTES
 from ledgerd.carrier_service.invoices.routes import INVOICE_ROUTES
 from ledgerd.carrier_service.json_requests import read_json
@@ -91,6 +92,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     app[LOCAL_API] = service.local_api
     add_erasure_requests(app)
     add_uploads(app)
+    add_sources(app)
     add_money(app)
     app[OVERVIEW] = OverviewKeeper(service, app[MONEY])
     app[ALARMS] = AlarmWatch(service, app[MONEY])
@@ -285,6 +287,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *INVOICE_ROUTES,
     *UPLOAD_ROUTES,
     IMPORT_ROUTE,
+    *SOURCE_ROUTES,
     *REJECTED_CALL_ROUTES,
     *PARTNER_ROUTES,
     *PARTNER_SETTINGS_ROUTES,

@@ -23,6 +23,7 @@ _IF_UNNAMED: Final = (
     "are your subscribers'"
 )
 _IF_SHIFTED: Final = "If their times were shifted and {partner} runs ledgerd, shift them in that account too"
+_OR_CONFIRM: Final = ", or confirm on the Import page that no calls are missing"
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
         "{size} on unassigned trunks",
@@ -101,9 +102,34 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "",
     ),
     "silent_days": (
-        "an estimated {size} from {days} (UTC), when none arrived for any partner",
-        "Import the calls of these days",
-        "ledger-agent feed PLATFORM < FILE",
+        "an estimated {size} from {days} (UTC), in hours for which a source sent none",
+        "Import the calls of these hours" + _OR_CONFIRM,
+        "ledgerctl sources list",
+    ),
+    "unread_files": (
+        "an estimated {size} in watched files that were not read",
+        "Fix or import the files" + _OR_CONFIRM,
+        "ledgerctl sources list",
+    ),
+    "unfinished_import": (
+        "an estimated {size} of an import that has not finished",
+        "Complete the import" + _OR_CONFIRM,
+        "ledgerctl sources list",
+    ),
+    "skipped_rows": (
+        "{size} in rows that were skipped",
+        "See the reason on the Import page, and import the rows or confirm that no calls are missing",
+        "ledgerctl sources list",
+    ),
+    "undoing": (
+        "{size} of an import that is still being undone",
+        "See the cause of the delay on the Import page",
+        "ledgerctl sources list",
+    ),
+    "dropped_copies": (
+        "{size} whose CDRs were dropped as duplicates of an import that has been undone",
+        "Import the file again or resend these CDRs" + _OR_CONFIRM,
+        "ledgerctl sources list",
     ),
     "surplus": (
         "{size}{with_partner} recorded but not received by this service",

@@ -15,13 +15,14 @@ import msgspec
 
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.call_counts import CallCount, read_call_counts, read_received_by_day
+from ledgerd.agent.call_counts import CallCount, read_call_counts
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.open_moves import MoveGroup
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.agent.routing.unjoined_calls import earliest_ms
+from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.reconciliation import ItemKind, Reconciliation, Size, UnmatchedTrunk
 from ledgerd.carrier.trunks_file import format_trunk
 from ledgerd.carrier_service.call_flow import (
@@ -37,7 +38,14 @@ from ledgerd.carrier_service.call_flow import (
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.intake.chain_counts import SYNC_WAIT_S, count_chain
-from ledgerd.carrier_service.intake.silent_days import find_silent_days
+from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
+from ledgerd.carrier_service.intake.source_questions import (
+    ESTIMATED,
+    Question,
+    SourceQuestions,
+    estimate_for,
+    find_unread,
+)
 from ledgerd.carrier_service.moves.completion import find_unexpected
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
@@ -75,10 +83,10 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     days = (time_ms - HOLD_MS if scope.from_ms is None else from_ms) // DAY_MS, (until_ms - 1) // DAY_MS
     if days[1] - days[0] > DAYS_MAX:
         raise FieldError("the span is too long", where="until_ms", expected=f"at most {DAYS_MAX} days after from_ms")
-    # Only what concerns one account, such as a statement, is worth waiting for the brokers and the router.
-    workers = service.intake.workers
-    read = await workers.check_topics() if scope.partner else workers.recent_check()
     # The stages are read in the order in which calls pass them, so that none is missed between two.
+    unread, workers = await find_unread(service), service.intake.workers
+    # Only what concerns one account, such as a statement, is worth waiting for the brokers and the router.
+    read = await workers.check_topics() if scope.partner else workers.recent_check()
     is_period = bool(scope.partner) and scope.from_ms is not None
     unjoined = await service.read_router(partial(_find_unjoined, from_ms, until_ms)) if is_period else []
     moves = await _count_moves(service, scope.partner, days[0] * DAY_MS, until_ms)
@@ -102,16 +110,14 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     # Calls that are too old to be recorded are no task, but still stop their own periods.
     first_ms = time_ms - KEEP_MS if scope.from_ms is None else from_ms
     doubts += await service.read_router(partial(_find_unheld, first_ms, until_ms))
+    doubts += await service.read_router(partial(_find_at_sources, unread, scope, days, chains))
     if is_period:
-        # Only for a period of an account: on the start page, a day that really had no calls would stay a task.
-        settled_days = {calls.day for chain in chains for calls in chain.settled}
-        doubts += await service.read_router(partial(_find_silent_days, days, settled_days))
         doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)
         doubts += await service.read_router(_find_lost)
     missing += [calls for calls in doubts if _is_within(calls, scope.partner, from_ms, until_ms)]
     if scope.partner and any(calls.other_partner for calls in missing):
         missing = await asyncio.to_thread(_without_impossible_sides, service, scope.partner, missing)
-    priced = [calls for chain in chains for calls in chain.settled if scope.partner in {"", calls.partner}]
+    priced = await _read_priced(runners, chains, scope.partner, days, missing)
     unmatched = [
         (partner, format_trunk(trunk)) for partner, trunk in await service.read_router(Router.unmatched_trunks)
     ]
@@ -213,13 +219,37 @@ def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]
     return missing
 
 
-def _find_silent_days(days: Days, settled_days: set[int], router: Router) -> list[Missing]:
-    """Return the calls that are usual on days without any. Another machine may have recorded ``settled_days``."""
-    return [
-        Missing("silent_days", "", day * DAY_MS, (day + 1) * DAY_MS, Size(calls))
-        for day, calls in find_silent_days(read_received_by_day(router.vault), days).items()
-        if day not in settled_days
-    ]
+def _find_at_sources(
+    unread: list[Question], scope: Scope, days: Days, chains: list[ChainCalls], router: Router
+) -> list[Missing]:
+    """Return the calls that the sources may not have delivered. Blocks."""
+    span_ms = None
+    if scope.partner and scope.from_ms is not None:
+        span_ms = scope.from_ms, scope.until_ms or now_ms()
+    settled_days = {calls.day for chain in chains for calls in chain.settled if calls.priced}
+    questions = unread + SourceQuestions(router).unrecorded(span_ms, settled_days)
+    missing = [calls for question in questions if span_ms or question.is_task for calls in question.missing]
+    if scope.from_ms is None:
+        # A file that failed long ago stops only the periods of its time.
+        missing = [calls for calls in missing if calls.kind != "unread_files" or calls.until_ms > days[0] * DAY_MS]
+    has_estimates = scope.partner and any(calls.kind in ESTIMATED for calls in missing)
+    return estimate_for(scope.partner, days, missing, router) if has_estimates else missing
+
+
+async def _read_priced(
+    runners: list[ChainRunner], chains: list[ChainCalls], partner: str, days: Days, missing: list[Missing]
+) -> list[OwnCalls]:
+    """Return the calls by which missing ones are valued: those of the days or, if a source has left none, before."""
+
+    def priced_in(counted: list[ChainCalls]) -> list[OwnCalls]:
+        return [
+            calls for chain in counted for calls in chain.settled if calls.priced and partner in {"", calls.partner}
+        ]
+
+    if (priced := priced_in(chains)) or not any(calls.kind in ESTIMATED for calls in missing):
+        return priced
+    before = days[0] - COMPARED_DAYS, days[0] - 1
+    return priced_in(await asyncio.gather(*(count_chain(runner, before) for runner in runners)))
 
 
 def _without_impossible_sides(service: CarrierService, partner: str, missing: list[Missing]) -> list[Missing]:

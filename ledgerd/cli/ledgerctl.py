@@ -42,6 +42,7 @@ class LedgerctlCommands(Program):
             "doctor": ("ctl.doctor:doctor", "Diagnose problems, and suggest fixes."),
             "books": ("carrier.books:books_app", "Enter notes and fees, show an account, and close the period."),
             "payments": ("carrier.payments:payments_app", "Record and list payments, and export the journal."),
+            "sources": ("carrier.sources:sources_app", "List the sources of calls, import a file, or undo an import."),
             "traffic": ("carrier.traffic:traffic", "Show quality, margin and energy across all partners."),
             "token": ("ctl.tokens:token_app", "Create, list and revoke access tokens."),
             "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),

@@ -51,6 +51,8 @@ letters."""
 DONE: Final = "done"
 FAILED: Final = "failed"
 REASON_SUFFIX: Final = ".reason"
+SOME_INVALID: Final = "records are invalid and became dead letters"
+"""In the first line of the reasons of a file that was read to its end."""
 
 _NUMBER_SUFFIX: Final = re.compile(r"\.[0-9]+\Z")
 _FOLDER_OPTIONS: Final = frozenset({"source", "directory", "pattern", "settle_s", "then", "since", "profile"})
@@ -440,7 +442,7 @@ class WatchedFolder:
             return [error.sentence()]
         if refused:
             rest = f"; {documents - refused} were accepted" if documents > refused else ""
-            faults.insert(0, f"{refused} of {documents} records are invalid and became dead letters{rest}:")
+            faults.insert(0, f"{refused} of {documents} {SOME_INVALID}{rest}:")
         return faults
 
     async def _next_chunk(self, pieces: Iterator[DocumentChunk]) -> DocumentChunk | None:

@@ -8,7 +8,6 @@ Source: docs/operate/duplicates.md.
 from __future__ import annotations
 
 import sqlite3
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
 from operator import itemgetter
@@ -26,7 +25,6 @@ from ledgerd.agent.routing.known_overlaps import KnownOverlaps
 from ledgerd.agent.routing.sightings import (
     CALLED_SHIFT,
     CALLER_SHIFT,
-    SOURCE_BYTES,
     CdrName,
     Sighting,
     decode_passage,
@@ -71,6 +69,7 @@ _SCHEMA: Final = (
         layout INTEGER, other INTEGER, PRIMARY KEY (layout, other)
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS separate_call (document BLOB PRIMARY KEY, decided_ms INTEGER) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS undone_call (call_id INTEGER, key INTEGER, PRIMARY KEY (call_id, key)) WITHOUT ROWID",
 )
 _ADDED_COLUMNS: Final = (
     ("delivered_call", "origin", "ADD COLUMN origin BLOB"),
@@ -81,6 +80,11 @@ _FINGERPRINT: Final = "offset_ms, talk_ms, identity, outcome, content, trunks, o
 _SELECTED: Final = f"call.key, {_FINGERPRINT}, encoded"
 _WITH_DELIVERIES: Final = "delivered_call AS call LEFT JOIN delivery ON number IN (first, second)"
 _IN_SLOT: Final = f"SELECT {_SELECTED} FROM {_WITH_DELIVERIES} WHERE call.key >= ? AND call.key < ?"  # noqa: S608 - constants
+_UNDONE_AT_OTHER_TIMES: Final = f"""SELECT wanted.value, {_FINGERPRINT}, encoded FROM json_each(?) AS wanted
+    CROSS JOIN undone_call AS undone CROSS JOIN {_WITH_DELIVERIES}
+    WHERE undone.call_id = wanted.value & {CALL_ID_MASK} AND call.key = undone.key AND origin = ?"""  # noqa: S608 - constants
+"""The undone CDRs with some Call-IDs, as if they had the wanted keys. Unlike that of an export's row, their record key
+stays the same when they are read in another time zone."""
 _SLOT_KEYS: Final = first_key_at(1 << NUMBER_SLOT_BITS)
 _IN_SLOTS: Final = f"""json_each(?) AS slot CROSS JOIN delivered_call AS call
     WHERE call.key >= slot.value * {_SLOT_KEYS} AND call.key < (slot.value + 1) * {_SLOT_KEYS}"""
@@ -128,10 +132,12 @@ class DeliveredCalls:
         by_hash = f"""{_IN_SLOT} AND (identity >> {CALLED_SHIFT} IN (SELECT value FROM json_each(?))
             OR call.key & {CALL_ID_MASK} IN (SELECT value FROM json_each(?))
             OR talk_ms > 0 AND (identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} IN (SELECT value FROM json_each(?)))"""  # noqa: S608 - constants
-        sightings: dict[CdrName, Sighting] = {}
+        sightings, listed = dict[CdrName, Sighting](), str(sorted(keys))
         with self._vault.read_connection() as db:
             platforms = read_platforms(db)
-            _add_rows(sightings, platforms, db.execute(by_key, (str(sorted(keys)),)))
+            _add_rows(sightings, platforms, db.execute(by_key, (listed,)))
+            if db.execute("SELECT 1 FROM undone_call LIMIT 1").fetchone():
+                _add_rows(sightings, platforms, db.execute(_UNDONE_AT_OTHER_TIMES, (listed, pack_source(UNDONE))))
             for slot, wanted in similar.items():
                 hashes = (str([*each]) for each in wanted)
                 _add_rows(sightings, platforms, db.execute(by_hash, (*_keys_of_slot(slot), *hashes)))
@@ -236,31 +242,6 @@ class DeliveredCalls:
         with self._vault.read_connection() as db:
             return db.execute(query, (self._vault.content_hash(document),)).fetchone() is not None
 
-    def release(self, source: int) -> Counter[int]:
-        """Let the calls of an export be recorded again, under new record keys, once their sides are withdrawn.
-
-        Returns, for each other source, how many of its CDRs were dropped as copies of these. They must be sent again.
-        """
-        is_own = f"substr(origin, 1, {SOURCE_BYTES}) = ?"
-        own = f"SELECT DISTINCT key, content FROM delivered_call WHERE {is_own}"  # noqa: S608 - constants
-        copies = f"SELECT key, {_FINGERPRINT} FROM delivered_call WHERE length(origin) > {SOURCE_BYTES}"  # noqa: S608 - constants
-        # Under another name, so that their copies lose them, and the same rows can be stored again.
-        undo = f"UPDATE OR REPLACE delivered_call SET origin = ?, content = content + (1 << 32) WHERE {is_own}"  # noqa: S608 - constants
-        with self._vault.transaction() as db:
-            released, platforms = set(db.execute(own, (pack_source(source),))), read_platforms(db)
-            suppressed = {
-                copy.name: copy.cdr.source
-                for copy in (unpack_sighting(row, platforms) for row in db.execute(copies))
-                if copy.cdr.source != source and not released.isdisjoint(copy.originals.values())
-            }
-            db.execute(undo, (pack_source(UNDONE), pack_source(source)))
-            db.execute("DELETE FROM source_slot WHERE source = ?", (source,))
-            self.overlaps.forget(db, source)
-            self.reviews.forget(db, source)
-            self.doubts.release(db, source, released)
-            self.copies.release(db, released)
-        return Counter(suppressed.values())
-
     def withdraw(self, sides: Collection[WithdrawnSide]) -> None:
         """Let calls go to another partner if their CDRs are sent again."""
         with self._vault.transaction() as db:
@@ -288,6 +269,7 @@ class DeliveredCalls:
         before_ms = now_ms - KEEP_MS
         with self._vault.transaction() as db:
             db.execute("DELETE FROM delivered_call WHERE key < ?", (first_key_at(before_ms),))
+            db.execute("DELETE FROM undone_call WHERE key < ?", (first_key_at(before_ms),))
             db.execute("DELETE FROM source_slot WHERE slot < ?", (before_ms >> NUMBER_SLOT_BITS,))
             db.execute("DELETE FROM withdrawn_side WHERE setup_ms < ?", (before_ms,))
             db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))

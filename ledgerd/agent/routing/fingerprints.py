@@ -113,6 +113,11 @@ def make_fingerprints(
     ]
 
 
+def hash_call_ids(keys: FingerprintKeys, call_ids: list[str]) -> list[int]:
+    """Return ``Fingerprint.call_id`` for each Call-ID."""
+    return [value >> 1 for value in _hashes(keys.cdrs, call_ids, "I")]
+
+
 def digits_of(call: SourceCall) -> Digits:
     """Return what is hashed of a call's numbers."""
     return _digits_in(dial_string(call.caller), dial_string(call.callee), dial_string(call.request_uri))

@@ -32,7 +32,9 @@ class RowSource(NamedTuple):
     kind: int
     """A ``DocumentKind``; 0 if the spool was damaged."""
     export: int = 0
-    """The ``export_number`` of its file; 0 if it is from none."""
+    """The ``export_number`` of its file, or a hash of an imported file in a platform's format; 0 if it is from none."""
+    mapping: str = ""
+    """The name of the mapping or preset that read it, unless it is from an export."""
 
 
 class RowCount(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -22,6 +22,7 @@ import msgspec
 
 from ledger.errors import LedgerError, StoreError
 from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.building.pending_documents import PendingDocuments
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
 from ledgerd.agent.routing.chain_inlets import ChainInlet, Committer, groups_to_spool
 from ledgerd.agent.routing.chain_vaults import ChainVault, ChainVaults
@@ -43,6 +44,7 @@ from ledgerd.agent.routing.recovery.table_copies import TableCopies
 from ledgerd.agent.routing.repeats import EarlierCalls, RepeatFinder
 from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
 from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
+from ledgerd.agent.routing.sources.source_log import SourceLog
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED, Trunk, table_of, trunks_in
 from ledgerd.agent.routing.unjoined_calls import UnjoinedCalls
@@ -106,6 +108,7 @@ class Router(SpoolService):
         single_legs: with ``unheld_sides``, the calls that are not held, and may lack a side.
         copies: keeps open tasks and decisions outside the vault too.
         manifests: what became of the rows of each batch.
+        sources: the same by source and file, and the hours that each source covers.
         unjoined: the calls that wait for further documents.
         review: finds the copies among the recorded calls.
         recent: the calls that may still be on their way to an account.
@@ -158,6 +161,7 @@ class Router(SpoolService):
         delivered = DeliveredCalls(self.vault)
         self.moves, self.manifests = OpenMoves(self.vault), ManifestLog(self.vault)
         self.single_legs, self.unheld_sides = SingleLegs(self.vault), UnheldSides(self.vault)
+        self.sources = SourceLog(self.vault, delivered, self.manifests, settings.now_ms())
         self.erased_cdrs = ErasedCdrs(self.vault, delivered)
         self.copies = TableCopies(self.vault, self.directory.with_name(self.directory.name + COPIES_SUFFIX))
         if self.copies.is_vault_older():
@@ -229,6 +233,11 @@ class Router(SpoolService):
         await self._in_thread(self._workers.stop)
         with contextlib.suppress(StoreError):
             await self._in_thread(self.copies.save)
+
+    @property
+    def parts(self) -> PendingDocuments:
+        """The documents that wait for others of their call. Changing them needs ``stepping``."""
+        return self._waiting
 
     @property
     def is_saturated(self) -> bool:
@@ -354,6 +363,7 @@ class Router(SpoolService):
         self._oldest_ms = batch.frames[0].time_ms if batch.frames else None
         with batch_turn(len(batch.frames)):
             self.sorter.sort_new(batch, result, self.plans.trunks_version(result.table))
+            self.sources.name_sources(batch.frames, result)
             self._begin_examination(result.table)
             examined = self._sort_held(result)
             result.finish(self._settings.price_calls)
@@ -423,11 +433,15 @@ class Router(SpoolService):
         def save(db: sqlite3.Connection) -> None:
             nonlocal change
             self.held.save(db, result.calls, result.now_ms, result.ambiguous)
+            counts = result.count_rows()
+            by_file = self.sources.save(db, result, counts)
             result.repeats.save(db)
-            self.single_legs.save(db, result.calls, result.table)
+            for file, calls in by_file.items():
+                with self.sources.noting_single_legs(db, file, calls):
+                    self.single_legs.save(db, calls, result.table)
             self.unheld_sides.resolve(db, result.calls, result.table, result.now_ms)
             if has_read or result.receipt is not None:
-                manifest = Manifest(self._position.sequence, end.sequence, result.count_rows(), chain_part)
+                manifest = Manifest(self._position.sequence, end.sequence, counts, chain_part)
                 self.manifests.save(db, manifest, result.now_ms)
             if not result.is_partly_delivered:
                 self.earlier.interrupted.commit(db)
@@ -487,6 +501,7 @@ class Router(SpoolService):
         for remembered in (self.earlier.delivered, self.earlier.interrupted, self.moves, self.manifests):
             await self._in_thread(partial(remembered.prune, time_ms))
         await self._in_thread(partial(self.erased_cdrs.prune, time_ms))
+        await self._in_thread(partial(self.sources.prune, time_ms))
         for sides in (self.single_legs, self.unheld_sides):
             await self._in_thread(partial(sides.prune, self.table, time_ms))
         await self._in_thread(self.copies.save)

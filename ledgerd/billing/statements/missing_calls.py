@@ -13,7 +13,12 @@ from ledgerd.billing.accounts.views import Obstacle
 from ledgerd.carrier.reconciliation import OpenItem
 
 _ON_THEIR_WAY: Final = frozenset({"waiting", "unread_messages"})
-_OTHERWISE: Final = {"moving": "without them", "rate_by": "with the dialled numbers", "unshifted": "with their times"}
+_OTHERWISE: Final = {
+    "moving": "without them",
+    "rate_by": "with the dialled numbers",
+    "unshifted": "with their times",
+    "undoing": "with them",
+}
 """For the calls that an account may have wrongly, rather than lack: what an override does."""
 
 

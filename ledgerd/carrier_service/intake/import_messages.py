@@ -6,6 +6,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.verdict.choices import Choices
@@ -60,6 +61,8 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     refusal: str = ""
     questions: list[Question] = []
     is_imported: bool = False
+    file_id: str = ""
+    """Once it is imported, the `id` of the file among those of the sources."""
     platform: str = ""
     """Empty for an export, whose calls may not have the IDs of the platform's own CDRs."""
     names_no_trunks: bool = False
@@ -74,6 +77,9 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     parts: int = 0
     """Records of a part of a call, such as its start or its quality."""
     too_old: int = 0
+    too_old_answered: Size = msgspec.field(default_factory=Size)
+    too_old_until_ms: int = 0
+    """These answered calls were set up before this time."""
     too_new: int = 0
     unreadable: dict[str, int] = {}
     """Rows by cause. They become rejected calls."""

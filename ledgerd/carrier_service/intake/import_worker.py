@@ -14,6 +14,7 @@ from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.routing.local_workers import READ_BYTES, READ_DOCUMENTS
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED, trunks_of_call
+from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.intake.call_files import Batches, OpenCallFile, open_call_file
 from ledgerd.carrier_service.intake.import_messages import (
     Batch,
@@ -163,6 +164,9 @@ def _count(source: Source | str, job: ImportJob, table: RoutingTable, report: Im
     setup_ms, seconds = source.setup_ms or source.end_ms, talk_seconds(source)
     if source.end_ms < job.oldest_end_ms:
         report.too_old += 1
+        if seconds:
+            report.too_old_answered += Size(1, seconds)
+            report.too_old_until_ms = max(report.too_old_until_ms, setup_ms + 1)
         return False
     if job.request.before_ms is not None and setup_ms >= job.request.before_ms:
         report.too_new += 1

@@ -31,6 +31,8 @@ from ledgerd.carrier_service.intake.import_messages import (
     NewTrunks,
     ReadDocument,
 )
+from ledgerd.carrier_service.intake.import_progress import ImportProgress
+from ledgerd.carrier_service.intake.running_imports import IMPORTS
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.rereading.imported_rows import ImportedRows
 from ledgerd.carrier_service.service import SERVICE, CarrierService
@@ -73,13 +75,18 @@ async def post_import(request: web.Request) -> UploadState:
         declared=dict(service.trunks.declared),
         oldest_end_ms=now_ms() - HISTORY_MS,
     )
-    return request.app[UPLOADS].start(file, partial(_import_file, service, file, job))
+    if not asked.is_preview:
+        return await request.app[IMPORTS].begin(file, job)
+    return request.app[UPLOADS].start(file, partial(import_file, service, file, job, None))
 
 
-async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJob) -> ImportReport:
+async def import_file(
+    service: CarrierService, file: UploadedFile, job: ImportJob, progress: ImportProgress | None
+) -> ImportReport:
+    """Read a file from its beginning. progress: stores its batches; None for a preview."""
     report, stored, reread, repeated = ImportReport(choices=job.choices), 0, 0, 0
-    with tempfile.TemporaryDirectory(prefix="ledgerd-import-") as folder:
-        await asyncio.to_thread(file.copy_to, Path(folder, job.file))
+    with tempfile.TemporaryDirectory(prefix=progress.folder_prefix if progress else "ledgerd-import-") as folder:
+        await asyncio.to_thread((progress or file).copy_to, Path(folder, job.file))
         async with aclosing(run_in_process(_WORKER, Path(folder), job, file.show)) as messages:
             async for encoded in messages:
                 if isinstance(message := _decode(encoded), Batch):
@@ -87,12 +94,14 @@ async def _import_file(service: CarrierService, file: UploadedFile, job: ImportJ
                     reread += count
                     if job.request.is_preview:
                         repeated += await _count_repeated(service, message)
-                    if batch.documents:
-                        await _store(service, batch)
+                    if progress is not None:
+                        await progress.store(message, batch, partial(_store, service), file.state.progress)
                         stored += len(batch.documents)
                 elif isinstance(message, NewTrunks):
+                    # A resumed import has declared them before, and they may have been corrected since.
                     for name, trunk in message.trunks.items():
-                        await asyncio.to_thread(declare_trunk, service.carrier, name, trunk, may_replace=True)
+                        if name not in service.trunks.declared:
+                            await asyncio.to_thread(declare_trunk, service.carrier, name, trunk, may_replace=True)
                     service.reload_trunks()
                 else:
                     report = message
@@ -124,12 +133,13 @@ async def _check_reread(service: CarrierService, batch: Batch, request: ImportRe
     return kept, sum(row in reread for row in rows)
 
 
-async def _store(service: CarrierService, batch: Batch) -> None:
+async def _store(service: CarrierService, batch: Batch, file: int) -> None:
     while service.router.backlog - service.router.unjoined_document_count > BACKLOG_MAX:  # noqa: ASYNC110 - no event
         await asyncio.sleep(PAUSE_S)
     documents = list(map(_as_found, batch.documents))
     # After a crash between these two steps, the same settings still import the rows.
-    await service.read_router(lambda router: ImportedRows(router.vault).save(list(filter(None, batch.rows)), now_ms()))
+    rows = list(filter(None, batch.rows))
+    await service.read_router(lambda router: ImportedRows(router.vault).save(rows, now_ms(), file))
     async with service.paused_router() as router:
         await router.intake.keep(router.adapters.by_kind[batch.kind], documents, are_filtered=True)
         router.hurry()
@@ -150,5 +160,5 @@ IMPORT_ROUTE: Final = Route(
     parameters=[UPLOAD_ID],
     body=Content(ImportRequest, example={"is_preview": True, "choices": {"timezone": "Europe/London"}}),
     roles=["settle"],
-    errors=[404],
+    errors=[404, 503],
 )

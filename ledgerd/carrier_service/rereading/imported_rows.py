@@ -5,6 +5,7 @@ Source: docs/connect/import.md, "Import a file again".
 
 from __future__ import annotations
 
+import sqlite3
 import struct
 from collections import defaultdict
 from collections.abc import Sequence
@@ -16,6 +17,9 @@ import msgspec
 from ledger.batch_crypto import hmac_each
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.agent.routing.sources.file_log import SkippedRows
+from ledgerd.cdr.call_routes import talk_seconds
+from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -50,6 +54,16 @@ def _written_row(call: SourceCall, adapter: Adapter) -> str | list[str]:
     return cells_of(call.raw) if adapter.name == export_adapter().name else call.raw
 
 
+def skipped_as_reread(file: int, source: str, calls: Sequence[SourceCall]) -> list[SkippedRows]:
+    """Return the sum of the answered ones among some skipped calls. Their first reading may be in any time zone."""
+    answered = [call for call in calls if talk_seconds(call)]
+    if not answered:
+        return []
+    setups_ms, seconds = [call.setup_ms for call in answered], sum(map(talk_seconds, answered))
+    span_ms = min(setups_ms) - SHIFT_MS_MAX, max(setups_ms) + SHIFT_MS_MAX
+    return [SkippedRows(file, "reread", source, *span_ms, len(answered), seconds)]
+
+
 class ImportedRows:
     """Keyed hashes of the imported rows, in the router's vault. Methods block, and raise StoreError."""
 
@@ -57,6 +71,8 @@ class ImportedRows:
         self._vault, self._key = vault, vault.content_hash(b"imported rows")
         with vault.transaction() as db:
             db.execute(_SCHEMA)
+            if db.execute("SELECT 1 FROM pragma_table_info('imported_row') WHERE name = 'file'").fetchone() is None:
+                db.execute("ALTER TABLE imported_row ADD COLUMN file INTEGER")
 
     def find_reread(self, rows: Sequence[RowDigest]) -> set[RowDigest]:
         """Return the rows that were imported before, but never as the same call."""
@@ -78,12 +94,18 @@ class ImportedRows:
         with self._vault.read_connection() as db:
             return int(db.execute(query, (msgspec.json.encode(self._keys(rows)).decode(),)).fetchone()[0])
 
-    def save(self, rows: Sequence[RowDigest], now_ms: int) -> None:
-        """Remember rows."""
-        query = "INSERT OR IGNORE INTO imported_row SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'), ?"
+    def save(self, rows: Sequence[RowDigest], now_ms: int, file: int = 0) -> None:
+        """Remember rows. file: the number of theirs, by which they can be forgotten; 0 if they have none."""
+        query = """INSERT OR IGNORE INTO imported_row (cells, reading, import_day, file)
+            SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'), ?, ? FROM json_each(?)"""
         keys = msgspec.json.encode(sorted(self._keys(rows))).decode()
         with self._vault.transaction() as db:
-            db.execute(f"{query} FROM json_each(?)", (now_ms // DAY_MS, keys))
+            db.execute(query, (now_ms // DAY_MS, file, keys))
+
+    @staticmethod
+    def forget(db: sqlite3.Connection, file: int) -> None:
+        """Let the rows of a file that was undone be read with other settings, in the open transaction of ``db``."""
+        db.execute("DELETE FROM imported_row WHERE file = ?", (file,))
 
     def prune(self, now_ms: int) -> None:
         """Forget the rows whose calls are too old to be imported."""

@@ -10,8 +10,11 @@ from collections.abc import Sequence
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.call_counts import DUPLICATE, RECEIVED, CountChanges
+from ledgerd.agent.routing.manifests import RowSource
 from ledgerd.agent.routing.router import Router
-from ledgerd.carrier_service.rereading.imported_rows import ImportedRows, RowDigest
+from ledgerd.agent.routing.sources.source_counts import source_name
+from ledgerd.agent.routing.sources.source_log import source_in
+from ledgerd.carrier_service.rereading.imported_rows import ImportedRows, RowDigest, skipped_as_reread
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -42,9 +45,10 @@ class RereadRowFilter:
         stored = ImportedRows(self._router.vault)
         reread = stored.find_reread(list(digests.values()))
         # After a crash before the rows are in the spool, the same settings still store them.
-        stored.save([digest for digest in digests.values() if digest not in reread], time_ms)
+        source = source_in(adapter.kind, rows[min(calls)].document)
+        stored.save([digest for digest in digests.values() if digest not in reread], time_ms, source.export)
         if reread:
-            self._count_duplicates([call for index, call in calls.items() if digests[index] in reread], time_ms)
+            self._count_skipped(source, [call for index, call in calls.items() if digests[index] in reread], time_ms)
         if self._pruned_day != time_ms // DAY_MS:
             stored.prune(time_ms)
             self._pruned_day = time_ms // DAY_MS
@@ -58,10 +62,11 @@ class RereadRowFilter:
         sensitive = self._router.intake.sensitive
         return None if sensitive.may_occur_in(row.document) and sensitive.is_sensitive(call) else call
 
-    def _count_duplicates(self, calls: Sequence[SourceCall], time_ms: int) -> None:
+    def _count_skipped(self, source: RowSource, calls: Sequence[SourceCall], time_ms: int) -> None:
         counts = CountChanges()
         for call in calls:
             for outcome in (RECEIVED, DUPLICATE):
                 counts.add(outcome, call.setup_ms, talk_seconds(call))
         with self._router.vault.transaction() as db:
             counts.save(db, time_ms)
+            self._router.sources.files.add_skipped(db, skipped_as_reread(source.export, source_name(source), calls))

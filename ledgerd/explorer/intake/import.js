@@ -6,6 +6,7 @@ import * as f from "../lib/format.js";
 import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
 import { controlField, controlValue, readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { listing, minutes, utcMinute } from "../settlement/parts.js";
+import { sourceList } from "./sources.js";
 
 const REREAD = [["", "Skip them"], ["yes", "Import them as further calls"]];
 const DIRECTIONS = [["outgoing", "Calls to the partner"], ["incoming", "Calls from the partner"]];
@@ -16,7 +17,8 @@ const DIRECTIONS = [["outgoing", "Calls to the partner"], ["incoming", "Calls fr
  * @param {{own: string, partners: string[], mayEdit: boolean}} carrier
  */
 export function mountImport(page, carrier) {
-  const previews = h("div");
+  const [previews, sources] = [h("div"), sourceList(carrier.mayEdit)];
+  previews.addEventListener("imported", sources.refresh);
   const form = signingForm("Add call files", () => {},
     h("p", { class: "soft" }, "Drop your switch's CDR files or call exports here, with calls of up to a year ago. You will see a preview of each file. " +
       "Importing a file twice changes nothing."),
@@ -26,7 +28,7 @@ export function mountImport(page, carrier) {
     previews.prepend(...panels.map((panel) => panel.form));
     for (const panel of panels) await panel.preview();
   });
-  setContent(page, pageHeading("Import calls"), carrier.mayEdit ? form : readOnlyNote(), previews,
+  setContent(page, pageHeading("Import calls"), carrier.mayEdit ? form : readOnlyNote(), previews, sources.element,
     h("datalist", { id: "partners" }, carrier.partners.map((value) => h("option", { value }))));
 }
 
@@ -38,6 +40,7 @@ function filePanel(file, carrier) {
     report = await upload.run("import", { ...changed, is_preview: isPreview }, progressBar(form));
     request = changed;
     if (report.is_imported) await upload.remove();
+    if (report.is_imported) form.dispatchEvent(new Event("imported", { bubbles: true }));
     setContent(content, report.is_imported ? importedView(report, request, carrier) : previewView());
   });
   const entered = () => requestOf(Object.fromEntries(new FormData(form)), report);
@@ -73,7 +76,7 @@ const warning = (text) => (text ? h("p", { class: "banner warn" }, text) : null)
 
 const rereadText = ({ reread }, request) => (reread
   ? `An earlier import read ${f.plural(reread, "call")} of this file differently, e.g. in another time zone. ` +
-    (request.includes_reread ? "Such calls are billed twice, unless you have discarded or withdrawn the earlier ones." : "Such calls are skipped, and stay as they were first read.") : "");
+    (request.includes_reread ? "Such calls are billed twice, unless you have discarded or withdrawn the earlier ones." : "Such calls are skipped, and stay as they were first read. If that import was wrong, undo it below, and import the file again.") : "");
 
 const overlapText = ({ platform, calls, reread, repeated, already_received: received }) => (received && !platform && reread + repeated < calls
   ? "The service already has answered calls from these days. Any that this file repeats are billed once, provided that its time zone " +

@@ -17,6 +17,7 @@ const OUTCOMES = {
 };
 /** @type {Record<string, string>} */
 const KINDS = { unassigned: "Trunks", expired: "Expired", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", rate_by: "Ported numbers", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", recorded_twice: "Duplicates", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka", uncommitted_messages: "Kafka" };
+const SOURCE_KINDS = ["silent_days", "unread_files", "unfinished_import", "skipped_rows", "undoing", "dropped_copies"];
 /** @type {Record<string, string>} */
 const WORTH = { no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to", rate_by: "In doubt: up to" };
 const DAY_MS = 86_400_000;
@@ -35,7 +36,8 @@ export function remedyLink(kind, chainRoot, serviceRoot, partner) {
   if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
   if (kind === "dead_letters") return [`${serviceRoot}#/`, "Review"];
   if (kind === "moving") return [`${serviceRoot}#/trunks`, "Apply"];
-  if (["remainder", "silent_days", "expired"].includes(kind)) return [`${serviceRoot}#/import`, "Import"];
+  if (SOURCE_KINDS.includes(kind)) return [`${serviceRoot}#/import`, "Review"];
+  if (["remainder", "expired"].includes(kind)) return [`${serviceRoot}#/import`, "Import"];
   if (kind === "no_agreement") return [`${chainRoot}#/settlement/agreements`, "Propose"];
   return ["unreferenced", "recorded_twice", "unshifted"].includes(kind) ? [`${chainRoot}#/settlement/corrections`, "Correct"] : [];
 }
@@ -58,7 +60,7 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status)
     const worth = item.worth ? `${!item.worth.is_estimate && WORTH[item.kind] || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
     const remedy = item.kind === "waiting" ? "The chain with this partner is missing or not running" : item.remedy;
     return {
-      kind: KINDS[item.kind] ?? "Waiting", title: capitalised(item.text), href, action, isUrgent: !expiry || leftMs < URGENT_MS,
+      kind: KINDS[item.kind] ?? (SOURCE_KINDS.includes(item.kind) ? "Sources" : "Waiting"), title: capitalised(item.text), href, action, isUrgent: !expiry || leftMs < URGENT_MS,
       stake: Number(item.worth?.amount ?? 0), proposeTo: item.kind === "no_agreement" && !item.needs_rates ? item.partner : undefined,
       detail: [`${worth}${expiry} ${remedy}.`, href ? null : operatorCommand(item.command)],
     };

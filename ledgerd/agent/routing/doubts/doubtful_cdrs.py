@@ -21,7 +21,7 @@ from ledgerd.vault.vault import Vault
 BY_CALL_ID: Final = -2
 BY_SOURCE: Final = -1
 """With BY_CALL_ID, the ranks of claims that are stronger than any that rests on similar times."""
-_HASH_BYTES: Final = 8
+HASH_BYTES: Final = 8
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS doubtful_side (
         key INTEGER, content INTEGER, side INTEGER, writer INTEGER,
@@ -75,6 +75,11 @@ class DoubtfulSide(NamedTuple):
         """The side of the earlier call."""
         return self.side, (self.earlier_key, self.earlier_content)
 
+    @property
+    def hashes(self) -> list[bytes]:
+        """The entries of ``documents``."""
+        return [self.documents[at : at + HASH_BYTES] for at in range(0, len(self.documents), HASH_BYTES)]
+
 
 class DoubtfulCdrs:
     """The doubtful CDRs in the router's vault. Methods block, and raise StoreError."""
@@ -105,7 +110,7 @@ class DoubtfulCdrs:
 
     def hash_of(self, document: bytes) -> bytes:
         """Return a document's entry in ``DoubtfulSide.documents``."""
-        return self._vault.content_hash(document)[:_HASH_BYTES]
+        return self._vault.content_hash(document)[:HASH_BYTES]
 
     def discard(self, documents: Collection[bytes]) -> set[bytes]:
         """Note that some doubtful CDRs are duplicates; return those that must be read again rather than dropped."""
@@ -113,21 +118,22 @@ class DoubtfulCdrs:
         by_hash = {self.hash_of(document): document for document in documents} if sides else {}
         again, confirmed = set[bytes](), list[DoubtfulSide]()
         for side in sides:
-            hashes = (side.documents[at : at + _HASH_BYTES] for at in range(0, len(side.documents), _HASH_BYTES))
-            if own := [by_hash[each] for each in hashes if each in by_hash]:
+            if own := [by_hash[each] for each in side.hashes if each in by_hash]:
                 again.update(own)
                 confirmed += [side] * (side.fate == Fate.ADD_SIDE)
         with self._vault.transaction() as db:
             _set_fate(db, confirmed, Fate.MATCH)
         return again
 
+    def voided(self, documents: Iterable[bytes]) -> set[bytes]:
+        """Return those of some doubtful CDRs whose calls have gone to other CDRs, or were undone."""
+        hashes = {each for side in self._select("fate = ?", Fate.COMPARE_AGAIN) for each in side.hashes}
+        return {document for document in documents if self.hash_of(document) in hashes} if hashes else set()
+
     @staticmethod
-    def release(db: sqlite3.Connection, writer: int, cdrs: Iterable[CdrName]) -> None:
-        """Forget the claims of an import that was undone, and void those on its CDRs, in the open transaction."""
-        db.execute("DELETE FROM doubtful_side WHERE writer = ?", (writer,))
-        released, query = set(cdrs), "SELECT * FROM doubtful_side WHERE fate != ?"
-        sides = map(DoubtfulSide._make, db.execute(query, (Fate.DECIDED,)).fetchall())
-        _set_fate(db, [side for side in sides if side.claimed[1] in released], Fate.COMPARE_AGAIN)
+    def void(db: sqlite3.Connection, sides: Iterable[DoubtfulSide]) -> None:
+        """Void the claims on the CDRs of an import that was undone, in the open transaction of ``db``."""
+        _set_fate(db, [side for side in sides if side.fate != Fate.DECIDED], Fate.COMPARE_AGAIN)
 
     @staticmethod
     def prune(db: sqlite3.Connection, before_key: int) -> None:

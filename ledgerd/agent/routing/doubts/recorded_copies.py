@@ -74,11 +74,6 @@ class RecordedCopies:
         db.executemany("INSERT OR IGNORE INTO recorded_copy VALUES (?, ?, ?, ?, ?, ?, ?, 1)", rows)
 
     @staticmethod
-    def release(db: sqlite3.Connection, cdrs: Iterable[tuple[int, int]]) -> None:
-        """Forget the CDRs of an import that was undone, in the open transaction of ``db``."""
-        db.executemany("DELETE FROM recorded_copy WHERE key = ? AND content = ?", cdrs)
-
-    @staticmethod
     def prune(db: sqlite3.Connection, before_key: int) -> None:
         """Forget old calls, in the open transaction of ``db``."""
         db.execute("DELETE FROM recorded_copy WHERE key < ?", (before_key,))

@@ -315,19 +315,3 @@ async def test_a_copy_that_names_a_further_trunk_is_held_until_that_is_assigned(
         alpha.apply()
         await alpha.settle()
         assert (alpha.sides(), list(alpha.router.held)) == (sides_of([CALL]), [])
-
-
-@pytest.mark.parametrize("is_read_again", [False, True])
-async def test_a_released_import_can_be_recorded_again_and_names_the_copies_that_it_suppressed(tmp_path, is_read_again):
-    async with Carrier(tmp_path) as alpha:
-        await alpha.load(CALL)
-        await alpha.send(CALL)
-        delivered, (row,) = alpha.router.earlier.delivered, alpha.read_export([CALL])
-        (cdr,) = make_fingerprints(delivered.keys, [alpha.router.sorter.parse(DocumentKind.MAPPED, row.document)], [[]])
-        assert delivered.release(cdr.source) == {0: 1}
-        withdrawn = set(alpha.records)
-        if is_read_again:
-            await alpha.load(CALL)
-        await alpha.send(CALL)
-        await alpha.load(CALL)
-        assert [key[-1] for key in alpha.records.keys() - withdrawn] == [1, 1]

@@ -1,0 +1,284 @@
+"""Finds the hours without any call in which a source's own pattern has some, and no other source stands in. No I/O.
+
+Hours and days are counted from 1970, in UTC. The *usual* calls of some hours are the median of the same hours on the
+same weekday, in the four weeks on either side.
+
+Source: docs/connect/import.md, "Hours without calls".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from datetime import date, timedelta
+from functools import cached_property
+from itertools import accumulate, chain, groupby, pairwise
+from math import log
+from statistics import fmean, median_high
+from typing import Final, NamedTuple
+
+from ledgerd.agent.routing.sources.source_counts import HourCount
+from ledgerd.rating.periods import EPOCH
+
+DAY_HOURS: Final = 24
+WEEK_DAYS: Final = 7
+COMPARED_DAYS: Final = 4 * WEEK_DAYS
+PATTERN_DAYS_MIN: Final = 3
+"""A source with calls on fewer days has no pattern."""
+EVIDENCE_MIN: Final = 14
+"""Hours are empty by chance once in e to the power of their evidence. Steady traffic gives as much as it has calls."""
+NEIGHBOUR_HOURS_MIN: Final = 3
+"""The calls of so many hours beside a gap show whether its day is quieter than usual."""
+BUSY_CALLS: Final = 5
+"""An hour or a day that usually has fewer calls shows nothing by itself."""
+WHOLE_DAY_SHARE: Final = 0.8
+"""A gap with so much of a day's calls may be a holiday."""
+HOLIDAY_SHARE: Final = 0.5
+"""A holiday has at least this share of the calls of the quietest day of the week."""
+SHORT_GAP_CALLS: Final = 500
+"""A source that rests at weekends, and has fewer calls than this, may well have none over a public holiday."""
+LONG_GAP_DAYS: Final = 5
+LONG_GAP_CALLS: Final = 50
+"""The limit for a gap with at least LONG_GAP_DAYS days that usually have calls."""
+STAND_IN_FACTOR: Final = 1.5
+STAND_IN_SHARE: Final = 0.5
+"""Other sources stand in if they have that many times their usual calls, and so this share of the missing ones."""
+ROUND_THE_CLOCK_HOURS: Final = 19
+"""A source that has had calls in so many hours of the day is taken to work at weekends too."""
+FOREVER: Final = 1 << 32
+"""Ends the quiet hours of a source that is no longer used. They really end with its next call."""
+_FIXED_HOLIDAYS: Final = frozenset({(1, 1), (5, 1), (12, 24), (12, 25), (12, 26), (12, 31)})
+_SATURDAY: Final = 5
+
+Hours = Mapping[int, HourCount]
+"""The hours in which a source has any call."""
+
+
+class EmptyHours(NamedTuple):
+    """Consecutive hours of one day, with their usual answered calls."""
+
+    hours: range
+    calls: int
+
+
+class Gap(NamedTuple):
+    """Consecutive hours in which a source's calls seem to be missing."""
+
+    source: str
+    days: list[EmptyHours]
+    is_open: bool
+    """The source has had no call since."""
+
+    @property
+    def hours(self) -> range:
+        """All its hours."""
+        return range(self.days[0].hours.start, self.days[-1].hours.stop)
+
+
+class _Series:
+    """The new answered calls of a source."""
+
+    def __init__(self, hours: Hours) -> None:
+        self.hours, self.active = hours, sorted(hours)
+        self.first, self.end = self.active[0], self.active[-1] + 1
+
+    @cached_property
+    def _sums(self) -> list[int]:
+        hours = self.hours
+        return [0, *accumulate(hours[hour].calls if hour in hours else 0 for hour in range(self.first, self.end))]
+
+    def calls(self, start: int, stop: int) -> int:
+        """Return the calls from one hour until before another."""
+        last = self.end - self.first
+        return self._sums[min(max(stop - self.first, 0), last)] - self._sums[min(max(start - self.first, 0), last)]
+
+    @cached_property
+    def active_days(self) -> list[int]:
+        """The days with any call."""
+        return sorted({hour // DAY_HOURS for hour in self.active})
+
+    @cached_property
+    def compared_days(self) -> set[int]:
+        """The days that make its pattern. A week without calls is another gap, and is left out."""
+        days = {self.active_days[-1]}
+        for day, following in pairwise(self.active_days):
+            days.update(range(day, following if following - day <= WEEK_DAYS else day + 1))
+        return days
+
+    @cached_property
+    def is_round_the_clock(self) -> bool:
+        """Whether it has had calls at nearly any time of day."""
+        return len({hour % DAY_HOURS for hour in self.active}) >= ROUND_THE_CLOCK_HOURS
+
+
+class _Silence:
+    """Consecutive hours without any call of a source, compared with the days around them."""
+
+    def __init__(self, series: _Series, hours: range) -> None:
+        self._series, self._hours = series, hours
+        first_day, last_day = hours.start // DAY_HOURS, (hours.stop - 1) // DAY_HOURS
+        around = chain(range(first_day - COMPARED_DAYS, first_day + 1), range(last_day, last_day + COMPARED_DAYS + 1))
+        self._days = sorted(series.compared_days.intersection(around))
+
+    def _samples(self, hours: range, *, of: _Series | None = None, shift: int = 0) -> dict[int, int]:
+        """Return by day the calls at the same time of day as some hours."""
+        own, silence, samples = self._series, self._hours, dict[int, int]()
+        for day in self._days:
+            start = day * DAY_HOURS + hours.start % DAY_HOURS
+            stop = start + len(hours)
+            is_apart = (stop <= silence.start or start >= silence.stop) and start != hours.start
+            if is_apart and start < own.end and stop > own.first:
+                samples[day] = (of or own).calls(start + shift, stop + shift)
+        return samples
+
+    def usual(self, hours: range, *, of: _Series | None = None, shift: int = 0) -> int:
+        """Return the usual calls of some hours: of the same weekday, or else of any."""
+        samples = self._samples(hours, of=of, shift=shift)
+        return median_high(_of_weekday(samples, hours.start // DAY_HOURS) or samples.values() or [0])
+
+    def unfilled(self, others: Collection[_Series]) -> Iterator[int]:
+        """Yield the hours in which no other source stands in. One that does so for a week has replaced this source."""
+        days_filled = 0
+        for hours in _by_day(self._hours):
+            filled = self._filled_by(others, hours)
+            days_filled += bool(filled)
+            if days_filled >= WEEK_DAYS and self._hours.start == self._series.end:
+                return
+            yield from (hour for hour in hours if hour not in filled)
+
+    def _filled_by(self, others: Collection[_Series], hours: range) -> set[int]:
+        filled, excess = set[int](), 0
+        for other in others:
+            if present := [hour for hour in hours if hour in other.hours]:
+                span = range(present[0], present[-1] + 1)
+                calls, usual = other.calls(span.start, span.stop), self.usual(span, of=other)
+                if calls and calls >= STAND_IN_FACTOR * usual:
+                    filled.update(present)
+                    excess += calls - usual
+        is_enough = filled and excess >= STAND_IN_SHARE * self.usual(range(min(filled), max(filled) + 1))
+        return filled if is_enough else set()
+
+    def is_unusual(self, days: Sequence[EmptyHours]) -> bool:
+        """Return whether some of the hours are too busy to be empty by chance, or because of a holiday."""
+        calls = sum(each.calls for each in days)
+        if calls < EVIDENCE_MIN:
+            return False
+        has_pattern = len(self._series.active_days) >= PATTERN_DAYS_MIN
+        busiest = max(days, key=lambda each: each.calls).hours
+        if calls < WHOLE_DAY_SHARE * self.usual(_whole_day(busiest)):
+            # A change to summer time moves a source's day by an hour.
+            usual = [min(self.usual(each.hours, shift=shift) for shift in (-1, 0, 1)) for each in days]
+        elif self._level >= HOLIDAY_SHARE and _is_longer_than_holidays(days):
+            return has_pattern or self._hours.start != self._series.end
+        else:
+            usual = [int(HOLIDAY_SHARE * self._quietest(each.hours)) for each in days]
+        evidence = sum(own * self._steadiness(each.hours) for each, own in zip(days, usual, strict=True) if own)
+        return has_pattern and self._level * evidence >= EVIDENCE_MIN
+
+    def _quietest(self, hours: range) -> int:
+        """Return the usual calls of some hours on the quietest day of the week."""
+        samples, day = self._samples(hours), hours.start // DAY_HOURS
+        by_weekday = [_of_weekday(samples, day + step) for step in range(WEEK_DAYS)]
+        may_rest = _date_of(day).weekday() >= _SATURDAY and not (by_weekday[0] or self._series.is_round_the_clock)
+        return 0 if may_rest else min((median_high(own) for own in by_weekday if own), default=0)
+
+    def _steadiness(self, hours: range) -> float:
+        """Return the evidence for each usual call: 1 if calls come one by one, and less if they come in bursts."""
+        busy_calls = HOLIDAY_SHARE * self.usual(_whole_day(hours))
+        samples = sorted(
+            calls
+            for day, calls in self._samples(hours).items()
+            if self._series.calls(day * DAY_HOURS, (day + 1) * DAY_HOURS) >= busy_calls
+        )
+        # The lowest tenth may be other gaps.
+        samples = samples[len(samples) // 10 :]
+        if not any(samples):
+            return 0
+        mean = fmean(samples)
+        dispersion = sum((calls - mean) ** 2 for calls in samples) / max(len(samples) - 1, 1) / mean
+        # By the chance of zero in a negative binomial distribution.
+        return log(dispersion) / (dispersion - 1) if dispersion > 1 else 1
+
+    @cached_property
+    def _level(self) -> float:
+        """The share of its usual calls that the source has on the quieter side of the silence, at most 1."""
+        start, stop = self._hours.start, self._hours.stop
+        reach = min(max(len(self._hours), NEIGHBOUR_HOURS_MIN), DAY_HOURS)
+        sides = [(range(start - reach, start), range(start - 1, start))]
+        if stop < self._series.end:
+            sides.append((range(stop, min(stop + reach, self._series.end)), range(stop, stop + 1)))
+        # The next hour by itself counts too, because the others may be in further gaps.
+        shares = (
+            max(self._share_of(wide), self._share_of(next_hour) if self.usual(next_hour) >= BUSY_CALLS else 0)
+            for wide, next_hour in sides
+        )
+        return min(1, *shares)
+
+    def _share_of(self, hours: range) -> float:
+        return (self._series.calls(hours.start, hours.stop) + 1) / (self.usual(hours) + 1)
+
+
+def find_gaps(
+    sources: Mapping[str, Hours], span: range, *, now_hour: int, quiet: Mapping[str, Sequence[range]]
+) -> list[Gap]:
+    """Return the gaps that reach into a span of hours. Each is judged whole.
+
+    Args:
+        sources: by name.
+        span: the hours of interest.
+        now_hour: the present one. A gap ends before it.
+        quiet: by source, the hours that a person has confirmed to be empty.
+    """
+    all_series, gaps = {name: _Series(hours) for name, hours in sources.items() if hours}, list[Gap]()
+    for name, series in all_series.items():
+        others = [other for other in all_series.values() if other is not series]
+        for last, resumed in pairwise([*series.active, now_hour]):
+            if last + 1 < min(resumed, span.stop) and resumed > span.start:
+                silence = _Silence(series, range(last + 1, resumed))
+                confirmed = [own for own in quiet.get(name, ()) if own.stop != FOREVER or own.start > last]
+                for hours in _runs_of(h for h in silence.unfilled(others) if not any(h in own for own in confirmed)):
+                    if hours.start < span.stop and hours.stop > span.start:
+                        days = [EmptyHours(each, silence.usual(each)) for each in _by_day(hours)]
+                        gaps += [Gap(name, days, last + 1 == series.end)] if silence.is_unusual(days) else []
+    return gaps
+
+
+def _is_longer_than_holidays(days: Iterable[EmptyHours]) -> bool:
+    usual = [each.calls for each in days if each.calls >= BUSY_CALLS and not _is_holiday(each.hours.start // DAY_HOURS)]
+    return sum(usual) >= (LONG_GAP_CALLS if len(usual) >= LONG_GAP_DAYS else SHORT_GAP_CALLS)
+
+
+def _is_holiday(day: int) -> bool:
+    """Return whether a day is a public holiday in many countries."""
+    own = _date_of(day)
+    return (own.month, own.day) in _FIXED_HOLIDAYS or (own - _easter_sunday(own.year)).days in {-2, 1}
+
+
+def _easter_sunday(year: int) -> date:
+    """Return the first Sunday after the ecclesiastical full moon of spring, for 1900 to 2199."""
+    moon_days = (19 * (year % 19) + 24) % 30
+    full_moon = date(year, 3, 21) + timedelta(moon_days - (moon_days >= 28))
+    return full_moon + timedelta(WEEK_DAYS - full_moon.isoweekday() % WEEK_DAYS)
+
+
+def _date_of(day: int) -> date:
+    return EPOCH + timedelta(day)
+
+
+def _of_weekday(samples: Mapping[int, int], day: int) -> list[int]:
+    return [calls for other, calls in samples.items() if (other - day) % WEEK_DAYS == 0]
+
+
+def _whole_day(hours: range) -> range:
+    midnight = hours.start - hours.start % DAY_HOURS
+    return range(midnight, midnight + DAY_HOURS)
+
+
+def _by_day(hours: range) -> list[range]:
+    midnights = range(_whole_day(hours).stop, hours.stop, DAY_HOURS)
+    return [range(start, stop) for start, stop in pairwise([hours.start, *midnights, hours.stop])]
+
+
+def _runs_of(hours: Iterable[int]) -> Iterator[range]:
+    for _, group in groupby(enumerate(hours), lambda pair: pair[1] - pair[0]):
+        own = [hour for _, hour in group]
+        yield range(own[0], own[-1] + 1)

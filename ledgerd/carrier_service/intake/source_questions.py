@@ -1,0 +1,320 @@
+"""Finds the calls that a source may have, but has not delivered. Each doubt stops a closing until a person decides.
+
+Source: docs/connect/import.md, "What stops a closing".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property, partial
+from hashlib import sha256
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
+from ledgerd.agent.call_counts import DELIVERED, RECEIVED, read_call_counts, read_received_by_day
+from ledgerd.agent.intake.watched_files import FolderSettings, FollowedFileSettings, parse_file_watch_settings
+from ledgerd.agent.routing.manifests import RowSource
+from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.sources.dropped_copies import DroppedGroup
+from ledgerd.agent.routing.sources.file_log import ImportRun, SkippedRows, without_numbers
+from ledgerd.agent.routing.sources.kept_files import kept_directory
+from ledgerd.agent.routing.sources.source_counts import HourCount, source_name
+from ledgerd.carrier.reconciliation import ItemKind, Size
+from ledgerd.carrier_service.call_flow import Missing
+from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, FOREVER, Gap, Hours, find_gaps
+from ledgerd.carrier_service.intake.import_progress import format_file_id
+from ledgerd.carrier_service.intake.unread_files import (
+    ROW_BYTES,
+    Problem,
+    UnreadFile,
+    digest_of,
+    estimate_rows,
+    find_unread_files,
+)
+from ledgerd.carrier_service.service import CarrierService
+from ledgerd.cdr.identity.export_ids import FILE_BITS
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.rating.periods import Days
+from ledgerd.runtime.clock import format_time, now_ms
+from ledgerd.runtime.count_format import format_count
+
+ID_BYTES: Final = 4
+NAMED_FILES_MAX: Final = 3
+ALL_SOURCES: Final = "any source"
+"""Stands for the calls from before hours were counted, of which only the sum of each day is known."""
+ESTIMATED: Final = frozenset({"silent_days", "unread_files", "unfinished_import"})
+STOPPED: Final = "It was stopped, or its file was deleted by an erasure or a restore."
+_FILE_TEXTS: Final[dict[Problem, str]] = {
+    "failed": "The watch {watch} could not read {files} to the end. Each file is in failed/, beside its reason. Fix "
+    "the cause and move it back, or import it.",
+    "unmatched": "The watch {watch} does not read {files}, which may contain calls. Import each file, or give it a "
+    "name and a place that the watch reads.",
+    "stuck": "The watch {watch} should have read {files} by now. Check the permissions, and the service log.",
+}
+
+
+class Question(NamedTuple):
+    """Calls that a source may lack."""
+
+    id: str
+    """Stays the same while the question is open."""
+    source: str
+    text: str
+    missing: Sequence[Missing]
+    """All of one kind."""
+    confirm: Callable[[], None] | None = None
+    """Notes that no calls are missing; None if that cannot be decided. Blocks; raises StoreError."""
+    retire: Callable[[], None] | None = None
+    """Notes that the source is no longer used; None unless it has been silent since."""
+    is_task: bool = True
+    """False if it concerns only the statements of its days."""
+
+
+def _id_of(*parts: object) -> str:
+    return sha256(ascii(parts).encode()).digest()[:ID_BYTES].hex()
+
+
+def _minute(time_ms: int) -> str:
+    return format_time(time_ms)[:16].replace("T", " ")
+
+
+class SourceQuestions:
+    """Finds the questions at one moment. Methods block, and raise StoreError."""
+
+    def __init__(self, router: Router) -> None:
+        self._router, self._sources, self._log, self._now_ms = router, router.sources, router.sources.files, now_ms()
+        self._files = self._log.files()
+
+    @cached_property
+    def _hours(self) -> Mapping[str, Hours]:
+        return self._sources.counts.read_hours(self._now_ms)
+
+    @cached_property
+    def _totals(self) -> HourCount:
+        return _sum_of(count for hours in self._hours.values() for count in hours.values())
+
+    def _size_of_rows(self, rows: int) -> Size:
+        """Return the answered calls that some unread rows probably have."""
+        totals = self._totals
+        if not totals.calls:
+            return Size(rows)
+        calls = max(rows * totals.calls // totals.rows, 1)
+        return Size(calls, calls * totals.seconds // totals.calls)
+
+    def _name_of(self, file: int) -> str:
+        known = self._files.get(file)
+        return known.name if known and known.name else f"the file {format_file_id(file)}"
+
+    def unread(
+        self, watches: Sequence[FolderSettings | FollowedFileSettings], errors: Mapping[str, str]
+    ) -> list[Question]:
+        """Return the questions about what has not reached the spool. errors: by watch, why it fails."""
+        return [
+            *map(self._about_run, self._log.runs()),
+            *self._about_undos(),
+            *self._about_files(watches, errors),
+        ]
+
+    def unrecorded(self, span_ms: tuple[int, int] | None, settled_days: Collection[int] = ()) -> list[Question]:
+        """Return the questions about what the router has routed.
+
+        span_ms: where to look for hours without calls; None: nowhere. settled_days: the days on which accounts have
+        calls. Another machine may have recorded them.
+        """
+        gaps = [] if span_ms is None else self._about_gaps(span_ms, settled_days)
+        return [*map(self._about_skipped, self._log.skipped()), *self._about_dropped(), *gaps]
+
+    def _about_run(self, run: ImportRun) -> Question:
+        stored = self._sources.counts.count_calls(run.file) if run.file else HourCount(0, 0, 0)
+        if stored.calls and 0 < run.percent < 100:
+            left = (100 - run.percent) / run.percent
+            size = Size(max(round(stored.calls * left), 1), round(stored.seconds * left))
+        else:
+            size = self._size_of_rows(max(run.size * (100 - run.percent) // 100 // ROW_BYTES, 1))
+        is_running, delay = is_resumable(self._router, run), self._log.delays.get(run.id, "")
+        kind: ItemKind = "waiting" if is_running and not delay else "unfinished_import"
+        text = f"The import of {run.name} " + (
+            f"is waiting, and continues by itself. {delay}"
+            if is_running
+            else f"did not finish. {run.problem or STOPPED} Import the file again."
+        )
+        return Question(
+            id=_id_of("import", run.id),
+            source=self._files[run.file].source if run.file in self._files else "",
+            text=text,
+            missing=[Missing(kind, "", 0, run.began_ms, size)],
+            confirm=None if is_running else partial(self._log.save, ended=[run.id]),
+        )
+
+    def _about_undos(self) -> Iterator[Question]:
+        for number, file in self._files.items():
+            if file.undo is not None and file.is_undoing:
+                delay, size = self._log.delays.get(number, ""), Size(max(file.undo.calls, 1), file.undo.seconds)
+                text = f"Undoing the import of {self._name_of(number)} is delayed, and continues by itself. {delay}"
+                missing = Missing("undoing" if delay else "waiting", "", 0, self._now_ms, size)
+                yield Question(_id_of("undo", number), file.source, text, [missing])
+
+    def _about_files(
+        self, watches: Sequence[FolderSettings | FollowedFileSettings], errors: Mapping[str, str]
+    ) -> Iterator[Question]:
+        groups = defaultdict[tuple[str, Problem], list[UnreadFile]](list)
+        imported = {(file.size, file.digest) for file in self._files.values() if file.is_complete}
+        sizes = {size for size, _ in imported}
+        for file in find_unread_files(watches, self._now_ms):
+            is_imported = file.size in sizes and any(digest_of(file).startswith(own) for _, own in imported)
+            if not (is_imported or self._log.is_ignored(_name_of_input(file))):
+                is_stuck = file.problem == "waiting" and errors.get(file.watch)
+                groups[file.watch, "stuck" if is_stuck else file.problem].append(file)
+        for (watch, problem), files in groups.items():
+            kind: ItemKind = "waiting" if problem == "waiting" else "unread_files"
+            inputs = sorted(map(_name_of_input, files))
+            yield Question(
+                id=_id_of("files", inputs),
+                source="",
+                text=_describe_files(watch, problem, files),
+                missing=[Missing(kind, "", 0, f.modified_ms + 1, self._size_of_rows(estimate_rows(f))) for f in files],
+                confirm=partial(self._log.ignore, inputs),
+            )
+        for watch in (each.name for each in watches if errors.get(each.name) and (each.name, "stuck") not in groups):
+            if not self._log.is_ignored(name := f"{watch}/{errors[watch]}".encode(errors="replace")):
+                text = f"The watch {watch} cannot read its files. The doctor and the service log show why."
+                missing = [Missing("unread_files", "", 0, self._now_ms, Size(1))]
+                yield Question(_id_of("watch", name), "", text, missing, partial(self._log.ignore, [name]))
+
+    def _about_skipped(self, skipped: SkippedRows) -> Question:
+        calls, place = format_count(skipped.calls, "answered call"), skipped.source or self._name_of(skipped.file)
+        if skipped.reason == "too_old":
+            text = f"{calls} of {place} could not be imported: calls must be less than a year old."
+        else:
+            text = (
+                f"{calls} of {place} could not be imported: an earlier import read the same rows differently, e.g. in "
+                "another time zone. If that import was wrong, undo it and import the file again."
+            )
+        size = Size(skipped.calls, skipped.seconds)
+        return Question(
+            id=_id_of("skipped", *skipped),
+            source=self._files[skipped.file].source if skipped.file in self._files else skipped.source,
+            text=text,
+            missing=[Missing("skipped_rows", "", skipped.from_ms, skipped.until_ms, size)],
+            confirm=partial(self._log.accept_skipped, [skipped]),
+            is_task=skipped.reason != "too_old",
+        )
+
+    def _about_dropped(self) -> Iterator[Question]:
+        by_file = defaultdict[int, list[DroppedGroup]](list)
+        for group in self._sources.dropped.read():
+            by_file[group.file].append(group)
+        for file, groups in by_file.items():
+            places = {self._name_of(each.source) if each.source >> FILE_BITS else "your platform" for each in groups}
+            text = (
+                f"Undoing the import of {self._name_of(file)} has withdrawn calls whose CDRs from "
+                f"{', '.join(sorted(places)[:NAMED_FILES_MAX])} were dropped as duplicates. Import the file again, or "
+                f"send the CDRs of {_minute(groups[0].slot_ms)} to {_minute(groups[-1].slot_ms + QUARTER_HOUR_MS)} UTC "
+                "again."
+            )
+            missing = [
+                Missing(
+                    "dropped_copies", "", each.slot_ms, each.slot_ms + QUARTER_HOUR_MS, Size(each.calls, each.seconds)
+                )
+                for each in groups
+            ]
+            source = source_name(RowSource(0, file)) if file >> FILE_BITS else ""
+            yield Question(_id_of("dropped", file), source, text, missing, partial(self._sources.dropped.dismiss, file))
+
+    def _about_gaps(self, span_ms: tuple[int, int], settled_days: Collection[int]) -> list[Question]:
+        span, hours = range(span_ms[0] // HOUR_MS, -(-span_ms[1] // HOUR_MS)), self._hours
+        find = partial(find_gaps, span=span, now_hour=self._now_ms // HOUR_MS, quiet=self._log.quiet_hours())
+        gaps = find(hours)
+        if span_ms[0] - COMPARED_DAYS * DAY_MS < (since_ms := self._sources.counts.hours_since_ms):
+            received = read_received_by_day(self._router.vault).items()
+            at_noon = {day * DAY_HOURS + DAY_HOURS // 2: HourCount(calls, calls, 0) for day, calls in received}
+            gaps += [gap for gap in find({ALL_SOURCES: at_noon}) if gap.hours.start * HOUR_MS < since_ms]
+
+        def is_recorded_elsewhere(empty: range) -> bool:
+            is_settled_day = len(empty) == DAY_HOURS and empty.start // DAY_HOURS in settled_days
+            return is_settled_day and all(own.keys().isdisjoint(empty) for own in hours.values())
+
+        questions = (self._about_gap(gap, span, is_recorded_elsewhere) for gap in gaps)
+        return [question for question in questions if question.missing]
+
+    def _about_gap(self, gap: Gap, span: range, is_recorded: Callable[[range], bool]) -> Question:
+        totals = _sum_of(self._hours[gap.source].values()) if gap.source in self._hours else self._totals
+        hours, missing = gap.hours, list[Missing]()
+        for empty, calls in (each for each in gap.days if each.calls and not is_recorded(each.hours)):
+            # A period may begin or end within a day in UTC.
+            if own := range(max(empty.start, span.start), min(empty.stop, span.stop)):
+                share = max(calls * len(own) // len(empty), 1)
+                size = Size(share, share * totals.seconds // max(totals.calls, 1))
+                missing.append(Missing("silent_days", "", own.start * HOUR_MS, own.stop * HOUR_MS, size))
+        start, end = _minute(hours.start * HOUR_MS), _minute(hours.stop * HOUR_MS)
+        is_running = gap.is_open and hours.stop == self._now_ms // HOUR_MS
+        accept = partial(self._log.accept_quiet_hours, gap.source)
+        when = f"after {start}" if is_running else f"between {start} and {end}"
+        return Question(
+            id=_id_of("gap", gap.source, hours.start),
+            source=gap.source,
+            text=f"No calls that began {when} UTC have arrived from {gap.source}, although it is usually busy then. "
+            "Import the calls of these hours, or send them again.",
+            missing=missing,
+            confirm=partial(accept, hours),
+            retire=partial(accept, range(hours.start, FOREVER)) if gap.is_open else None,
+            is_task=False,
+        )
+
+
+def is_resumable(router: Router, run: ImportRun) -> bool:
+    """Return whether an import is running, or will be once the service has started. Blocks."""
+    return not run.problem and (kept_directory(router.directory) / run.id).exists()
+
+
+def _sum_of(counts: Iterable[HourCount]) -> HourCount:
+    return HourCount(*map(sum, zip(HourCount(0, 0, 0), *counts, strict=True)))
+
+
+def _name_of_input(file: UnreadFile) -> bytes:
+    return ascii((file.path, file.size, file.modified_ms)).encode()
+
+
+def _describe_files(watch: str, problem: Problem, files: Sequence[UnreadFile]) -> str:
+    if problem == "waiting":
+        return ""
+    names = sorted(without_numbers(Path(file.path).name.encode(errors="replace").decode()) for file in files)
+    more = f" and {len(names) - NAMED_FILES_MAX:,} more" if len(names) > NAMED_FILES_MAX else ""
+    return _FILE_TEXTS[problem].format(watch=watch, files=", ".join(names[:NAMED_FILES_MAX]) + more)
+
+
+async def find_unread(service: CarrierService) -> list[Question]:
+    """Return the questions about imports and watched files. Raises StoreError."""
+    tables = service.platform.watch.items()
+    watches = [parse_file_watch_settings(name, table) for name, table in tables if {"directory", "follow"} & set(table)]
+    states = msgspec.json.decode(service.intake.api.health().body).get("watches", {}) if watches else {}
+    errors = {name: state["error"] for name, state in states.items()}
+    return await service.read_router(lambda router: SourceQuestions(router).unread(watches, errors))
+
+
+async def find_all(service: CarrierService) -> list[Question]:
+    """Return the questions that a person can see, about calls of any age. Raises StoreError."""
+    questions = await find_unread(service)
+    questions += await service.read_router(lambda router: SourceQuestions(router).unrecorded((0, TIME_MS_MAX)))
+    return [question for question in questions if question.missing[0].kind != "waiting"]
+
+
+def estimate_for(partner: str, days: Days, missing: Sequence[Missing], router: Router) -> list[Missing]:
+    """Return the missing calls, with the estimates reduced to a partner's share of the traffic. Blocks."""
+    received, own = Size(), Size()
+    for count in read_call_counts(router.vault, days[0] - COMPARED_DAYS, days[1]):
+        if count.outcome == RECEIVED:
+            received += Size(count.calls, count.seconds)
+        elif (count.outcome, count.partner) == (DELIVERED, partner):
+            own += Size(count.calls, count.seconds)
+    if not (0 < own.calls < received.calls and received.seconds):
+        return list(missing)
+
+    def share_of(size: Size) -> Size:
+        return Size(-(-size.calls * own.calls // received.calls), -(-size.seconds * own.seconds // received.seconds))
+
+    return [calls._replace(size=share_of(calls.size)) if calls.kind in ESTIMATED else calls for calls in missing]

@@ -1,0 +1,150 @@
+"""``ledgerctl sources``: lists where calls came from, imports a file and undoes an import, through the running service.
+
+Source: docs/connect/import.md, "Sources".
+"""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+from urllib.parse import quote, urlencode
+
+import msgspec
+import typer
+
+from ledger.errors import ConfigError
+from ledger.storage.durable_files import store_error_of
+from ledgerd.cli.common.books_client import connect, post
+from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.output import print_json, print_line, print_rows
+from ledgerd.runtime.clock import format_time
+from ledgerd.runtime.count_format import format_count
+
+POLL_S: Final = 0.5
+_COUNTS: Final = ("read", "recorded", "repeated", "rejected", "held", "skipped")
+
+sources_app = typer.Typer(
+    cls=CommandGroup, no_args_is_help=True, help="List the sources of calls, import a file, or undo an import."
+)
+
+
+def _counts_of(item: dict[str, Any]) -> dict[str, int]:
+    return {name: item["rows"][name] for name in _COUNTS}
+
+
+@sources_app.command("list")
+def list_sources(home: Home = None, as_json: Json = False) -> None:
+    """List the sources, their files, and the calls that may be missing.
+
+    Example: ledgerctl sources list
+    """
+    listed = connect(home).get("/v1/sources")
+    if as_json:
+        print_json(listed)
+        return
+    sources = [
+        {"source": each["name"], **_counts_of(each), "last_read": format_time(each["read_ms"])}
+        for each in listed["sources"]
+    ]
+    print_rows(sources, empty="no calls have arrived yet")
+    print_line("")
+    files = [
+        {"id": each["id"], "file": each["name"], "source": each["source"], "state": each["state"], **_counts_of(each)}
+        for each in listed["files"]
+    ]
+    print_rows(files, empty="no files have been imported yet")
+    for file in (each for each in listed["files"] if each["problem"]):
+        print_line(f"{file['name'] or file['id']}: {file['problem']}")
+    for question in listed["questions"]:
+        worth = ", worth about {amount} {currency}".format(**question["worth"]) if question["worth"] else ""
+        print_line("")
+        print_line(f"Question {question['id']} (about {format_count(question['size']['calls'], 'call')}{worth}):")
+        print_line(question["text"])
+        if question["can_confirm"]:
+            print_line(f"If no calls are missing, run: ledgerctl sources confirm {question['id']}")
+
+
+@sources_app.command()
+def confirm(
+    question_id: Annotated[str, typer.Argument(metavar="ID", help="The question's ID.")],
+    is_retired: Annotated[bool, typer.Option("--retired", help="The source is no longer used.")] = False,
+    home: Home = None,
+) -> None:
+    """Confirm that no calls are missing, so that a question no longer stops any closing.
+
+    Example: ledgerctl sources confirm 5c1f09ab
+    """
+    path = f"/v1/sources/questions/{quote(question_id, safe='')}/confirmation"
+    question = connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
+    print_line(f"Confirmed that {question['source'] + ' is no longer used' if is_retired else 'no calls are missing'}.")
+
+
+@sources_app.command("import")
+def import_file(
+    file: Annotated[Path, typer.Argument(help="A CDR file or a call export.")],
+    timezone: Annotated[str, typer.Option(help="The time zone of its times, e.g. Europe/London.")] = "",
+    choices: Annotated[
+        str, typer.Option(metavar="JSON", help='Further settings as in the API, e.g. {"region": "GB"}.')
+    ] = "{}",
+    partner: Annotated[str | None, typer.Option(help="Whose calls these are, if the file names no trunks.")] = None,
+    direction: Annotated[Literal["outgoing", "incoming"], typer.Option(help="To or from that partner.")] = "outgoing",
+    home: Home = None,
+) -> None:
+    """Import a file of your own calls. The service completes the import even if this command is interrupted.
+
+    Example: ledgerctl sources import calls.csv --timezone Europe/London
+    """
+    try:
+        settings = msgspec.json.decode(choices, type=dict[str, Any]) | ({"timezone": timezone} if timezone else {})
+        content = file.read_bytes()
+    except msgspec.DecodeError:
+        raise ConfigError("invalid settings", where="--choices", expected="a JSON object", actual=choices) from None
+    except OSError as error:
+        raise store_error_of(error, file) from None
+    client, query = connect(home), urlencode({"name": file.name})
+    upload = (
+        "/v1/uploads/" + client.post(f"/v1/uploads?{query}", content, content_type="application/octet-stream")["id"]
+    )
+    client.post(
+        f"{upload}/import", msgspec.json.encode({"choices": settings, "partner": partner, "direction": direction})
+    )
+    while (state := client.get(upload))["progress"] is not None:
+        time.sleep(POLL_S)
+    report = state["result"]
+    if state["error"] or not report["is_imported"]:
+        problem = state["error"] or report["refusal"] or " ".join(each["text"] for each in report["questions"])
+        hint = f"{problem or 'It has no calls.'} Pass --timezone or --choices, or use the Import page"
+        raise ConfigError("the file was not imported", where=str(file), hint=hint)
+    print_line(f"Imported {file.name} as {report['file_id']}: {format_count(report['calls'], 'call')}.")
+    if left_out := report["reread"] + report["too_old"] + report["too_new"] + sum(report["unreadable"].values()):
+        print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")
+
+
+@sources_app.command()
+def undo(
+    file_id: Annotated[str, typer.Argument(metavar="ID", help="The file's ID.")],
+    reason: Annotated[str, typer.Option(help="Why the import is undone.")],
+    home: Home = None,
+) -> None:
+    """Withdraw the calls of an import, so that its file can be imported again with other settings.
+
+    Example: ledgerctl sources undo 3fa91c07d2b4 --reason "Read in the wrong time zone"
+    """
+    file = post(home, f"/v1/sources/files/{quote(file_id, safe='')}/undo", reason=reason)
+    while True:
+        listed = connect(home).get(f"/v1/sources?from_ms={file['from_ms']}")
+        file = next((each for each in listed["files"] if each["id"] == file["id"]), file)
+        if file["state"] != "undoing" or file["problem"]:
+            break
+        time.sleep(POLL_S)
+    if file["state"] != "undone":
+        what = "the undo is delayed, and continues by itself" if file["state"] == "undoing" else "nothing was undone"
+        raise ConfigError(what, where=file_id, hint=file["problem"].removesuffix("."))
+    print_line(f"Undid the import of {file['name'] or file_id}: withdrew {format_count(file['withdrawn'], 'record')}.")
+    if file["unfound"]:
+        print_line(f"{format_count(file['unfound'], 'record')} of answered calls could not be found in any account.")
+    for question in (each for each in listed["questions"] if each["kind"] == "dropped_copies"):
+        print_line(question["text"])

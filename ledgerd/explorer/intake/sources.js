@@ -1,0 +1,142 @@
+// Lists where the calls came from: the open questions, and each source with its files and the hours that it covers.
+
+import { fetchJson } from "../lib/api.js";
+import { field } from "../lib/components.js";
+import { ask, h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { lastMonths, runForm, select, showProblem, signingForm, textInput } from "../settlement/forms.js";
+import { longListing, utcMinute } from "../settlement/parts.js";
+import { errorText, money } from "../settlement/settlement_api.js";
+
+const PATH = "v1/sources";
+const [HOUR_MS, DAY_MS, BUSY_POLL_MS, IDLE_POLL_MS] = [3_600_000, 86_400_000, 2_000, 15_000];
+const [DEFAULT_DAYS, LEVELS] = [35, 3];
+const HOURS = [...Array(24).keys()];
+const COUNTS = ["Read", "Recorded", "Repeated", "Rejected", "Held", "Skipped"];
+/** @type {Record<string, string>} */
+const STATES = { importing: "Importing", interrupted: "Interrupted", finished: "Finished", read: "Read", undoing: "Undoing", undone: "Undone" };
+
+/** Return the list, which keeps itself up to date while it is shown, and a function that refreshes it at once. */
+export function sourceList(/** @type {boolean} */ mayEdit) {
+  const [content, month] = [h("div"), select("month", [["", `Last ${DEFAULT_DAYS} days`], ...lastMonths().map((name) => [name, name])], "")];
+  const element = h("section", { class: "sources" }, h("h2", null, "Sources"), h("div", { class: "filter-row" }, field("Calendar", month)), content);
+  let [shown, timer] = ["", 0];
+  async function refresh() {
+    const [from, until] = spanOf(month.value);
+    let isBusy = false;
+    try {
+      const listed = await fetchJson(`${PATH}?from_ms=${from}&until_ms=${until}`);
+      isBusy = listed.files.some((file) => ["importing", "undoing"].includes(file.state) || Date.now() - file.changed_ms < IDLE_POLL_MS);
+      const text = JSON.stringify([from, listed]);
+      // Redrawing would discard the reason that the user is entering.
+      if (text !== shown && !content.querySelector("form.undo")) {
+        setContent(content, listView(listed, { from, until, mayEdit, refresh }));
+        shown = text;
+      }
+    } catch (error) {
+      setContent(content, h("p", { class: "banner warn", role: "alert" }, errorText(error)));
+      shown = "";
+    }
+    clearTimeout(timer);
+    timer = setTimeout(() => element.isConnected && refresh(), isBusy ? BUSY_POLL_MS : IDLE_POLL_MS);
+  }
+  month.addEventListener("change", () => {
+    content.querySelector("form.undo")?.remove();
+    refresh();
+  });
+  refresh();
+  return { element, refresh };
+}
+
+function spanOf(/** @type {string} */ month) {
+  const tomorrow = (Math.floor(Date.now() / DAY_MS) + 1) * DAY_MS;
+  if (!month) return [tomorrow - DEFAULT_DAYS * DAY_MS, tomorrow];
+  const [year, number] = month.split("-").map(Number);
+  return [Date.UTC(year, number - 1), Date.UTC(year, number)];
+}
+
+function listView({ sources, files, questions }, view) {
+  const names = [...new Set([...sources.map((source) => source.name), ...files.map((file) => file.source)])];
+  return [
+    questions.map((question) => questionView(question, view)),
+    names.length ? null : h("p", { class: "panel empty-note" }, "No calls have arrived yet."),
+    names.map((name) => {
+      const [source, own] = [sources.find((each) => each.name === name), files.filter((file) => file.source === name)];
+      const gaps = questions.filter((question) => question.source === name && question.kind === "silent_days");
+      return h("section", { class: "panel", "aria-label": name || "New files" }, h("h3", null, name || "New files"),
+        source ? [h("p", { class: "soft" }, totalsText(source)), calendar(source, gaps, view)] : null,
+        own.length ? fileList(own, view) : null);
+    })];
+}
+
+function totalsText({ rows, read_ms: readMs }) {
+  const parts = COUNTS.slice(1).map((name) => name.toLowerCase()).filter((name) => rows[name]).map((name) => `${f.count(rows[name])} ${name}`);
+  if (rows.other) parts.push(`${f.count(rows.other)} without a partner or joined into calls`);
+  return `${f.plural(rows.read, "row")} read${parts.length ? `: ${parts.join(", ")}` : ""}.${readMs ? ` The last was read at ${utcMinute(readMs)}.` : ""}`;
+}
+
+function questionView(question, { mayEdit, refresh }) {
+  const size = `About ${f.plural(question.size.calls, "call")}${question.worth ? `, worth about ${money(question.worth.amount, question.worth.currency)}` : ""}`;
+  const decide = async (/** @type {boolean} */ isRetired) => {
+    const effect = isRetired ? `Stop expecting calls from ${question.source} until it sends another?` : "Confirm that no calls are missing?";
+    if (!await ask(`${effect} Periods can then be closed without them.`, "Confirm")) return;
+    await runForm(form, async () => {
+      await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body: { is_retired: isRetired } });
+      await refresh();
+    });
+  };
+  const form = signingForm("Calls may be missing", () => decide(false),
+    h("p", { class: "banner warn" }, `${question.text} ${size}.`),
+    mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, "No calls are missing"),
+      question.can_retire ? h("button", { type: "button", onclick: () => decide(true) }, "The source is no longer used") : null) : null);
+  return form;
+}
+
+/** Return a column for each day and a cell for each hour. */
+function calendar({ name, hours }, gaps, { from, until }) {
+  const busiest = Math.max(0, ...Object.values(hours).flat());
+  if (!busiest && !gaps.length) return h("p", { class: "empty-note" }, "It has no calls on these days.");
+  const days = Array.from({ length: (until - from) / DAY_MS }, (_, index) => from + index * DAY_MS);
+  const cell = (dayMs, hour) => {
+    const [ms, calls] = [dayMs + hour * HOUR_MS, hours[f.utcDay(dayMs)]?.[hour] ?? 0];
+    const isMissing = !calls && gaps.some((gap) => gap.from_ms <= ms && ms < gap.until_ms);
+    return h("i", { class: isMissing ? "missing" : `level-${Math.ceil(LEVELS * calls / (busiest || 1))}`, title: `${f.utcHour(ms)} UTC: ${f.plural(calls, "call")}` });
+  };
+  const covered = Object.values(hours).flat().filter(Boolean).length;
+  return [
+    h("div", { class: "hour-calendar", role: "img", "aria-label": `${name} has calls in ${f.plural(covered, "hour")} of these days` },
+      HOURS.map((hour) => h("span", null, hour % 6 ? "" : String(hour).padStart(2, "0"))), h("span"),
+      days.map((dayMs) => [HOURS.map((hour) => cell(dayMs, hour)), h("span", null, f.utcDay(dayMs).slice(8))])),
+    h("p", { class: "soft" }, `Calls by hour in UTC, from ${f.dayName(from)} to ${f.dayName(until - DAY_MS)}.${gaps.length ? " Red hours may lack calls." : ""}`)];
+}
+
+function fileList(files, { mayEdit, refresh }) {
+  const place = h("div");
+  const undoButton = (file) => h("button", { type: "button", "aria-label": `Undo ${file.name || file.id}`, onclick: () => {
+    setContent(place, undoForm(file, refresh));
+    place.querySelector("input").focus();
+  } }, "Undo");
+  const rows = files.map((file) => [
+    [file.name || file.id, file.until_ms ? h("div", { class: "soft" }, `${f.utcHour(file.from_ms)} to ${f.utcHour(file.until_ms)}`) : null],
+    [STATES[file.state], detailOf(file) ? h("div", { class: "soft" }, detailOf(file)) : null],
+    ...COUNTS.map((name) => f.count(file.rows[name.toLowerCase()])),
+    mayEdit && file.id && !file.state.startsWith("undo") ? undoButton(file) : ""]);
+  return [longListing("Files", [["File"], ["State"], ...COUNTS.map((name) => [name, "n"]), ["Action"]], rows, ""), place];
+}
+
+const detailOf = ({ state, problem, withdrawn, unfound }) => problem || (state !== "undone" ? ""
+  : `${f.plural(withdrawn, "record")} withdrawn${unfound ? `; ${f.count(unfound)} not found in any account` : ""}`);
+
+function undoForm(file, refresh) {
+  const form = signingForm(`Undo the import of ${file.name || file.id}`, ({ reason }) => (reason.trim() ? runForm(form, async () => {
+    await fetchJson(`${PATH}/files/${file.id}/undo`, { body: { reason } });
+    form.remove();
+    await refresh();
+  }) : showProblem(form, "Enter a reason.")),
+  h("p", { class: "soft" }, "Its calls are withdrawn, and its held and rejected rows are dropped. Closed periods get an adjustment, and partners that " +
+    "run ledgerd get a correction. You can then import the file again with other settings."),
+  h("div", { class: "fields-grid wide" }, field("Reason", textInput("reason", { required: true, maxlength: 200 }))),
+  h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Undo the import"), h("button", { type: "button", onclick: () => form.remove() }, "Cancel")));
+  form.classList.add("undo");
+  return form;
+}

@@ -1,0 +1,91 @@
+"""Hours without calls are questioned only if their source is usually busy then.
+
+For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-50.
+"""
+
+import os
+from collections import Counter
+from datetime import date, timedelta
+from random import Random
+
+import pytest
+from harness.reference_carrier.partners import Shape, make_partners
+from harness.reference_carrier.traffic import Traffic
+
+from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.routing.sources.source_counts import HourCount
+from ledgerd.carrier_service.intake.empty_hours import FOREVER, find_gaps
+
+FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-3").partition("-")
+SEEDS = range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1)
+MONDAY = 24 * (date(2027, 6, 7) - date(1970, 1, 1)).days
+END = 35 * 24
+
+
+def steady(_day, _hour):
+    return 40
+
+
+def office(day, hour):
+    return 40 if day % 7 < 5 and 8 <= hour < 18 else 0
+
+
+def hours_of(rate, without=()):
+    counts = {hour: rate(*divmod(hour, 24)) for hour in range(END) if hour not in without}
+    return {MONDAY + hour: HourCount(calls, calls, 0) for hour, calls in counts.items() if calls}
+
+
+def gaps_in(*sources, quiet=()):
+    named = {str(index): hours for index, hours in enumerate(sources)}
+    gaps = find_gaps(named, range(MONDAY, MONDAY + END), now_hour=MONDAY + END, quiet={"0": quiet})
+    return [(gap.hours.start - MONDAY, gap.hours.stop - MONDAY) for gap in gaps]
+
+
+@pytest.mark.parametrize(
+    ("rate", "missing", "gaps"),
+    [
+        pytest.param(steady, [250], [(250, 251)], id="one hour"),
+        pytest.param(steady, range(240, 264), [(240, 264)], id="a day"),
+        pytest.param(steady, range(END - 30, END), [(END - 30, END)], id="the feed has stopped"),
+        pytest.param(steady, range(240), [], id="before the first call"),
+        pytest.param(lambda _, hour: 10 * (hour == 9), range(168, 336), [(154, 345)], id="a week of few calls"),
+        pytest.param(office, [], [], id="nights and weekends"),
+        pytest.param(office, range(252, 255), [(252, 255)], id="office hours"),
+        pytest.param(office, range(336, 504), [(282, 512)], id="a working week"),
+        pytest.param(office, range(336, 360), [], id="a bank holiday"),
+        pytest.param(lambda day, hour: office(day, hour + (day >= 28)), [], [], id="summer time"),
+    ],
+)
+def test_gaps(rate, missing, gaps):
+    assert gaps_in(hours_of(rate, missing)) == gaps
+
+
+def test_another_source_stands_in_only_with_more_than_its_usual_calls():
+    live = hours_of(steady, range(240, 264))
+    assert gaps_in(live, hours_of(steady)) == [(240, 264)]
+    assert gaps_in(live, hours_of(lambda day, _: 40 * (day == 10))) == []
+
+
+def test_a_decision_covers_only_its_hours():
+    hours = hours_of(steady, [250, 400, *range(700, END)])
+    assert gaps_in(hours, quiet=[range(MONDAY + 250, MONDAY + 251), range(MONDAY + 700, FOREVER)]) == [(400, 401)]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_clean_month_of_the_reference_carrier_asks_nothing(seed):
+    draw = Random(seed)
+    shape = Shape(
+        today=date(2027, 1, 1) + timedelta(draw.randrange(365)), seed=seed, partners=4, days=35, prefixes=50, us_rows=10
+    )
+    setups = [(call.setup_ms // HOUR_MS, call.talk_ms) for call in Traffic(shape, make_partners(shape)).history(20_000)]
+    span = range(min(setups)[0], max(setups)[0] + 1)
+    for size in (30, 100, 300, 1_000, 3_000, 10_000, len(setups)):
+        sample = draw.sample(setups, size)
+        rows, calls = Counter(hour for hour, _ in sample), Counter(hour for hour, talk_ms in sample if talk_ms)
+        hours = {hour: HourCount(rows[hour], calls[hour], 0) for hour in rows}
+        assert find_gaps({"switch": hours}, span, now_hour=span.stop, quiet={}) == []
+    peak = max(range(span.start + 48, span.stop - 48), key=lambda hour: sum(calls[hour + step] for step in range(4)))
+    damaged = {hour: count for hour, count in hours.items() if not peak <= hour < peak + 4}
+    assert [gap.hours for gap in find_gaps({"switch": damaged}, span, now_hour=span.stop, quiet={})] == [
+        range(peak, peak + 4)
+    ]
