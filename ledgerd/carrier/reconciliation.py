@@ -48,6 +48,7 @@ ItemKind = Literal[
     "undoing",
     "dropped_copies",
     "expired",
+    "erased",
     "lost",
     "unshifted",
     "unread_messages",

@@ -35,6 +35,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Assign each trunk to its partner or to {carrier} (“Not a partner”), and send the CDRs since {day} again",
         "ledger-agent feed PLATFORM < FILE",
     ),
+    "erased": (
+        "{size}{with_partner} erased before reaching an account",
+        "Settle them with a credit or debit note",
+        "",
+    ),
     "lost": (
         "an unknown number of calls that were lost with a restored or deleted file",
         "Resend the CDRs that the doctor names, including those of held calls, and then confirm that",
@@ -42,12 +47,12 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "no_customer": (
         "{size} sent to {others} with no known customer",
-        "Declare the trunk that they came from, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
+        "Assign the trunk that they came from, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
         "ledgerctl trunks propose",
     ),
     "no_supplier": (
         "{size} received from {others} with no known supplier",
-        "Declare the trunk that they were sent to, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
+        "Assign the trunk that they were sent to, for its partner or as your own (“Not a partner”). " + _IF_UNNAMED,
         "ledgerctl trunks propose",
     ),
     "number_format": (

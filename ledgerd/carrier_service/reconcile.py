@@ -37,6 +37,7 @@ from ledgerd.carrier_service.call_flow import (
 )
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
+from ledgerd.carrier_service.erased_calls import find_erased
 from ledgerd.carrier_service.intake.chain_counts import SYNC_WAIT_S, count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
 from ledgerd.carrier_service.intake.source_questions import (
@@ -114,6 +115,8 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     if is_period:
         doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)
         doubts += await service.read_router(_find_lost)
+        doubts += await service.read_router(partial(find_erased, chains, days[0], window_ms))
+        doubts += await service.read_router(partial(_find_unpaired, from_ms, until_ms))
     missing += [calls for calls in doubts if _is_within(calls, scope.partner, from_ms, until_ms)]
     if scope.partner and any(calls.other_partner for calls in missing):
         missing = await asyncio.to_thread(_without_impossible_sides, service, scope.partner, missing)
@@ -200,6 +203,11 @@ def _find_unheld(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
         *find_missing_sides(router.unheld_sides.read(table, from_ms, until_ms), lone),
         *find_expired(router.unheld_sides.expired.read(from_ms, until_ms)),
     ]
+
+
+def _find_unpaired(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
+    """Return the single legs whose counterparts are missing, although the counts of their days agree. Blocks."""
+    return list(find_missing_sides((), router.single_legs.read_unpaired(router.table, from_ms, until_ms)))
 
 
 def _find_lost(router: Router) -> list[Missing]:
