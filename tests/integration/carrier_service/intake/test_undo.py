@@ -4,6 +4,8 @@ For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-50.
 """
 
 import os
+from datetime import timedelta
+from decimal import Decimal
 from random import Random
 
 import pytest
@@ -85,14 +87,20 @@ def test_a_closed_period_gets_an_adjustment(tmp_path):
         alpha.wait_until_idle()
         assert alpha.close_day() == amounts_of(CALLS)
         undo(alpha, file_id)
-        statement = alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{DAY}")
-        assert float(statement["payments"][0]["amount"]) == float(amounts_of(CALLS)["beta"])
-        print(alpha.request("GET", "/chains/beta-own/v1/settlement/balances"))
+        account, following = "/chains/beta-own/v1/settlement", DAY + timedelta(1)
+        alpha.request("POST", f"{account}/balances", {"partner": "beta", "period": str(following), "step": "send"})
+        payments = [alpha.request("GET", f"{account}/statements/beta/{day}")["payments"] for day in (DAY, following)]
+        assert [(payment["pays"], Decimal(payment["amount"])) for (payment,) in payments] == [
+            ("beta", amounts_of(CALLS)["beta"]),
+            ("alpha", amounts_of(CALLS[10:])["beta"]),
+        ]
 
 
 @pytest.mark.parametrize("step", ["_end_moves", "_withdraw_from", "_retry_voided"])
 def test_an_undo_that_is_cut_off_stops_the_closing_and_continues_after_a_restart(tmp_path, monkeypatch, step):
-    def fail_after(*arguments, real=getattr(undoing, step)):
+    real = getattr(undoing, step)
+
+    def fail_after(*arguments):
         real(*arguments)
         raise StoreError("the disk is full")
 

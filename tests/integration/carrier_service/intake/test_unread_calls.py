@@ -44,12 +44,11 @@ def test_a_file_that_a_watch_leaves_stops_the_closing_until_it_is_imported_or_di
         alpha.deliver(CALLS[:10], "live")
         with pytest.raises(RefusedError, match=r"an estimated \d+ calls .* worth about"):
             alpha.close_day()
-        print(alpha.command("sources", "import", inbox / "late.csv.gz", "--timezone", "UTC"))
+        alpha.command("sources", "import", inbox / "late.csv.gz", "--timezone", "UTC")
         alpha.wait_until_idle()
         listed = alpha.command("sources", "list")
-        print(listed)
         assert "does not read prices.xlsx," in listed
-        print(alpha.command(*re.search(r"run: ledgerctl (.*)", listed)[1].split()))
+        alpha.command(*re.search(r"run: ledgerctl (.*)", listed)[1].split())
         assert alpha.close_day() == amounts_of(CALLS)
         (file,) = list_sources(alpha)["files"]
         assert "withdrew 20 records" in alpha.command("sources", "undo", file["id"], "--reason", "Wrong file")
