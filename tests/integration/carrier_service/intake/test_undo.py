@@ -27,7 +27,7 @@ from tests.integration.service.test_mixed_sources import (
     tech_prefixes,
 )
 from tests.integration.service.virtual_kit import virtual_carrier
-from tests.integration.service.whole_way_kit import RefusedError
+from tests.integration.service.whole_way_kit import RefusedError, until
 
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1").partition("-")
 CALLS = make_calls(40)[10:]
@@ -88,7 +88,8 @@ def test_a_closed_period_gets_an_adjustment(tmp_path):
         assert alpha.close_day() == amounts_of(CALLS)
         undo(alpha, file_id)
         account, following = "/chains/beta-own/v1/settlement", DAY + timedelta(1)
-        alpha.request("POST", f"{account}/balances", {"partner": "beta", "period": str(following), "step": "send"})
+        closing = {"partner": "beta", "period": str(following), "step": "send"}
+        until(lambda: alpha.request("POST", f"{account}/balances", closing))
         payments = [alpha.request("GET", f"{account}/statements/beta/{day}")["payments"] for day in (DAY, following)]
         assert [(payment["pays"], Decimal(payment["amount"])) for (payment,) in payments] == [
             ("beta", amounts_of(CALLS)["beta"]),

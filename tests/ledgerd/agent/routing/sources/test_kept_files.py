@@ -14,7 +14,8 @@ async def test_a_kept_file_is_encrypted_and_checked(tmp_path):
         vault, path = alpha.router.vault, kept_directory(alpha.router.directory) / "import"
         write_kept(path, vault, PARTS)
         assert list(read_kept(path, vault)) == PARTS
-        assert b"4420794600" not in (stored := path.read_bytes())
+        stored = path.read_bytes()
+        assert b"4420794600" not in stored
         path.write_bytes(stored[:-1])
         with pytest.raises(StoreDamaged):
             list(read_kept(path, vault))

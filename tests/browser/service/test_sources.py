@@ -1,0 +1,39 @@
+"""An analyst sees the sources of calls, confirms that none are missing, and undoes an import."""
+
+from playwright.async_api import expect
+
+from tests.browser.kit import BROWSER
+from tests.browser.service.test_import import alpha, sign_in  # noqa: F401 - a fixture
+from tests.integration.service.history_kit import day
+from tests.integration.service.whole_way_kit import until, until_equal
+
+pytestmark = BROWSER
+
+
+def export_with_a_gap():
+    hours = [(age, hour) for age in range(1, 5) for hour in range(24) if age != 2 or not 8 <= hour < 16]
+    rows = (
+        f"{day(age)} {hour:02}:{minute:02}:00,+33199000{age}{hour:02},+4420794600{minute:02},{30 + hour + minute}\n"
+        for age, hour in hours
+        for minute in range(0, 60, 20)
+    )
+    return "Answer Time,Calling Number,Called Number,Billsec\n" + "".join(rows)
+
+
+async def test_a_gap_is_confirmed_and_an_import_is_undone(alpha, page, faults):  # noqa: F811 - the fixture
+    alpha.run_job(alpha.upload(export_with_a_gap()), "import", choices={"timezone": "UTC"}, partner="beta")
+    until(lambda: alpha.request("GET", "/v1/sources")["questions"])
+    await sign_in(alpha, page, faults)
+    await page.get_by_role("link", name="Import", exact=True).click()
+    question = page.get_by_role("form", name="Calls may be missing").filter(has_text=f"between {day(2)} 08:00")
+    await expect(question).to_contain_text("About 24 calls")
+    await page.get_by_role("button", name="Undo calls.csv").click()
+    await page.get_by_role("button", name="Cancel").click()
+    await question.get_by_role("button", name="No calls are missing").click()
+    await page.get_by_role("button", name="Confirm").click()
+    await expect(question).to_have_count(0)
+    await page.get_by_role("button", name="Undo calls.csv").click()
+    await page.get_by_label("Reason").fill("Wrong time zone")
+    await page.get_by_role("button", name="Undo the import").click()
+    until_equal(lambda: [file["state"] for file in alpha.request("GET", "/v1/sources")["files"]], ["undone"])
+    await expect(page.get_by_role("table", name="Files")).to_contain_text("264 records withdrawn")
