@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -89,14 +89,17 @@ def import_file(
     choices: Annotated[
         str, typer.Option(metavar="JSON", help='Further settings as in the API, e.g. {"region": "GB"}.')
     ] = "{}",
-    partner: Annotated[str | None, typer.Option(help="Whose calls these are, if the file names no trunks.")] = None,
-    direction: Annotated[Literal["outgoing", "incoming"], typer.Option(help="To or from that partner.")] = "outgoing",
+    customer: Annotated[str, typer.Option(help="Who sent all its calls, if the file names no trunks.")] = "",
+    supplier: Annotated[str, typer.Option(help="Who received all its calls, if the file names no trunks.")] = "",
     home: Home = None,
 ) -> None:
     """Import a file of your own calls. The service completes the import even if this command is interrupted.
 
     Example: ledgerctl sources import calls.csv --timezone Europe/London
     """
+    if customer and supplier:
+        raise ConfigError("--customer and --supplier cannot be combined", hint="Pass only one of them")
+    partner, direction = customer or supplier or None, "incoming" if customer else "outgoing"
     try:
         settings = msgspec.json.decode(choices, type=dict[str, Any]) | ({"timezone": timezone} if timezone else {})
         content = file.read_bytes()
