@@ -3,6 +3,7 @@
 For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-50.
 """
 
+import json
 import os
 from datetime import timedelta
 from decimal import Decimal
@@ -80,10 +81,10 @@ def test_live_calls_that_an_undone_import_suppressed_stop_the_closing_until_they
         assert alpha.close_day() == amounts_of(CALLS[20:])
 
 
-def test_a_closed_period_gets_an_adjustment(tmp_path):
+def test_a_closed_period_gets_an_adjustment_for_the_calls_that_only_the_file_had(tmp_path):
     with carrier(tmp_path) as alpha:
         alpha.deliver(CALLS[:10], "live")
-        file_id = alpha.import_file(export(CALLS), choices=UTC)["file_id"]
+        file_id = alpha.import_file("".join(json.dumps(call.cdr()) + "\n" for call in CALLS), "cdrs.json")["file_id"]
         alpha.wait_until_idle()
         assert alpha.close_day() == amounts_of(CALLS)
         undo(alpha, file_id)
