@@ -26,6 +26,7 @@ from ledgerd.agent.dead_letters.unbilled_calls import CountingQueue
 from ledgerd.agent.erasure.copies import documents_in_dead_letters, documents_in_spool
 from ledgerd.agent.intake.call_journal import find_journals
 from ledgerd.agent.routing.held_calls import HeldCalls, RoutedCall
+from ledgerd.agent.routing.sources.kept_files import delete_kept_files
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
@@ -87,6 +88,8 @@ class StoredCdrs:
         Also deletes processed data, see ``purge``.
         """
         self.purge(now_ms)
+        if self.spool is not None:
+            delete_kept_files(self.spool)
         with self._open_queue() as letters:
             if letters is None:
                 return ErasureResult()

@@ -84,8 +84,8 @@ class HashedCalledNumber(msgspec.Struct, frozen=True, gc=False):
             return transit_key_of(record.recorded_ms, record.talk_ms, self.block)
         return record.transit_key if self.transit_key is None else self.transit_key
 
-    def facts_for(self, record: RecordToMatch, *, is_answered: bool) -> LegFacts:
-        """Return the facts of one of our records. is_answered: after any correction."""
+    def facts_for(self, record: RecordToMatch, *, corrected_talk_ms: int | None) -> LegFacts:
+        """Return the facts of one of our records. corrected_talk_ms: None without a correction."""
         return LegFacts(
             span_ms=record.span_ms,
             sip_code=record.sip_code,
@@ -97,7 +97,7 @@ class HashedCalledNumber(msgspec.Struct, frozen=True, gc=False):
             energy_method=record.energy_method,
             post_dial_ms=self.post_dial_ms,
             is_failover=self.is_failover,
-            is_withdrawn=record.answer_ms is not None and not is_answered,
+            is_withdrawn=corrected_talk_ms == 0,
             block=self.block,
             mos_gain_milli=self.mos_gain_milli,
             server_mj=record.server_mj,

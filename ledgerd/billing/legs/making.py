@@ -129,7 +129,6 @@ class LegMaker:
     def _describe(self, record: RecordToMatch, called: HashedCalledNumber) -> Leg:
         amendment = self._amendment_of(record) if self._amendments else None
         corrected_talk_ms = None if amendment is None else amendment.talk_ms
-        is_answered = record.answer_ms is not None if corrected_talk_ms is None else corrected_talk_ms > 0
         direction, trunk = called.direction_and_trunk(record.leg, amendment.direction if amendment else "")
         return Leg(
             partner=record.partner,
@@ -153,7 +152,7 @@ class LegMaker:
             origin=record.origin,
             currency=self.currency_of(record.partner, record.agreement, direction),
             quality_scale=record.mos_scale,
-            facts=called.facts_for(record, is_answered=is_answered),
+            facts=called.facts_for(record, corrected_talk_ms=corrected_talk_ms),
         )
 
     def _amendment_of(self, record: RecordToMatch) -> Amendment | None:

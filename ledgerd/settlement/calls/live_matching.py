@@ -256,7 +256,7 @@ class LiveMatcher:
         leg.product, leg.record_key, leg.call_id = called.product or None, record.record_key.hex(), called.call_id
         leg.number, leg.first_minute, leg.minutes = called.number, called.first_minute, called.minutes
         leg.transit_key = called.transit_key_for(record)
-        leg.facts = called.facts_for(record, is_answered=leg.answer_ms is not None)
+        leg.facts = called.facts_for(record, corrected_talk_ms=amendment.talk_ms if amendment else None)
         leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)
         pricers = (pricer for key, pricer in self._pricers.items() if key[0] == leg.partner)
         leg.prefix = digits_to_keep(called.prefix, called.shown_digits, pricers)

@@ -5,6 +5,7 @@ For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-50.
 
 import json
 import os
+from collections import Counter
 from datetime import timedelta
 from decimal import Decimal
 from random import Random
@@ -64,6 +65,12 @@ def test_a_flawed_export_that_is_undone_and_read_again_gives_the_model(tmp_path,
         model = Model(calls)
         assert [read_balances(alpha.request, each) for each in partners] == list(map(model.balances, partners))
         assert alpha.request("GET", "/v1/reconciliation")["items"] == []
+        counts = Counter()
+        for side in ("customer", "supplier"):
+            for group in alpha.request("GET", f"/v1/traffic?first_day={shape.first_day}&by={side}")["groups"]:
+                counts.update({(group["key"][side], name): group[name] for name in ("attempts", "answered")})
+        for name in ("attempts", "answered"):
+            assert [counts[each.name, name] for each in partners] == [getattr(model, name)[each] for each in partners]
 
 
 def test_live_calls_that_an_undone_import_suppressed_stop_the_closing_until_they_are_sent_again(tmp_path):
