@@ -2,7 +2,7 @@
 
 A record belongs to a CDR if it has the partner, the times and the Call-ID. After an erasure, the times must do.
 
-Source: docs/adr/0070.
+Source: docs/adr/0065.
 """
 
 from __future__ import annotations

@@ -73,7 +73,9 @@ async def get_trunks(request: web.Request) -> Trunks:
     seen, counts, waiting = await service.read_router(
         lambda router: (router.seen_trunks(), router.held.counts(), router.held.waiting())
     )
-    seen = without_numbers(seen, may_see_numbers=service.tokens.may_see_numbers(request))
+    public, private = (without_numbers(seen, may_see_numbers=is_allowed) for is_allowed in (False, True))
+    # Only a response that has numbers is logged as such.
+    seen = private if private != public and service.tokens.may_see_numbers(request) else public
     held = HeldCalls(counts[UNASSIGNED], {partner: each.calls for partner, each in waiting.items()})
     assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}
     policy: OneSidedPolicy = "ask" if service.trunks.holds_one_sided else "own"

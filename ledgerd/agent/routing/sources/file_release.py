@@ -3,7 +3,7 @@
 The fingerprints stay under the source UNDONE, which matches no CDR. They give the records of a second import a new
 generation, because a chain keeps the keys of the first.
 
-Source: docs/adr/0070.
+Source: docs/adr/0065.
 """
 
 from __future__ import annotations
