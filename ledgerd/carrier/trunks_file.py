@@ -1,6 +1,6 @@
 """Reads and changes ``trunks.toml``, which has the declared trunks, and the addresses and fields assigned to partners.
 
-Source: docs/operate/trunks.md, "Declare a trunk".
+Source: docs/operate/trunks.md, "Assign a trunk".
 """
 
 from __future__ import annotations

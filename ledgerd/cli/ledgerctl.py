@@ -35,7 +35,7 @@ class LedgerctlCommands(Program):
             "invite": ("carrier.invite:invite", "Invite a partner that runs ledgerd to a chain with you."),
             "join": ("carrier.join:join", "Accept a partner's invitation."),
             "partner": ("carrier.partner:partner_app", "Add a supplier or customer that does not run ledgerd."),
-            "trunks": ("ctl.trunks:trunks_app", "List, declare and remove the trunks of your partners."),
+            "trunks": ("ctl.trunks:trunks_app", "List, assign and remove the trunks of your partners."),
         },
         "Running a carrier": {
             "status": ("ctl.show:status", "Show whether nodes are in sync."),

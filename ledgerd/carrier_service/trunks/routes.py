@@ -111,7 +111,7 @@ async def store_trunk(request: web.Request) -> Trunks:
 
 
 async def delete_trunk(request: web.Request) -> Trunks:
-    """Delete a declared trunk."""
+    """Delete a named trunk."""
     service, name = request.app[SERVICE], request.match_info["name"]
     service.tokens.require(request, "settle")
     if name not in service.trunks.declared:
@@ -200,7 +200,7 @@ TRUNK_ROUTES: Final = (
         _DECLARED,
         store_trunk,
         "postTrunk",
-        "Declare a trunk",
+        "Assign a trunk",
         parameters=[_NAME],
         body=_TRUNK,
         roles=["settle"],
@@ -211,7 +211,7 @@ TRUNK_ROUTES: Final = (
         _DECLARED,
         store_trunk,
         "putTrunk",
-        "Declare or replace a trunk",
+        "Assign or replace a trunk",
         parameters=[_NAME],
         body=_TRUNK,
         roles=["settle"],
@@ -222,7 +222,7 @@ TRUNK_ROUTES: Final = (
         _DECLARED,
         delete_trunk,
         "deleteTrunk",
-        "Delete a declared trunk",
+        "Delete a named trunk",
         parameters=[_NAME],
         roles=["settle"],
         errors=[404, 503],

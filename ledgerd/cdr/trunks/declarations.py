@@ -2,7 +2,7 @@
 
 An address or field that is only assigned to a partner, in ``[partners.NAME]``, is a trunk with one condition.
 
-Source: docs/operate/trunks.md, "Declare a trunk".
+Source: docs/operate/trunks.md, "Assign a trunk".
 """
 
 from __future__ import annotations

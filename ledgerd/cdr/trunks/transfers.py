@@ -21,7 +21,7 @@ class Transfer(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """A trunk passes to another partner. Calls that were set up earlier stay with the one that had it."""
 
     trunk: str
-    """The name of a declared trunk, or an address or network as it is assigned or declared."""
+    """The name of a trunk, or an address or network as it is assigned or declared."""
     partner: str
     """The new one."""
     since: str
@@ -66,7 +66,7 @@ def _find_trunks(declared: Mapping[str, TrunkDeclaration], wanted: str, time_ms:
     listing = (name for name, trunk in declared.items() if any(is_same_network(text, wanted) for text in trunk.address))
     names = [wanted] if wanted in declared else list(listing)
     if not names:
-        hint = "Use the name of a declared trunk, or an address or network exactly as it is in trunks.toml"
+        hint = "Use the name of a trunk, or an address or network exactly as it is in trunks.toml"
         raise ConfigError("no such trunk", where=Setting("trunk", option="TRUNK"), actual=wanted, hint=hint)
     names = [name for name in names if time_ms in range(*_span_of(declared[name]))]
     if not names:

@@ -61,7 +61,7 @@ def print_proposals(found: TrunkProposals) -> None:
         for reading in example.readings:
             command = _command(question.name, replace(question.trunk, number_format=reading.number_format))
             lines += [f"  If it is {reading.number} ({_price(reading)}):", f"    {command} --replace"]
-        lines.append("  If it has a tech prefix or another format, declare a trunk with that.")
+        lines.append("  If it has a tech prefix or another format, assign a trunk with that.")
     for names in found.ties:
         lines.append(f"Calls match {' and '.join(names)} equally well. Add a condition to one of these trunks.")
     for proposal in found.proposals:
@@ -75,7 +75,7 @@ def print_proposals(found: TrunkProposals) -> None:
         )
     if found.one_sided:
         lines.append(
-            "  If they are transit calls, resend their CDRs with both trunks, or declare a trunk by prefix or field."
+            "  If they are transit calls, resend their CDRs with both trunks, or assign a trunk by prefix or field."
         )
         lines += ["  If all such calls are your own subscribers':", "    ledgerctl trunks one-sided own"]
     for line in lines or ["No held call needs a trunk or a number format."]:

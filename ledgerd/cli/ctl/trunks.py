@@ -39,9 +39,7 @@ from ledgerd.remote import Client
 from ledgerd.runtime.clock import now_ms, parse_time_ms
 from ledgerd.runtime.file_owner import keep_owner
 
-trunks_app = typer.Typer(
-    cls=CommandGroup, no_args_is_help=True, help="Show, declare and assign the trunks of your partners."
-)
+trunks_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Show and assign the trunks of your partners.")
 
 SHOWN = 30
 Partner = Annotated[
@@ -132,7 +130,7 @@ def add(
     ] = False,
     home: Home = None,
 ) -> None:
-    """Declare a trunk, all of whose conditions must hold. Calls that are held for it are delivered too.
+    """Assign a named trunk, all of whose conditions must hold. Calls that are held for it are delivered too.
 
     Example: ledgerctl trunks add beta beta-in --direction incoming --address 203.0.113.7 --tech-prefix 9901
     """
@@ -140,7 +138,7 @@ def add(
     patterns = {key: pattern for key, _, pattern in (text.partition("=") for text in field or ())}
     if len(patterns) < len(field or ()):
         raise ConfigError(
-            "each field can have only one pattern", where=Setting("field"), hint="Declare a trunk for each"
+            "each field can have only one pattern", where=Setting("field"), hint="Assign a trunk for each"
         )
     former = read_declared_trunks(carrier).get(name)
     trunk = TrunkDeclaration(
@@ -196,7 +194,7 @@ def assign(
 @trunks_app.command()
 def transfer(
     partner: Annotated[str, typer.Argument(help="The new partner, or your own name.")],
-    trunk: Annotated[str, typer.Argument(help="A declared trunk's name, or an address or network.")],
+    trunk: Annotated[str, typer.Argument(help="A trunk's name, or an address or network.")],
     *,
     since: Annotated[str, typer.Option(metavar="TIME", help=f"When the trunk changes hands: {_TIME_HELP}.")],
     home: Home = None,
@@ -242,7 +240,7 @@ def remove(
     partner: Partner,
     trunks: Annotated[
         list[str] | None,
-        typer.Argument(help="A declared trunk's name, or an assigned address or pattern. [default: all]"),
+        typer.Argument(help="A trunk's name, or an assigned address or pattern. [default: all]"),
     ] = None,
     home: Home = None,
 ) -> None:

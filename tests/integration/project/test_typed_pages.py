@@ -47,7 +47,7 @@ ELSEWHERE = {
     ),
     ("docs/settle/own-statements.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
-    ("docs/operate/trunks.md", "Declare a trunk"): (1, "tests/integration/service/test_trunks.py"),
+    ("docs/operate/trunks.md", "Assign a trunk"): (1, "tests/integration/service/test_trunks.py"),
     ("docs/operate/trunks.md", "Transfer a trunk"): (1, "tests/integration/carrier_service/trunks/test_transfers.py"),
     ("docs/operate/trunks.md", "Calls with only one side"): (
         1,

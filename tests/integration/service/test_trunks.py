@@ -20,7 +20,7 @@ def alpha(tmp_path, monkeypatch):
 
 
 def test_side_without_a_trunk_is_a_task_until_its_trunk_is_declared(alpha):
-    (block,) = (each for each in blocks_of("docs/operate/trunks.md") if each.section == "Declare a trunk")
+    (block,) = (each for each in blocks_of("docs/operate/trunks.md") if each.section == "Assign a trunk")
     for line in logical_lines(block.commands):
         alpha.command(*shlex.split(line.replace("\\\n", " "))[1:])
     alpha.call(f"770200{FRENCH}", f"9902{FRENCH}")
