@@ -33,6 +33,7 @@ from ledgerd.carrier_service.trunks.proposals import propose_trunks
 from ledgerd.carrier_service.trunks.samples import CallDescriber
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.cdr.trunks.transfers import Transfer
+from ledgerd.cdr.trunks.trunk_fields import without_numbers
 from ledgerd.http.errors import NotFound
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.schemas.types import MemberName
@@ -72,6 +73,9 @@ async def get_trunks(request: web.Request) -> Trunks:
     seen, counts, waiting = await service.read_router(
         lambda router: (router.seen_trunks(), router.held.counts(), router.held.waiting())
     )
+    public, private = (without_numbers(seen, may_see_numbers=is_allowed) for is_allowed in (False, True))
+    # Only a response that has numbers is logged as such.
+    seen = private if private != public and service.tokens.may_see_numbers(request) else public
     held = HeldCalls(counts[UNASSIGNED], {partner: each.calls for partner, each in waiting.items()})
     assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}
     policy: OneSidedPolicy = "ask" if service.trunks.holds_one_sided else "own"
@@ -107,7 +111,7 @@ async def store_trunk(request: web.Request) -> Trunks:
 
 
 async def delete_trunk(request: web.Request) -> Trunks:
-    """Delete a declared trunk."""
+    """Delete a named trunk."""
     service, name = request.app[SERVICE], request.match_info["name"]
     service.tokens.require(request, "settle")
     if name not in service.trunks.declared:
@@ -196,7 +200,7 @@ TRUNK_ROUTES: Final = (
         _DECLARED,
         store_trunk,
         "postTrunk",
-        "Declare a trunk",
+        "Assign a trunk",
         parameters=[_NAME],
         body=_TRUNK,
         roles=["settle"],
@@ -207,7 +211,7 @@ TRUNK_ROUTES: Final = (
         _DECLARED,
         store_trunk,
         "putTrunk",
-        "Declare or replace a trunk",
+        "Assign or replace a trunk",
         parameters=[_NAME],
         body=_TRUNK,
         roles=["settle"],
@@ -218,7 +222,7 @@ TRUNK_ROUTES: Final = (
         _DECLARED,
         delete_trunk,
         "deleteTrunk",
-        "Delete a declared trunk",
+        "Delete a named trunk",
         parameters=[_NAME],
         roles=["settle"],
         errors=[404, 503],
