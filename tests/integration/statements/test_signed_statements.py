@@ -212,11 +212,17 @@ def check_daily_stamp(files, other, key, refuse, trust):
 
 
 def check_stamped_checkpoint(alpha, folder):
-    stamp = json.loads(min((alpha.carrier.own_chain.settlement / "time-stamps").iterdir()).read_bytes())
+    file = min((alpha.carrier.own_chain.settlement / "time-stamps").iterdir())
+    stamp = json.loads(file.read_bytes())
     digest, records, response = (base64.b64decode(stamp[name]) for name in ("digest", "records", "response"))
     (folder / "day").write_bytes(sha256(b"\1" + b"".join(sorted([digest, records]))).digest())
     (folder / "day.tsr").write_bytes(response)
     assert b"OK" in openssl(folder, "ts -verify -data day -in day.tsr -CAfile root.pem")
+    alpha.stop()
+    audit = ["carrier", alpha.carrier.path, "--evidence", file, "--timestamp-ca", folder / "root.pem"]
+    result = CliRunner().invoke(verify.app, list(map(str, audit)))
+    alpha.start()
+    assert (result.exit_code, "as they were at" in result.output) == (0, True), result.output
 
 
 def restart(alpha, **settlement):

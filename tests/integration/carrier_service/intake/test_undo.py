@@ -71,6 +71,7 @@ def test_a_flawed_export_that_is_undone_and_read_again_gives_the_model(tmp_path,
                 counts.update({(group["key"][side], name): group[name] for name in ("attempts", "answered")})
         for name in ("attempts", "answered"):
             assert [counts[each.name, name] for each in partners] == [getattr(model, name)[each] for each in partners]
+        alpha.audit()
 
 
 def test_live_calls_that_an_undone_import_suppressed_stop_the_closing_until_they_are_sent_again(tmp_path):
@@ -103,6 +104,7 @@ def test_a_closed_period_gets_an_adjustment_for_the_calls_that_only_the_file_had
             ("beta", amounts_of(CALLS)["beta"]),
             ("alpha", amounts_of(CALLS[10:])["beta"]),
         ]
+        alpha.audit()
 
 
 @pytest.mark.parametrize("step", ["_end_moves", "_withdraw_from", "_retry_voided"])
