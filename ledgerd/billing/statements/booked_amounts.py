@@ -56,31 +56,67 @@ class BookedStatement(NamedTuple):
     """By currency, from the balance before the period to that after it."""
 
 
+class _ClosedAt(NamedTuple):
+    digest: str
+    last_day: int
+    time_ms: int
+
+
 def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> BookedStatement:
     """Return a statement with its entries; unchanged for a partner on a chain, or for days that are closed otherwise.
 
-    Raises StoreError.
+    A closed statement has what was entered before its closing. Raises StoreError.
     """
     days, home = parse_period_days(review.period), None if journal is None else home_of_account(journal.path.parent)
     if journal is None or home is None:
         return BookedStatement(review)
-    books = _with_closings(BooksFile(home).read(), journal, review)
+    present = _with_closings(BooksFile(home).read(), journal, review)
+    closings = [
+        _ClosedAt(step.closing.digest.hex(), step.closing.statement.period.last_day, step.time_ms)
+        for step in journal.entries()
+        if step.closing
+    ]
     if review.state == "draft":
-        if any(period.partner == review.partner and overlaps(period.days, days) for period in books.periods_in_force):
+        if any(each.partner == review.partner and overlaps(each.days, days) for each in present.periods_in_force):
             return BookedStatement(review)
-        books = replace(books, periods=(*books.periods, *_periods_of(review.lines, days, review.partner)))
-    books = replace(books, log=(*books.log, *due_fees(books, days[1] + 1), *due_offsets(books, now_ms())))
+        present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, review.partner)))
+    digests = [closing.digest for closing in closings]
+    place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
+    books = _books_at(present, closings[place:], days[1])
     movements = _movements_until(books, review.partner, days[1])
+    previous = _find_previous(present, closings, place, review)
     entries = [each for each in movements if _is_for_period(each, days) and each.id in books.entries]
     lines = [*review.lines, *(_line_of(each, review) for each in entries)]
     payments = {payment.currency: payment for payment in review.payments}
     payments |= {each.currency: _payment_of(lines, each.currency, review) for each in entries}
-    currencies = sorted({each.currency for each in movements})
+    currencies = sorted({each.currency for each in (*movements, *(previous or ()))})
     return BookedStatement(
         review=replace(review, lines=lines, payments=list(payments.values())),
         due_date=format_day(books.due_day(review.partner, days)),
-        accounts={currency: list(_account_rows(movements, currency, days)) for currency in currencies},
+        accounts={currency: list(_account_rows(movements, previous, currency, days)) for currency in currencies},
     )
+
+
+def _books_at(books: CarrierBooks, closings: Sequence[_ClosedAt], last_day: int) -> CarrierBooks:
+    """Return the books as they were at the first of some closings, or else now, with all entries that were due."""
+    time_ms = closings[0].time_ms if closings else now_ms()
+    if closings:
+        later = {closing.digest for closing in closings[1:]}
+        periods = tuple(period for period in books.periods if period.digest not in later)
+        books = replace(books, periods=periods, log=tuple(each for each in books.log if each.time_ms <= time_ms))
+    return replace(books, log=(*books.log, *due_fees(books, last_day + 1), *due_offsets(books, time_ms)))
+
+
+def _find_previous(
+    books: CarrierBooks, closings: Sequence[_ClosedAt], place: int, review: StatementReview
+) -> list[Movement] | None:
+    """Return the movements in the balance of the statement before the one at ``place``; None if it is the first."""
+    first_day, _ = parse_period_days(review.period)
+    earlier = [(each.last_day, index) for index, each in enumerate(closings[:place]) if each.last_day < first_day]
+    if not earlier:
+        return None
+    last_day, index = max(earlier)
+    return _movements_until(_books_at(books, closings[index:], last_day), review.partner, last_day)
 
 
 def with_total(review: StatementReview, journal: OwnJournal | None) -> StatementReview:
@@ -166,7 +202,7 @@ def _text_of(movement: Movement) -> str:
     """Return what the partner reads. The reasons for write-offs and reversals are internal."""
     if movement.contra in {"write_offs", "bank_charges"}:
         return "Adjustment"
-    has_reference = movement.reference and not movement.type.endswith("_reversal")
+    has_reference = movement.reference and not movement.type.endswith(("_reversal", "revenue", "cost"))
     return f"{movement.text}: {movement.reference}" if has_reference else movement.text
 
 
@@ -191,14 +227,33 @@ def _payment_of(lines: Sequence[Line], currency: str, review: StatementReview) -
     return Payment(pays, to, format_money(abs(revenue - cost), currency), currency)
 
 
-def _account_rows(movements: Sequence[Movement], currency: str, days: Days) -> Iterator[AccountRow]:
-    def row(day: int, text: str, parts: Sequence[Movement]) -> AccountRow:
-        return AccountRow(format_day(day), text, format_money(sum(each.amount for each in parts), currency))
+def _account_rows(
+    movements: Sequence[Movement], previous: Sequence[Movement] | None, currency: str, days: Days
+) -> Iterator[AccountRow]:
+    """Yield the rows that lead from the balance on the previous statement to the balance on this one."""
+
+    def row(day: int, text: str, amount: int) -> AccountRow:
+        return AccountRow(format_day(day), text, format_money(amount, currency))
 
     own = [each for each in movements if each.currency == currency]
-    yield row(days[0], "Balance brought forward", [each for each in own if each.effective_day < days[0]])
+    before = [each for each in own if each.effective_day < days[0]]
+    stated = before if previous is None else [each for each in previous if each.currency == currency]
+    yield row(days[0], "Balance brought forward", sum(each.amount for each in stated))
+    amounts_now, amounts_stated = _sum_by_day_and_text(before), _sum_by_day_and_text(stated)
+    for day, text in sorted({*amounts_now, *amounts_stated}):
+        if change := amounts_now[day, text] - amounts_stated[day, text]:
+            title = "Not on the previous statement" if (day, text) in amounts_now else "Cancelled"
+            yield row(day, f"{title}: {text}", change)
     for each in own:
         if each.effective_day >= days[0] and not _is_for_period(each, days):
-            yield row(each.effective_day, _text_of(each), [each])
-    yield row(days[1], "This statement", [each for each in own if _is_for_period(each, days)])
-    yield row(days[1], "Balance", own)
+            yield row(each.effective_day, _text_of(each), each.amount)
+    yield row(days[1], "This statement", sum(each.amount for each in own if _is_for_period(each, days)))
+    yield row(days[1], "Balance", sum(each.amount for each in own))
+
+
+def _sum_by_day_and_text(movements: Sequence[Movement]) -> Counter[tuple[int, str]]:
+    """An offset that is not in the books yet has no lasting ID, so movements are compared as the partner reads them."""
+    sums = Counter[tuple[int, str]]()
+    for each in movements:
+        sums[each.effective_day, _text_of(each)] += each.amount
+    return sums

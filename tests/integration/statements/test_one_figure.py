@@ -129,6 +129,36 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     assert alpha.balance("gamma") == -amounts_of(calls, cheaper)["gamma"]
 
 
+def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_next(alpha):
+    calls = make_calls(12)
+    alpha.deliver(calls[:6], "live")
+    fee = alpha.enter("fee", "beta", 150, "Rental", creditor="us")
+    alpha.close(DAY)
+    first, pdf, sheets = amounts_of(calls[:6])["beta"] + 150, alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)
+
+    alpha.advance(1)
+    alpha.enter("credit_note", "beta", 5, "Outage", creditor="us")
+    alpha.request("POST", f"/v1/books/entries/{fee['id']}/reversal", {"reason": "internal remark"})
+    payment = {"partner": "beta", "period": str(DAY), "date": str(DAY), "reference": "Bank 1", "amount": "1"}
+    alpha.request("POST", "/v1/payments", payment)
+    alpha.deliver(calls[6:], "live")
+    draft = alpha.pdf("beta", NEXT_DAY)
+    alpha.close(NEXT_DAY)
+
+    assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
+    balance = amounts_of(calls)["beta"] - 5 - 1
+    account = {
+        f"{NEXT_DAY} Balance brought forward {first}",
+        f"{DAY} Not on the previous statement: Credit note to beta: Outage -5.00",
+        f"{DAY} Not on the previous statement: Payment received: Bank 1 -1.00",
+        f"{DAY} Cancelled: Fee to beta: Rental -150.00",
+        f"{NEXT_DAY} This statement {amounts_of(calls[6:])['beta']:.2f}",
+        f"{NEXT_DAY} Balance {balance}",
+    }
+    assert account <= set(draft) & set(alpha.pdf("beta", NEXT_DAY))
+    assert alpha.balance("beta") == balance
+
+
 def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
     alpha.wait_until_idle()
     alpha.enter("fee", "beta", 150, "Trunk rental", creditor="us")
