@@ -22,15 +22,20 @@ export function statementMailsForm(own, chains, signal) {
   const result = h("div");
   const chainOf = (partner) => chains.find((chain) => chain.kind === "own" && chain.partners.includes(partner))?.name;
 
+  // A supplier sends its own invoice, so its statement is only sent on request.
+  const isPayable = ({ payments }) => payments.length > 0 && payments.every((payment) => payment.pays === own);
+
   /** @param {{first_day: string, last_day: string}} days */
   async function review(days, failures = []) {
     const { statements, problems } = await send({ ...days, is_preview: true }, signal);
-    const choices = new Map(statements.filter(isUnsent).map((row) => [row, h("input", { type: "checkbox", checked: true, "aria-label": `Send ${periodName(row.period)} to ${row.partner}` })]));
+    const choices = new Map(statements.filter(isUnsent).map((row) => [row, h("input", { type: "checkbox", checked: !isPayable(row), "aria-label": `Send ${periodName(row.period)} to ${row.partner}` })]));
     const sendChosen = () => runForm(form, async () => {
       const failed = [];
-      // One request for each statement stays within a proxy's timeout.
-      for (const [{ partner, last_day: day }] of [...choices].filter(([, choice]) => choice.checked)) {
-        const sent = await send({ partner, first_day: day, last_day: day }, signal);
+      const chosen = [...choices.keys()].filter((row) => choices.get(row).checked);
+      // One request for each statement stays within a proxy's timeout. They go on if the user opens another page.
+      for (const [place, { partner, last_day: day }] of chosen.entries()) {
+        setContent(form.querySelector("[data-status]"), h("p", { class: "soft" }, `Sending ${place + 1} of ${chosen.length}. Keep this tab open.`));
+        const sent = await send({ partner, first_day: day, last_day: day });
         failed.push(...sent.statements.filter((row) => row.state === "ready").map((row) => `${partner}: ${row.problem}`));
       }
       await review(days, failed);

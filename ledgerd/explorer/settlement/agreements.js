@@ -31,7 +31,8 @@ export const showAgreements = settlementPage("Agreements", async (page, { sessio
 
 function partnerRow({ partner, agreement, has_mailbox: hasMailbox }) {
   if (!agreement) return [partner, emptyCell(), emptyCell(), [tag("no agreement"), hasMailbox ? null : muted(` Ask ${partner} to enable offers on their Agreements page.`)]];
-  const state = agreement.last_day ? tag(`last day ${f.dayName(agreement.last_day)}`) : tag(agreement.first_day > f.utcDay(Date.now()) ? "not started" : "in effect", "good");
+  const upcoming = agreement.number > 1 ? "earlier terms apply until then" : "not started";
+  const state = agreement.last_day ? tag(`last day ${f.dayName(agreement.last_day)}`) : tag(agreement.first_day > f.utcDay(Date.now()) ? upcoming : "in effect", "good");
   return [partner, link(offerPath({ partner, id: agreement.id }), `Agreement ${agreement.number}`), f.dayName(agreement.first_day), state];
 }
 

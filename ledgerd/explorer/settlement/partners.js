@@ -231,6 +231,7 @@ function partnerCell(partner, { chains, waiting }, books) {
 
 function agreementText({ agreement, offers }, { kind }) {
   const noun = kind === "own" ? "Account" : "Agreement";
+  if (agreement && kind === "own" && agreement.number > 1 && !agreement.last_day) return `Terms changed from ${f.dayName(agreement.first_day)}`;
   if (agreement) return agreement.last_day ? `${noun} until ${f.dayName(agreement.last_day)}` : `${noun} from ${f.dayName(agreement.first_day)}`;
   return offers.some((offer) => offer.state === "open") ? "Offer pending" : "No agreement";
 }

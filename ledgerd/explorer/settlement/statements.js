@@ -21,10 +21,10 @@ export const showStatements = settlementPage("Statements", async (page, { query,
   return "Statements";
 });
 
-function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, { member_id: own, maySign }) {
+function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, { member_id: own, maySign, own_records: isOwn }) {
   return section(`Account with ${partner}`, muted(`Billing cycle: ${CYCLES[cycle]}, ${zone}`),
     doubtBanners(gaps),
-    listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
+    listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], [isOwn ? "Amount for calls" : "Amount", "long"], ["Digest"]], periods.map((row) => [
       link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
       [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" based on your records, before adjustments")],
       row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()]), "No calls yet."),
@@ -67,7 +67,7 @@ function prefixList(groups) {
 export const showUnpriced = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { groups } = await requestSettlement(`/unpriced${queryString({ partner: query.partner })}`, { signal });
   const cause = (group) => (group.direction === "" ? "recorded only by the partner" : group.prefix ? `no rate${group.product ? ` in the product ${group.product}` : ""}` : "called number unknown");
-  const advice = session.own_records ? ["To bill calls that have no rate, ", h("a", { href: `../../#/rates?partner=${session.own_records}` }, "upload a rate deck"), " that applies from their day."]
+  const advice = session.own_records ? ["To bill calls that have no rate, ", h("a", { href: `../../#/rates?partner=${session.own_records}` }, "upload a rate deck"), " that applies from their day. If the product is wrong, correct it on the trunk."]
     : ["A rate notice applies only to future calls. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"), ", or on a new agreement with an earlier start date."];
   setContent(page, pageHeading("Calls without a price", query.partner ? ` with ${query.partner}` : ""),
     section("By cause", allows("propose") ? link("settlement/rates", "Rates") : null,

@@ -1,9 +1,10 @@
 // The first settlement page: what needs action, the largest amount first, and the state of each account.
 
-import { serviceUrl, viewUrl } from "../lib/api.js";
+import { fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { emptyCell, muted, pageHeading } from "../lib/components.js";
 import { h, link, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { moneyTask, totalTiles } from "../money/positions.js";
 import { errorText, headlineMoney, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
 import { settlementPage } from "./frame.js";
@@ -19,7 +20,8 @@ export const showToDo = settlementPage("To do", async (page, { session }, signal
   const title = serviceUrl() ? "Overview" : "Settlement";
   const [content, trouble] = [h("div"), h("div", { role: "status" })];
   const load = async () => {
-    update(content, overview(await loadAccounts((path) => requestSettlement(path, { signal })), session.member_id));
+    const [data, amounts] = await Promise.all([loadAccounts((path) => requestSettlement(path, { signal })), serviceUrl() ? loadAmounts(signal) : null]);
+    update(content, overview(data, session.member_id, amounts));
   };
   setContent(page, pageHeading(title), trouble, content);
   await load();
@@ -30,6 +32,9 @@ export const showToDo = settlementPage("To do", async (page, { session }, signal
 
 /** Return all that this page shows of one chain. `request` returns the JSON at a path below v1/settlement. */
 const loadAccounts = async (request) => Object.assign({}, ...await Promise.all(["/accounts", "/disputes", "/rates", "/agreements"].map(request)));
+
+/** Return the carrier's balances and money tasks; null for a user who may not read them. */
+const loadAmounts = (signal) => fetchJson(`${serviceUrl()}v1/money`, { signal }).catch(() => null);
 
 /** Return what needs action besides statements and claims, from the result of `loadAccounts`. */
 export function findOtherTasks({ accounts, disputes, partners }, own) {
@@ -47,14 +52,17 @@ const precedence = ({ kind, isUrgent }) => (kind === "Error" ? 2 : Number(kind =
 
 const stakeOf = (payments) => Math.max(0, ...payments.map((payment) => Number(payment.amount)));
 
-function overview(data, own) {
+function overview(data, own, amounts) {
   const { accounts, problems, notices } = data;
+  const isListed = ({ partner }) => accounts.some((account) => account.partner === partner);
+  const payments = (amounts?.tasks ?? []).filter((task) => isListed(task) && task.due_date).map(moneyTask).map((task) => ({ ...task, href: serviceUrl() + task.href }));
   const each = (items) => accounts.flatMap((account) => items(account, own));
   const claims = data.disputes.filter((dispute) => !isRefused(dispute) && dispute.standing !== null);
-  const tasks = byStake([...disputeItems(claims), ...each(receivedItems), ...each(dueItems), ...findOtherTasks(data, own)]);
+  const tasks = byStake([...payments, ...disputeItems(claims), ...each(receivedItems), ...each(dueItems), ...findOtherTasks(data, own)]);
   const news = [...each(sentItems), ...data.partners.flatMap(sentOfferItems), ...noticeItems(notices, own), ...each(correctionItems), ...gapItems(accounts)];
   return [
     problemBanners(problems),
+    totalTiles({ totals: (amounts?.partners ?? []).filter(isListed) }),
     section("Needs action", tasks.length ? muted(f.plural(tasks.length, "item")) : null, tasks.length ? itemList(tasks) : h("p", { class: "empty-note" }, "No action is needed.")),
     news.length ? section("For your information", null, itemList(news)) : null,
     accountsPanel(accounts, own),
@@ -178,7 +186,7 @@ function accountsPanel(accounts, own) {
     const row = account.periods.find((period) => period.state === state);
     return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(row.payments, own), doubtTag(account, row))] : emptyCell();
   };
-  return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Current period", "long"], ["Last agreed", "long"], ["Open adjustments", "n"]],
+  return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Calls in the current period", "long"], ["Calls in the last agreed period", "long"], ["Open adjustments", "n"]],
     accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${CYCLES[account.cycle]}, ${account.time_zone}`,
       cell(account, "running"), cell(account, "agreed"), f.count(account.adjustments.length)]), "You have no agreement with a partner yet."));
 }

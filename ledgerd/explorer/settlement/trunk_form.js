@@ -62,7 +62,7 @@ async function productWarning({ partner, product, direction }) {
   const products = new Set(uploads.filter((upload) => !upload.undone_ms && [upload.direction, ""].includes(direction)).map((upload) => upload.product));
   if (!products.size || products.has(product)) return null;
   const named = (name) => (name ? `“${name}”` : "the default product");
-  return h("p", { class: "banner warn", role: "alert" }, `${partner} has no rates for ${named(product)}, so these calls would have no price. It has rates for ${[...products].map(named).join(", ")}.`);
+  return h("p", { class: "banner warn", role: "alert" }, `${partner} has no rates for ${named(product)}, so these calls would have no price. It has rates for ${[...products].map(named).join(" and for ")}.`);
 }
 
 /** @param {string[][]} owners */
