@@ -5,7 +5,7 @@ Source: docs/operate/privacy.md, "Erase personal data".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
@@ -136,7 +136,7 @@ class CarrierErasure:
     request: ErasureRequest
     platform: AgentConfig
     report: ErasureReport
-    own_chain: str
+    own_chains: Collection[str]
     keep_prices: KeepPrices
 
     @classmethod
@@ -159,7 +159,8 @@ class CarrierErasure:
         for file in (carrier.trunks, carrier.agent_config):
             if file.exists() and finder.find(file.read_bytes()):
                 report.notes.append(f"The settings in {file.name} contain the subject, and were not changed")
-        return cls(request, platform, report, carrier.own_chain.name, keep_prices)
+        own_chains = [carrier.own_chain.name, *(chain.path.name for chain in carrier.former_chains())]
+        return cls(request, platform, report, own_chains, keep_prices)
 
     def visit_files(self, place: Place) -> None:
         """Erase from a place that nothing else has open."""
@@ -243,7 +244,7 @@ class CarrierErasure:
             if letters.undecided:
                 result.open.append(f"dead letters: some are unreadable: {', '.join(letters.undecided)}")
         else:
-            if place.chain == self.own_chain and found.spellings:
+            if place.chain in self.own_chains and found.spellings:
                 self._keep_prices(vault, found.spellings)
             calls, letters = erase_held(calls) if calls else [], cdrs.shred(target, now_ms())
             # Also if only calls were deleted: this logs the request, and empties the write-ahead log.

@@ -172,6 +172,9 @@ def complete_number(
 ) -> HashedCalledNumber:
     """Add to the vault's answer what was known of a number before, or else what an erasure has kept."""
     if before is not None:
+        # A moved call may have needed more digits by the time of its erasure.
+        if called.number is None and (kept := find_kept(record)) and len(kept.known.prefix) > len(before.prefix):
+            before = before._replace(prefix=kept.known.prefix)
         called = with_known_number(called, record, before)
     if (not called.prefix or called.lrn == "") and (kept := find_kept(record)) is not None:
         called, ported = with_known_number(called, record, kept.known), ported or kept.ported

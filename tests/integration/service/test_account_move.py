@@ -248,6 +248,20 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     alpha.audit()
 
 
+def test_a_moved_call_keeps_its_longer_code_after_an_erasure_and_a_rebuild(alpha, tmp_path_factory):
+    write_with_release(alpha, tmp_path_factory.mktemp("release"), tmp_path_factory.mktemp("earlier"))
+    beta = OwnAccount(alpha, "beta")
+    alpha.start()
+    until_equal(lambda: [chain.name for chain in alpha.carrier.chains()], ["alpha-own"])
+    until_equal(beta.total, -333)
+    change_rates(alpha, deck(1) + "4477,Mobile,1.80,1/1,EUR\n")
+    until_equal(beta.total, -733)
+    alpha.command("erase", f"+{kit.MOBILE}", "--reason", "request")
+    alpha.rebuild()
+    until_equal(beta.total, -733)
+    alpha.audit()
+
+
 def rebuild_with_damaged_calls(alpha, gamma):
     file = alpha.carrier.own_chain.settlement / "accounts/beta/own-records/moved-calls-0"
     intact = file.read_bytes()
