@@ -23,6 +23,7 @@ ROOT = Path(__file__).parent.parent
 KEYS = {
     *("live_bytes_per_record", "archived_bytes_per_record", "archive_records_per_s", "aged_rss_mb", "aged_start_s"),
     "snapshot_join_s",
+    *("carrier_audit_s", "carrier_audit_leg_us", "carrier_audit_mb"),
     *("traffic_view_ms", "traffic_slowest_view_ms", "traffic_view_kb", "traffic_call_us", "traffic_call_bytes"),
     *("traffic_live_call_us", "traffic_today_ms"),
     *("carrier_calls_per_s", "carrier_call_us", "carrier_cpu_ratio", "carrier_aged_cpu_ratio"),
