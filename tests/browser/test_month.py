@@ -71,7 +71,7 @@ async def test_a_month_with_a_transit_carrier(browser, network, month, tmp_path)
     alpha, beta, gamma = analysts
     try:
         await beta.take_task("2 calls with gamma have no price")
-        await beta.sees("Signed in as billing-beta", "+234", "no rate for this prefix")
+        await beta.sees("Signed in as billing-beta", "No rate", "+2340 (2)")
         await correct_a_call(gamma, beta)
         await withdraw_by_file(gamma, tmp_path)
         await agree_on_a_note(gamma, beta, month)

@@ -21,7 +21,7 @@ export const showToDo = settlementPage("To do", async (page, { session }, signal
   const [content, trouble] = [h("div"), h("div", { role: "status" })];
   const load = async () => {
     const [data, amounts] = await Promise.all([loadAccounts((path) => requestSettlement(path, { signal })), serviceUrl() ? loadAmounts(signal) : null]);
-    update(content, overview(data, session.member_id, amounts));
+    update(content, overview(data, session, amounts));
   };
   setContent(page, pageHeading(title), trouble, content);
   await load();
@@ -52,7 +52,7 @@ const precedence = ({ kind, isUrgent }) => (kind === "Error" ? 2 : Number(kind =
 
 const stakeOf = (payments) => Math.max(0, ...payments.map((payment) => Number(payment.amount)));
 
-function overview(data, own, amounts) {
+function overview(data, { member_id: own, own_records: isOwn }, amounts) {
   const { accounts, problems, notices } = data;
   const isListed = ({ partner }) => accounts.some((account) => account.partner === partner);
   const payments = (amounts?.tasks ?? []).filter((task) => isListed(task) && task.due_date).map(moneyTask).map((task) => ({ ...task, href: serviceUrl() + task.href }));
@@ -65,7 +65,7 @@ function overview(data, own, amounts) {
     totalTiles({ totals: (amounts?.partners ?? []).filter(isListed) }),
     section("Needs action", tasks.length ? muted(f.plural(tasks.length, "item")) : null, tasks.length ? itemList(tasks) : h("p", { class: "empty-note" }, "No action is needed.")),
     news.length ? section("For your information", null, itemList(news)) : null,
-    accountsPanel(accounts, own),
+    accountsPanel(accounts, own, isOwn ? ", for calls" : ""),
   ];
 }
 
@@ -181,12 +181,12 @@ function gapItems(accounts) {
   return [...new Set(texts)].map((title) => ({ kind: "Not billed", title, detail: "" }));
 }
 
-function accountsPanel(accounts, own) {
+function accountsPanel(accounts, own, scope) {
   const cell = (account, state) => {
     const row = account.periods.find((period) => period.state === state);
     return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(row.payments, own), doubtTag(account, row))] : emptyCell();
   };
-  return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Calls in the current period", "long"], ["Calls in the last agreed period", "long"], ["Open adjustments", "n"]],
+  return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], [`Current period${scope}`, "long"], [`Last agreed${scope}`, "long"], ["Open adjustments", "n"]],
     accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${CYCLES[account.cycle]}, ${account.time_zone}`,
       cell(account, "running"), cell(account, "agreed"), f.count(account.adjustments.length)]), "You have no agreement with a partner yet."));
 }
