@@ -47,7 +47,7 @@ KILLS = {
 }
 """By release, the files at whose next change each start is killed."""
 IS_WIDER = bool(os.environ.get("LEDGERD_UPGRADES"))
-FREE_KIB = range(0, 3_072, 128) if IS_WIDER else (256, 1_024)
+FREE_KIB = range(0, 3_072, 128) if IS_WIDER else (256, 1_024, 1_536)
 SIGNING_WAIT_S = 130
 
 
