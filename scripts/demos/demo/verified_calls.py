@@ -168,9 +168,9 @@ class SipCarrier(Carrier):
         held(f"{self.name}'s agent has the call: {found}", len(found.get("calls", [])) == 1)
         return announcement_id(json.dumps(found).replace('\\"', '"'))
 
-    def _run(self, module: str, *words: str) -> str:
+    def _run(self, module: str, *words: str, status: int = 0) -> str:
         with self.place.inside():
-            return super()._run(module, *words)
+            return super()._run(module, *words, status=status)
 
 
 class Arranged:
