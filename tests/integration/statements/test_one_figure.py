@@ -24,6 +24,10 @@ class Bookkeeper(Carrier):
         self.wait_until_idle()
         assert self.request("POST", "/v1/books/closing", {"last_day": str(day)})["problems"] == []
 
+    def send_statement(self, partner, day):
+        body = {"partner": partner, "period": str(day), "step": "send"}
+        self.request("POST", f"/chains/{partner}-own/v1/settlement/balances", body)
+
     def enter(self, kind, partner, amount, reference, day=DAY, **more):
         entry = {"kind": kind, "partner": partner, "amount": str(amount), "reference": reference}
         return self.request("POST", "/v1/books/entries", entry | {"period": str(day), "date": str(day), **more})
@@ -143,7 +147,7 @@ def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_ne
     alpha.request("POST", "/v1/payments", payment)
     alpha.deliver(calls[6:], "live")
     draft = alpha.pdf("beta", NEXT_DAY)
-    alpha.close(NEXT_DAY)
+    alpha.send_statement("beta", NEXT_DAY)
 
     assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
     balance = amounts_of(calls)["beta"] - 5 - 1
@@ -173,7 +177,5 @@ def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
     alpha.command("partner", "statement", "beta", DAY, file := tmp_path / "statement.zip")
     assert check(file).exit_code == 0
     alpha.deliver(late := make_calls(3), "live")
-    alpha.request(
-        "POST", "/chains/beta-own/v1/settlement/balances", {"partner": "beta", "period": str(NEXT_DAY), "step": "send"}
-    )
+    alpha.send_statement("beta", NEXT_DAY)
     assert alpha.balance("beta") == 150 + amounts_of(late)["beta"]
