@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from ledgerd.account_pages.page_service import PageService
+from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain
 from ledgerd.carrier_service.books.period_closing import ClosingReport, ClosingRequest, _ChainCloser
 from tests.ledgerd.billing.accounts import steps
@@ -28,7 +29,7 @@ def test_statement_is_sent_once_and_a_received_one_is_listed(tmp_path):
             pages = PageService(pair.alpha.tables, pair.alpha.client, tmp_path)
             chain = Chain(Carrier(Path(), CarrierSettings(name="alpha")), "beta")
             request = ClosingRequest(date(2027, 1, 2), is_preview=is_preview)
-            _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set())
+            _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set(), books=CarrierBooks())
             assert report.periods[0].obstacles == ["the partner's statement awaits your approval"]
             return [period.state for period in report.periods], len(pair.chain.blocks) > height
 
