@@ -11,7 +11,7 @@ from ledgerd.carrier_audit.figures import RecordFigures
 
 LISTED_CHANGES_MAX: Final = 50
 NO_EVIDENCE: Final = (
-    "Whoever holds the carrier's keys could have rewritten all of this. To rule that out, keep the report that --json "
+    "A holder of the carrier's keys could have rewritten all of this. To rule that out, keep the report that --json "
     "writes, and pass it to a later audit with --evidence."
 )
 _MJ_PER_KWH, _UG_PER_KG = 3_600_000_000, 10**9
@@ -42,7 +42,7 @@ def _describe(report: Report) -> Iterator[str]:
     if report.evidence:
         confirmed = (f"{each.confirms} ({each.file})" for each in report.evidence)
         yield from _section("Verified against the holder of the keys", confirmed)
-        yield "  Whoever holds the keys could have rewritten anything else."
+        yield "  A holder of the keys could have rewritten anything else."
     elif report.ok:
         yield from ("", NO_EVIDENCE)
 
