@@ -16,10 +16,10 @@ from ledgerd.carrier_audit.figures import list_book_changes
 from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.manifests import check_rows, open_manifests
 from ledgerd.carrier_audit.own_accounts import OwnAccounts, OwnChainAudit, read_accounts
-from ledgerd.carrier_audit.shared_chains import SharedChainAudit
+from ledgerd.carrier_audit.shared.chain_audit import SharedChainAudit
 from ledgerd.carrier_audit.sources import ChainFiles, open_source
 from ledgerd.carrier_audit.steps import Closing
-from ledgerd.carrier_audit.units import ALL_DAYS, Days, format_days
+from ledgerd.carrier_audit.units import ALL_DAYS, Days, format_amount, format_days
 from ledgerd.carrier_audit.workspace import Workspace
 
 if TYPE_CHECKING:
@@ -71,7 +71,10 @@ def audit_carrier(
 def _conclude(report: Report, findings: Findings) -> None:
     report.problems, report.problem_counts = findings.problems, dict(findings.problem_counts)
     report.undecided, report.counts = findings.undecided, dict(findings.counts)
-    report.not_checked = [Unchecked(what, count or None) for what, count in findings.unchecked.items()]
+    for what, count in findings.unchecked.items():
+        amounts = sorted(findings.unchecked_amounts[what].items())
+        named = {currency: format_amount(units) for currency, units in amounts if currency}
+        report.not_checked.append(Unchecked(what, count or None, named))
     report.changes.sort()
     report.verdict = "failed" if findings.problems else "undecided" if findings.undecided else "consistent"
     report.ok = report.verdict == "consistent"

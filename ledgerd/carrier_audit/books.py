@@ -18,7 +18,7 @@ from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.sources import CarrierFiles
 from ledgerd.carrier_audit.steps import Closing
-from ledgerd.carrier_audit.units import Days, format_amount, format_days
+from ledgerd.carrier_audit.units import Days, format_amount, format_days, format_time
 
 EARLIER_BOOKS_FILE: Final = "books.json"
 _NO_CURRENCY: Final = "XXX"
@@ -143,7 +143,24 @@ class Books:
         if head.exists() and head.read_text(errors="replace") not in self.hashes:
             raise StoreDamaged(f"the log ends before the line that {BOOKS_HEAD_FILE} names", where=BOOKS_LOG_FILE)
         if (files.root / EARLIER_BOOKS_FILE).exists() and not any(self.of_kind("conversion")):
-            self._add_earlier((files.root / EARLIER_BOOKS_FILE).read_bytes(), findings)
+            self._add_earlier((files.root / EARLIER_BOOKS_FILE).read_bytes())
+        self._note_earlier(findings)
+
+    def _note_earlier(self, findings: Findings) -> None:
+        """Report the entries from the books of an earlier release, which had no hashes."""
+        texts = {0: f"Entries in {EARLIER_BOOKS_FILE}, which no checkpoint covers"}
+        for entry in self.of_kind("conversion"):
+            copied = f"copied from {EARLIER_BOOKS_FILE} at {format_time(entry.time_ms)} UTC"
+            texts[entry.line] = f"Earlier changes of the entries that were {copied}"
+        for entry in (each for each in self.of_kind("period", "record") if each.line in texts):
+            if entry.kind == "period":
+                period = entry.decode(_Period)
+                amounts = {period.currency: abs(period.revenue) + abs(period.cost)}
+            elif entry.decode(_Record).type == "entry":
+                amounts = {(posting := entry.decode(Posting)).currency: abs(posting.amount)}
+            else:
+                amounts = {}
+            findings.skip(texts[entry.line], 1, amounts)
 
     def _add_line(self, line: bytes) -> None:
         where = f"{BOOKS_LOG_FILE}, line {len(self.lines) + 1}"
@@ -160,8 +177,8 @@ class Books:
             LogEntry(len(self.lines), one.kind, one.time_ms, one.actor, one.partner, one.data) for one in entries
         )
 
-    def _add_earlier(self, data: bytes, findings: Findings) -> None:
-        """Add the books of an earlier release, which the service copies to the log with their next change."""
+    def _add_earlier(self, data: bytes) -> None:
+        """Add the books of an earlier release, which the service has yet to copy to the log."""
         try:
             books = msgspec.json.decode(data, type=_EarlierBooks)
         except ValueError:
@@ -169,7 +186,6 @@ class Books:
         if books.moved_to:
             raise StoreDamaged(f"the log lacks the entries that were moved from {EARLIER_BOOKS_FILE}", BOOKS_LOG_FILE)
         payments = [record for payment in books.payments for record in payment.records()]
-        findings.skip(f"That {EARLIER_BOOKS_FILE} is unchanged; it enters the log with the next entry")
         for kind, items in (("period", books.periods), ("record", [*books.log, *payments])):
             self.entries += (LogEntry(0, kind, 0, "", "", item) for item in items)
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 import hmac
 import re
 import sqlite3
+import struct
+from array import array
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -38,6 +40,8 @@ ANCHORS_SINCE: Final = 4
 MANIFESTS_KEPT_MS: Final = 400 * DAY_MS
 _CONFIRMATION: Final = "Confirmed that the books are complete"
 _SEAL: Final = re.compile(rb'\[\{"seal":"([0-9a-f]{64})",')
+_DIGEST_BYTES: Final = 32
+_PACKED_RANGE: Final = struct.Struct(">5q32s")
 _UPLOAD_PREFIX: Final = "upload-"
 _NAMED_PREFIXES: Final = ("erased-calls-", "moved-calls-")
 
@@ -76,33 +80,63 @@ class Anchoring(msgspec.Struct, frozen=True):
     """The chain had records before it could have checkpoints."""
 
 
+class _ManifestRanges:
+    """The ranges that no later one has superseded. A year can have a million, so they are packed.
+
+    Attributes:
+        lost: how many were superseded.
+    """
+
+    def __init__(self) -> None:
+        self._packed, self.lost = bytearray(), 0
+
+    def __len__(self) -> int:
+        return len(self._packed) // _PACKED_RANGE.size
+
+    def __getitem__(self, index: int) -> Anchored:
+        checkpoint, *fields = _PACKED_RANGE.unpack_from(self._packed, index * _PACKED_RANGE.size)
+        return Anchored(checkpoint, LogRange(*fields))
+
+    def add(self, checkpoint: int, span: LogRange) -> None:
+        if self and self[-1].range == span:
+            return
+        while self and self[-1].range.restarts < span.restarts and self[-1].range.last >= span.first:
+            del self._packed[-_PACKED_RANGE.size :]
+            self.lost += 1
+        self._packed += _PACKED_RANGE.pack(checkpoint, *msgspec.structs.astuple(span))
+
+
 class Checkpoints:
     """The checkpoints of a chain. The chain's rules ensure that each extends the previous one.
 
     Attributes:
-        digests: of each checkpoint; the first has the number 1.
         began_ms: no anchored manifest is older.
     """
 
     def __init__(self) -> None:
-        self.digests, self.books, self.batches = list[bytes](), list[Anchored](), list[Anchored]()
+        self._digests, self.books, self.batches = bytearray(), list[Anchored](), _ManifestRanges()
         self.began_ms = self._first_ms = self._last_ms = 0
-        self._is_adopted, self._heights = False, list[int]()
+        self._is_adopted, self._heights = False, array("q")
 
     def add(self, transaction: FinalTransaction) -> None:
         """Note a transaction if it is a checkpoint."""
         if transaction.kind != ANCHOR_KIND:
             return
         checkpoint, block = msgspec.msgpack.decode(transaction.items[0], type=_Payload), transaction.block
-        self.digests.append(tagged_hash("anchor", transaction.items[0]))
+        self._digests += tagged_hash("anchor", transaction.items[0])
         self._heights.append(block.height)
         self._first_ms, self._last_ms = self._first_ms or block.time_ms, block.time_ms
         self._is_adopted = block.chain.genesis.version < ANCHORS_SINCE
         # The manifests of an adopted chain may be of any age.
         self.began_ms = 0 if self._is_adopted else block.chain.genesis.genesis_time_ms
-        for ranges, latest in ((self.books, checkpoint.books), (self.batches, checkpoint.batches)):
-            if latest.last and not (ranges and ranges[-1].range == latest):
-                ranges.append(Anchored(checkpoint.number, latest))
+        if checkpoint.books.last and not (self.books and self.books[-1].range == checkpoint.books):
+            self.books.append(Anchored(checkpoint.number, checkpoint.books))
+        if checkpoint.batches.last:
+            self.batches.add(checkpoint.number, checkpoint.batches)
+
+    def digest_of(self, number: int) -> bytes:
+        """Return the digest of a checkpoint; empty if there is none. The first has the number 1."""
+        return bytes(self._digests[(number - 1) * _DIGEST_BYTES : number * _DIGEST_BYTES]) if number > 0 else b""
 
     def count_until(self, height: int) -> int:
         """Return the number of the last checkpoint up to a block; 0 if there is none."""
@@ -115,7 +149,7 @@ class Checkpoints:
     def describe(self) -> Anchoring | None:
         """Return None if there are no checkpoints."""
         first, last = format_time(self._first_ms), format_time(self._last_ms)
-        return Anchoring(len(self.digests), first, last, is_adopted=self._is_adopted) if self.digests else None
+        return Anchoring(len(self._heights), first, last, is_adopted=self._is_adopted) if self._heights else None
 
 
 def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, findings: Findings) -> None:
@@ -195,22 +229,20 @@ def _check_seals(books: Books, anchored_lines: int, files: CarrierFiles, finding
 
 def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_ms: int, findings: Findings) -> None:
     """Report manifests that differ from their checkpoints. end_ms: the time of the chain's last block."""
-    ranges = list[Anchored]()
-    for anchored in checkpoints.batches:
-        if ranges and anchored.range.restarts > ranges[-1].range.restarts:
-            kept = [earlier for earlier in ranges if earlier.range.last < anchored.range.first]
-            findings.skip("Checkpoints of manifests that were lost with the router's vault", len(ranges) - len(kept))
-            ranges = kept
-        ranges.append(anchored)
+    ranges, count = checkpoints.batches, len(checkpoints.batches)
+    findings.skip("Checkpoints of manifests that were lost with the router's vault", ranges.lost)
     lowest = db.execute("SELECT min(number) FROM manifest").fetchone()[0] if db else 0
     is_stored = "SELECT 1 FROM manifest WHERE number = ? AND time_ms = ?"
-    while ranges and not (db and db.execute(is_stored, [ranges[-1].range.last, ranges[-1].range.time_ms]).fetchone()):
+    while count:
+        latest = ranges[count - 1].range
+        if db and db.execute(is_stored, [latest.last, latest.time_ms]).fetchone():
+            break
         findings.skip("The latest checkpoints of manifests, which the copy of the router's vault predates", 1)
-        ranges.pop()
-    if db is None or not ranges:
+        count -= 1
+    if db is None:
         return
     expiry_ms, previous_ms = end_ms - MANIFESTS_KEPT_MS + DAY_MS, checkpoints.began_ms
-    for number, span in ranges:
+    for number, span in map(ranges.__getitem__, range(count)):
         where = f"manifests {span.first} to {span.last}"
         if span.first < lowest and previous_ms <= expiry_ms:
             findings.skip("Checkpoints of manifests that have expired", 1)

@@ -22,7 +22,7 @@ from ledger.partner_references import NO_CALLER_NUMBER, UNKNOWN_ORIGIN
 _BY_REGION: Final = frozenset({"inside", "outside", "no_number"})
 _BY_STATE: Final = frozenset({"interstate", "intrastate", "indeterminate"})
 _BY_HOUR: Final = frozenset({"day", "evening", "weekend"})
-_FALLBACKS: Final = {"no_number": "outside", "indeterminate": "interstate", "weekend": "evening"}
+FALLBACKS: Final = {"no_number": "outside", "indeterminate": "interstate", "weekend": "evening"}
 _CALLERS_FROM: Final = "from "
 _INVALID_CALLERS: Final = "from invalid"
 _EEA_CODES: Final = (
@@ -72,7 +72,7 @@ def met_conditions(deck: Conditions, lists: tuple[str, ...], called: str, origin
         met = _time_band_of(deck, time_ms)
     else:
         return _lists_with(lists, origin)
-    return met, _FALLBACKS.get(met, met)
+    return met, FALLBACKS.get(met, met)
 
 
 def _region_of(deck: Conditions, origin: int) -> str:

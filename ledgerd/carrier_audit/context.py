@@ -26,6 +26,8 @@ class Unchecked(msgspec.Struct, frozen=True):
 
     what: str
     count: int | None
+    amounts: dict[str, str] = {}
+    """What these items amount to, by currency. Revenue and cost are added together."""
 
 
 class Report(msgspec.Struct, kw_only=True):

@@ -17,6 +17,7 @@ from ledgerd.carrier_audit.workspace import Workspace
 
 TALK_MS_MAX: Final = 7 * DAY_MS
 CORRECTION_DAYS_MAX: Final = 35
+_State = tuple[int | None, str | None]
 
 
 class _Amendment(msgspec.Struct, gc=False):
@@ -78,8 +79,16 @@ def load_changes(work: Workspace, accounts: Sequence[Account]) -> None:
     work.db.execute(_CHANGES)
 
 
+def amend(before: _State, kind: CorrectionKind, value: int) -> _State:
+    """Return a record's duration and direction after a correction. A direction outlasts other corrections."""
+    talk_ms, direction = before
+    if kind is CorrectionKind.REDIRECT:
+        return talk_ms, OUTGOING if value else INCOMING
+    return {CorrectionKind.CORRECT: min(value, TALK_MS_MAX), CorrectionKind.WITHDRAW: 0}.get(kind), direction
+
+
 def _amendments(account: Account) -> Iterator[_Amendment]:
-    """Yield the state of each corrected record after each step. A direction outlasts other corrections."""
+    """Yield the state of each corrected record after each step."""
     latest = dict[str, _Amendment]()
     for number, step in account.numbered():
         changed = dict[str, _Amendment]()
@@ -87,13 +96,9 @@ def _amendments(account: Account) -> Iterator[_Amendment]:
             days, kind = (correction.first_day, correction.last_day), correction.kind
             for record in correction.records if 0 <= days[1] - days[0] < CORRECTION_DAYS_MAX else ():
                 before = latest.get(record.place)
-                talk_ms, direction = (before.talk_ms, before.direction) if before else (None, None)
-                if kind is CorrectionKind.REDIRECT:
-                    direction = OUTGOING if record.value else INCOMING
-                elif kind is CorrectionKind.CORRECT:
-                    talk_ms = min(record.value, TALK_MS_MAX)
-                else:
-                    talk_ms = 0 if kind is CorrectionKind.WITHDRAW else None
+                talk_ms, direction = amend(
+                    (before.talk_ms, before.direction) if before else (None, None), kind, record.value
+                )
                 latest[record.place] = changed[record.place] = _Amendment(
                     account.partner, record.place, number, step.height, *days, talk_ms=talk_ms, direction=direction
                 )

@@ -236,8 +236,7 @@ class Evidence:
             yield f"the first {lines:,} lines of {BOOKS_LOG_FILE}, with the steps that they name"
 
     def _confirm_checkpoint(self, stamp: _DailyStamp, history: AuditedHistory) -> str:
-        digests = history.checkpoints.digests
-        if stamp.checkpoint < 1 or digests[stamp.checkpoint - 1 : stamp.checkpoint] != [stamp.digest]:
+        if not stamp.digest or history.checkpoints.digest_of(stamp.checkpoint) != stamp.digest:
             raise LedgerError(f"the carrier's chain lacks checkpoint {stamp.checkpoint}, or has another one")
         history.verify_anchored(stamp.checkpoint)
         text = f"the books, rates and statements up to checkpoint {stamp.checkpoint}"

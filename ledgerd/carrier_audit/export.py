@@ -31,7 +31,7 @@ from ledgerd.carrier_audit.books import EARLIER_BOOKS_FILE
 from ledgerd.carrier_audit.evidence import STAMPS_DIRECTORY
 from ledgerd.carrier_audit.manifests import open_manifests
 from ledgerd.carrier_audit.references import LinkDays, References
-from ledgerd.carrier_audit.shared_chains import FIRST_READABLE_FORMAT
+from ledgerd.carrier_audit.shared.chain_audit import FIRST_READABLE_FORMAT
 from ledgerd.carrier_audit.sources import (
     EXPORT_FILE,
     EXPORT_FORMAT,
@@ -62,7 +62,7 @@ _COLUMNS: Final = {
         if(facts IS NULL, NULL,
             {'mos_milli': facts.mos_milli, 'energy_mj': facts.energy_mj, 'co2_ug': facts.co2_ug}) AS facts""",
     "settled": """partner, outcome, direction, start_ms, talk_ms_ours, talk_ms_theirs, price_ours, price_theirs,
-        currency, record_ours, record_theirs, is_corrected, prefix, product""",
+        currency, record_ours, record_theirs, is_corrected, prefix, product, shift_ms""",
     "record": """partner, is_ours, place, start_ms, talk_ms, direction, price, currency, standing, is_corrected,
         prefix, product""",
     "ported": "partner, place, dialled, lrn",

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
+from collections.abc import Mapping
 from typing import Final, Literal
 
 import msgspec
@@ -38,6 +39,7 @@ class Findings:
         undecided: why there is no verdict.
         counts: calls and rows that need no action, by description.
         unchecked: what could not be checked, with the number of items; 0 if they are not counted.
+        unchecked_amounts: what these items amount to, by currency.
         outdated: the partners whose latest changes the settlement database has not applied yet.
     """
 
@@ -45,6 +47,7 @@ class Findings:
         self.problems, self.problem_counts = list[Problem](), Counter[Check]()
         self.undecided, self.outdated = list[str](), set[str]()
         self.counts, self.unchecked = Counter[str](), Counter[str]()
+        self.unchecked_amounts = defaultdict[str, Counter[str]](Counter)
 
     def fail(
         self, check: Check, where: str, what: str, *, expected: object = "", actual: object = "", partner: str = ""
@@ -74,7 +77,8 @@ class Findings:
         if number:
             self.counts[what] += number
 
-    def skip(self, what: str, number: int | None = None) -> None:
-        """Note something that was not checked. number: of such items, if they are counted."""
+    def skip(self, what: str, number: int | None = None, amounts: Mapping[str, int] | None = None) -> None:
+        """Note something that was not checked. number: of such items, if they are counted. amounts: by currency."""
         if number != 0:
             self.unchecked[what] += number or 0
+            self.unchecked_amounts[what].update(amounts)

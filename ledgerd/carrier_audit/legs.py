@@ -2,6 +2,7 @@
 
 In ``call``, ``record`` is what the chain and the vault say, ``change`` the present corrections, ``leg`` what the
 settlement database has, and ``billed`` the call's last row on a statement. The other columns follow from these.
+It omits the unanswered calls that ``failed_calls`` has found equal.
 """
 
 # ruff: noqa: S608 - the SQL is made of constants
@@ -15,11 +16,13 @@ import msgspec
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_audit.accounts import NOW, Account
+from ledgerd.carrier_audit.duplicates import check_duplicates
+from ledgerd.carrier_audit.failed_calls import IS_OTHER_LEG, IS_OTHER_RECORD, compare_failed_calls
 from ledgerd.carrier_audit.pricing.destinations import KeptNumber, read_kept_numbers
-from ledgerd.carrier_audit.record_rows import ABSENT, ERASED, FORGED, INCOMING, OUTGOING, PROVEN
-from ledgerd.carrier_audit.records import DUPLICATE_MS
+from ledgerd.carrier_audit.record_rows import ABSENT, ERASED, FORGED, INCOMING, OUTGOING
 from ledgerd.carrier_audit.scope import SHIFT_DAYS, Scope, within_sql
 from ledgerd.carrier_audit.workspace import Workspace
+from ledgerd.cdr.route_marks import mark_route
 
 LEG_PLACES: Final = "SELECT tx || '/' || index AS place, key_of(partner, place) AS key FROM book.leg"
 
@@ -45,17 +48,24 @@ class _Day(msgspec.Struct, gc=False):
     outgoing_currency: str | None
 
 
-_LEGS: Final = """CREATE TABLE leg AS
+class _MarkedRoute(msgspec.Struct, gc=False):
+    direction: str
+    product: str
+    mark: int
+
+
+_LEGS: Final = f"""CREATE TABLE leg AS
     SELECT key_of(partner, tx || '/' || index) AS key, partner, outcome, height, start_ms,
         start_ms + recorded_ring_ms AS answer_ms, recorded_talk_ms,
         coalesce(corrected_talk_ms, recorded_talk_ms) AS talk_ms, coalesce(shift_ms, 0) AS shift_ms, is_corrected,
         direction, coalesce(product, '') AS product, origin, prefix, coalesce(destination, '') AS destination,
-        units_of(price) AS units, currency, coalesce(call_key, number_key) AS token, facts IS NOT NULL AS has_facts,
+        units_of(price) AS units, currency, call_key, number_key, facts IS NOT NULL AS has_facts,
         coalesce(facts.mos_milli, 0) AS mos_milli, coalesce(facts.energy_mj, 0) AS energy_mj,
         coalesce(facts.co2_ug, 0) AS co2_ug
-    FROM book.leg WHERE start_ms IS NULL OR start_ms BETWEEN {first_ms} AND {last_ms} ORDER BY key;
+    FROM book.leg WHERE (start_ms IS NULL OR {{is_read}}) AND {IS_OTHER_LEG} ORDER BY key;
 CREATE TABLE assigned AS
-    SELECT * EXCLUDE (place, mos_scale, is_further, unknown_tag) FROM record WHERE partner <> '' ORDER BY key;
+    SELECT * EXCLUDE (place, mos_scale, is_further, unknown_tag) FROM record
+    WHERE partner <> '' AND {IS_OTHER_RECORD} ORDER BY key;
 CREATE TABLE ported AS
     SELECT key_of(partner, place) AS key, any_value(dialled) AS dialled, any_value(lrn) AS lrn
     FROM book.ported GROUP BY ALL"""
@@ -101,6 +111,8 @@ _DIFFERENCE: Final = f"""CASE
         OR l.direction <> coalesce(c.direction, r.direction)
         THEN difference('the direction differs from the route', coalesce(c.direction, r.direction), l.direction)
     WHEN l.product <> r.product THEN difference('the product differs from the route', r.product, l.product)
+    WHEN NOT is_as_marked AND c.correction_height IS NULL AND is_answered AND l.units IS NOT NULL
+        THEN fault('the direction, product or LRN is not the one that the record commits to')
     WHEN r.is_renumbered AND c.direction IS NULL AND NOT coalesce(r.is_former, false)
         THEN fault('the route changes the called number, but no correction is logged')
     WHEN l.origin <> r.origin
@@ -121,9 +133,11 @@ WITH dated AS (
         utc.day + (pair.start_ms >= utc.end_ms)::INT - (pair.start_ms < utc.start_ms)::INT AS day,
         if(c.talk_ms IS NULL, r.answer_ms IS NOT NULL, c.talk_ms > 0) AS is_answered,
         greatest(coalesce(c.shift_height, r.height), c.correction_height) AS due_height,
-        if(has_leg, l.direction = '{INCOMING}', billed.is_incoming) AS is_incoming
+        if(has_leg, l.direction = '{INCOMING}', billed.is_incoming) AS is_incoming,
+        r.route_mark = marked.mark AND r.has_other_lrn IS NULL AS is_as_marked
     FROM ({_PAIRS}) pair
         LEFT JOIN account USING (partner)
+        LEFT JOIN marked ON marked.direction = coalesce(r.direction, l.direction) AND marked.product = l.product
         LEFT JOIN day utc ON utc.partner = pair.partner AND utc.day = pair.start_ms // {DAY_MS}
         LEFT JOIN (SELECT DISTINCT partner, day FROM book.dropped_day) dropped
             ON dropped.partner = pair.partner AND dropped.day = pair.start_ms // {DAY_MS}
@@ -143,7 +157,10 @@ SELECT key, partner, has_record, has_leg, is_read, is_frozen, is_dropped, is_lis
     if(has_leg, l.outcome = 'duplicate', is_dropped AND NOT is_listed AND talk_ms > 0) AS is_duplicate,
     if(has_leg, l.units, if(is_answered, billed.units, 0)) AS units, l.product, l.destination,
     if(is_as_billed, NULL, l.prefix) AS prefix,
-    coalesce(r.origin, l.origin, 0) AS origin, coalesce(r.call_key, r.number_key, l.token) AS token,
+    coalesce(r.origin, l.origin, 0) AS origin, r.number,
+    if(r.origin IS NULL, l.call_key, r.call_key) AS call_key,
+    if(r.origin IS NULL, l.number_key, r.number_key) AS number_key,
+    coalesce(is_as_marked AND r.is_renumbered IS NULL, false) AS is_route_proven,
     k.key IS NOT NULL AS is_kept,
     if(is_as_billed, '', coalesce(r.number, k.dialled, p.dialled, l.prefix, '')) AS dialled,
     CASE WHEN r.lrn <> '' OR r.lrn IS NULL AND r.product IS NOT NULL THEN r.lrn
@@ -155,57 +172,57 @@ _REPEATED: Final = """SELECT key, any_value(partner) AS partner,
         difference('the record has several legs', 1, count(*)) AS found
     FROM leg WHERE {part} GROUP BY key HAVING count(*) > 1"""
 
-# The twin of a duplicate is billed, or is an earlier duplicate itself.
-_FALSE_DUPLICATES: Final = f"""
-SELECT key, partner, fault(if(is_dropped, 'the call was dropped, but no statement has it',
-    'the leg is marked as a duplicate, but no other record is of the same call')) AS found
-FROM call WHERE is_duplicate AND has_record AND key NOT IN (
-    SELECT copy.key
-    FROM (SELECT *, unnest([-1, 0, 1]) + start_ms // {DUPLICATE_MS} AS slot FROM call WHERE is_duplicate) copy
-        JOIN call twin ON twin.partner = copy.partner AND twin.start_ms // {DUPLICATE_MS} = slot
-    WHERE twin.has_record AND abs(twin.start_ms - copy.start_ms) <= {DUPLICATE_MS}
-        AND (copy.is_dropped OR twin.token = copy.token)
-        AND (NOT twin.is_duplicate OR (twin.start_ms, twin.key) < (copy.start_ms, copy.key))
-)"""
+_RECORDS: Final = """SELECT *, true AS is_ours, recorded_answer_ms - recorded_start_ms AS recorded_ring_ms
+    FROM call WHERE has_record AND (has_leg OR is_dropped)"""
 
 _COUNTED: Final = {
     "Calls that the service has yet to price": "has_record AND NOT is_read AND is_answered",
     "Calls with a corrected duration, direction or time": "changed_step IS NOT NULL",
     "Calls whose number was erased": f"is_answered AND (in_vault = '{ERASED}' OR is_kept AND in_vault IS NULL)",
     "Calls of dropped days, checked against their statements": "is_dropped AND is_answered",
-    "Records that repeat another, and are not billed": "is_duplicate",
+    "Records that repeat another, and are not billed": "is_duplicate AND is_answered",
 }
+_IS_BILLABLE: Final = "has_leg AND is_answered AND NOT is_duplicate"
 _SKIPPED: Final = {
+    "The destinations, routes and Call-IDs of calls that were not compared with the vault": (
+        f"{_IS_BILLABLE} AND in_vault IS NULL"
+    ),
     "The destinations of erased calls whose digits were not kept": f"in_vault = '{ERASED}' AND NOT is_kept",
     "The destinations of calls that the vault lacks": f"in_vault = '{ABSENT}' AND has_leg",
-    "The directions and products of calls without a route": f"in_vault = '{PROVEN}' AND first_direction IS NULL",
+    "The directions and products of calls that an earlier release recorded, or that were corrected": (
+        f"{_IS_BILLABLE} AND in_vault IS NOT NULL AND NOT is_route_proven"
+    ),
     "The prices of calls whose link keys were deleted": "is_frozen AND is_answered",
     "Records without a leg in an account that was lost and added again": (
         "is_read AND NOT (has_leg OR is_dropped OR is_frozen) AND found IS NULL"
     ),
-    "The Call-IDs of duplicates": "is_duplicate AND NOT is_opened",
+    "The Call-IDs of duplicates": "is_duplicate AND is_answered AND NOT is_opened",
 }
 
 
 def check_legs(work: Workspace, accounts: Sequence[Account], states: Sequence[AccountState], scope: Scope) -> None:
     """Create the table ``call`` from ``record``, ``change`` and ``billed``, and report differences."""
-    read_ms = scope.read_ms(0)
-    work.db.execute(_LEGS.format(first_ms=read_ms.start, last_ms=read_ms.stop - 1))
     work.load("account", AccountState, states)
+    compare_failed_calls(work, is_read := within_sql("start_ms", scope.checked))
+    work.db.execute(_LEGS.format(is_read=is_read))
     work.load("kept", KeptNumber, (kept for account in accounts for kept in read_kept_numbers(account)))
     work.load("day", _Day, _list_days(work, {account.partner: account for account in accounts}))
+    products = work.rows("SELECT DISTINCT product FROM leg")
+    routes = ((direction, product) for (product,) in products for direction in (INCOMING, OUTGOING))
+    work.load("marked", _MarkedRoute, (_MarkedRoute(*route, mark_route(*route)) for route in routes))
     is_checked = within_sql("pair.start_ms", scope.checked)
     for part in work.parts("assigned", "leg"):
         work.fill("call", _CALLS.replace("{part}", part).replace("{is_checked}", is_checked))
         work.report("legs", _REPEATED.format(part=part))
     work.db.execute("DROP TABLE assigned; DROP TABLE leg")
     work.report("legs", "SELECT key, partner, found FROM call")
-    work.report("legs", _FALSE_DUPLICATES)
-    for texts, note in ((_COUNTED, work.findings.count), (_SKIPPED, work.findings.skip)):
-        counts = ", ".join(f"count(*) FILTER ({condition})" for condition in texts.values())
-        (numbers,) = work.rows(f"SELECT {counts} FROM call WHERE {within_sql('start_ms', scope.period)}")
-        for text, number in zip(texts, numbers, strict=True):
-            note(text, number)
+    check_duplicates(work, _RECORDS, scope)
+    in_period = f"FROM call WHERE {within_sql('start_ms', scope.period)}"
+    counts = ", ".join(f"count(*) FILTER ({condition})" for condition in _COUNTED.values())
+    for text, number in zip(_COUNTED, work.rows(f"SELECT {counts} {in_period}")[0], strict=True):
+        work.findings.count(text, number)
+    for text, condition in _SKIPPED.items():
+        work.skip_calls(text, f"{in_period} AND {condition}")
 
 
 def _list_days(work: Workspace, accounts: Mapping[str, Account]) -> Iterator[_Day]:

@@ -21,6 +21,7 @@ from ledgerd.carrier_audit.chains import ChainSummary, FinalTransaction
 from ledgerd.carrier_audit.checkpoints import check_named_data
 from ledgerd.carrier_audit.context import AuditContext
 from ledgerd.carrier_audit.corrections import load_changes
+from ledgerd.carrier_audit.duplicates import DUPLICATE_MS
 from ledgerd.carrier_audit.figures import list_account_changes, sum_accounts, sum_records
 from ledgerd.carrier_audit.legs import LEG_PLACES, AccountState, check_legs
 from ledgerd.carrier_audit.period_totals import check_period_totals
@@ -28,7 +29,7 @@ from ledgerd.carrier_audit.pricing.destinations import VaultReader
 from ledgerd.carrier_audit.pricing.prices import check_prices
 from ledgerd.carrier_audit.pricing.rates import Upload, open_schedule, verify_schedule
 from ledgerd.carrier_audit.record_rows import RecordRow
-from ledgerd.carrier_audit.records import DUPLICATE_MS, RecordLoader, read_moved_records
+from ledgerd.carrier_audit.records import RecordLoader, read_moved_records
 from ledgerd.carrier_audit.references import References
 from ledgerd.carrier_audit.scope import Scope, within_sql
 from ledgerd.carrier_audit.sources import ChainFiles
@@ -155,7 +156,6 @@ class OwnChainAudit:
     def _open_vault(self, chain: ChainFiles) -> VaultReader | None:
         if self._context.uses_vault and (chain.vault / "vault.sqlite").exists():
             return VaultReader(chain, self._work.folder / "vault", self._references, self._findings)
-        self._findings.skip("That each call's destination, direction and product are those in the vault")
         return None
 
     def check(self, summary: ChainSummary) -> None:

@@ -30,6 +30,9 @@ class RecordRow(msgspec.Struct, gc=False, omit_defaults=True):
     """With the next two, the contents of its partner reference."""
     call_key: int | None = None
     number_key: int | None = None
+    route_mark: int | None = None
+    """With the next, the parts of its ``RouteMark``."""
+    lrn_mark: int | None = None
     first_step: int | None = None
     """The step that reassigned it to this account."""
     is_further: bool | None = None
@@ -45,5 +48,7 @@ class RecordRow(msgspec.Struct, gc=False, omit_defaults=True):
     lrn: str | None = None
     """Of a ported number; empty if it is unreadable or erased."""
     is_renumbered: bool | None = None
+    has_other_lrn: bool | None = None
+    """The vault has its LRN at another position than the record says."""
     direction: str | None = None
     product: str | None = None

@@ -18,15 +18,15 @@ from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.chains import LINKED_VERSIONS, STREAM_VERSION, ChainRecord, FinalTransaction
+from ledgerd.carrier_audit.duplicates import DUPLICATE_MS
 from ledgerd.carrier_audit.pricing.destinations import VaultReader
 from ledgerd.carrier_audit.record_rows import RecordRow
 from ledgerd.carrier_audit.references import References
 from ledgerd.carrier_audit.steps import CorrectionKind
 from ledgerd.carrier_audit.workspace import LOADED_ROWS, Workspace
 from ledgerd.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
+from ledgerd.cdr.route_marks import read_mark
 
-DUPLICATE_MS: Final = 2_000
-"""Two records can be of one call if they begin at most this far apart."""
 _Pair = tuple[RecordRow, ChainRecord]
 
 
@@ -116,7 +116,8 @@ class RecordLoader:
             self.vault.describe(transaction.sender, [pair for pair in billable if pair[0].partner])
         self._rows += [row for row, _ in named]
         if len(self._rows) >= LOADED_ROWS:
-            self.flush()
+            self.work.load_in_background("record", RecordRow, self._rows)
+            self._rows.clear()
 
     def _reassign(self, tx_id: str, pairs: Mapping[int, _Pair]) -> list[_Pair]:
         """Give records the accounts that corrections name; return those that have more than one now."""
@@ -131,21 +132,28 @@ class RecordLoader:
                     further.append((row := describe_record(record, "", row.place, row.height), record))
                     row.is_further = True
                 row.partner, row.first_step, row.origin, row.unknown_tag = partner, step, 0, None
+                row.route_mark = row.lrn_mark = None
         return further
 
     def _open_references(self, sender: str, pairs: Collection[_Pair]) -> None:
-        """Read the references that decide a price or a duplicate. Opening all would double the time."""
-        if not self.references.has_keys or not (self.by_caller or self.duplicate_slots):
+        """Read the references that decide a price or a duplicate; with the vault, those of all answered calls."""
+        opens_answered, by_caller, slots = self.vault is not None, self.by_caller, self.duplicate_slots
+        if not self.references.has_keys or not (opens_answered or by_caller or slots):
             return
-        wanted, by_caller, slots = defaultdict[str, list[_Pair]](list), self.by_caller, self.duplicate_slots
+        wanted = defaultdict[str, list[_Pair]](list)
         for pair in pairs:
-            partner = pair[0].partner
-            if partner in by_caller or pair[0].start_ms // DUPLICATE_MS in slots.get(partner, ()):
-                wanted[partner].append(pair)
+            row = pair[0]
+            is_billable = row.answer_ms or row.place in self._corrected
+            if (is_billable and (opens_answered or row.partner in by_caller)) or (
+                slots and row.start_ms // DUPLICATE_MS in slots.get(row.partner, ())
+            ):
+                wanted[row.partner].append(pair)
+        wanted.pop("", None)
         for partner, own in wanted.items():
             for position, reference in self.references.open(sender, partner, [record for _, record in own]):
                 row = own[position][0]
-                row.call_key, row.number_key, row.origin = reference
+                row.call_key, row.number_key, row.origin, mark = reference
+                row.route_mark, row.lrn_mark = read_mark(mark) or (None, None)
 
     def flush(self) -> None:
         """Store the rows that are still in memory."""

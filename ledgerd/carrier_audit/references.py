@@ -41,6 +41,7 @@ class Reference(NamedTuple):
     call_key: int | None
     number_key: int | None
     origin: int
+    announced_key: int
 
 
 class References:
@@ -87,5 +88,5 @@ class References:
                 contents = decrypt_references(
                     key, [names.pop(at) for at in opened], [records[at].link for at in opened]
                 )
-                for at, (call, _, number, origin) in zip(opened, contents, strict=True):
-                    yield at, Reference(call >> 1 or None, number >> 1 or None, origin)
+                for at, (call, announced, number, origin) in zip(opened, contents, strict=True):
+                    yield at, Reference(call >> 1 or None, number >> 1 or None, origin, announced >> 1)

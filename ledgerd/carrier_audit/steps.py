@@ -122,6 +122,8 @@ class Line(Array, frozen=True):
     calls: int
     seconds: int
     amount: int
+    unpriced: int
+    """How many of its calls have no price."""
 
     @property
     def days(self) -> Days:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Final
 
-from ledgerd.carrier_audit.context import Report
+from ledgerd.carrier_audit.context import Report, Unchecked
 from ledgerd.carrier_audit.figures import RecordFigures
 
 LISTED_CHANGES_MAX: Final = 50
@@ -37,14 +37,18 @@ def _describe(report: Report) -> Iterator[str]:
     else:
         yield f"OK: the chains, calls, prices, statements and books in {subject} are consistent"
         yield from _describe_figures(report)
-    skipped = (each.what + (f": {each.count:,}" if each.count else "") for each in report.not_checked)
-    yield from _section("Not checked", skipped)
+    yield from _section("Not checked", map(_describe_unchecked, report.not_checked))
     if report.evidence:
         confirmed = (f"{each.confirms} ({each.file})" for each in report.evidence)
         yield from _section("Verified against the holder of the keys", confirmed)
         yield "  A holder of the keys could have rewritten anything else."
     elif report.ok:
         yield from ("", NO_EVIDENCE)
+
+
+def _describe_unchecked(item: Unchecked) -> str:
+    amounts = ", ".join(f"{Decimal(amount):,} {currency}" for currency, amount in item.amounts.items())
+    return item.what + (f": {item.count:,}" if item.count else "") + (f" ({amounts})" if amounts else "")
 
 
 def _describe_figures(report: Report) -> Iterator[str]:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
 from types import NoneType
@@ -23,7 +24,7 @@ from ledgerd.carrier_audit.findings import LISTED_MAX, Check, Findings
 MEMORY_LIMIT: Final = "400MB"
 THREADS: Final = 2
 """Each needs buffers within the limit."""
-LOADED_ROWS: Final = 100_000
+LOADED_ROWS: Final = 50_000
 FETCHED_ROWS: Final = 20_000
 PART_ROWS: Final = 250_000
 """Large joins are made in parts of about this many calls."""
@@ -71,9 +72,11 @@ class Workspace:
         self.db.execute(f"SET enable_progress_bar = false; {_MACROS}")
         self.named_in, self._filled = list[str](), set[str]()
         self._encoder = msgspec.json.Encoder()
+        self._loader, self._loading = ThreadPoolExecutor(1), list[Future[None]]()
 
     def close(self) -> None:
         """Delete the database."""
+        self._loader.shutdown()
         self.db.close()
         shutil.rmtree(self.folder, ignore_errors=True)
 
@@ -100,15 +103,28 @@ class Workspace:
 
     def load(self, table: str, kind: type[msgspec.Struct], rows: Iterable[msgspec.Struct] = ()) -> None:
         """Add rows to a table, which is created if necessary. Rows with a partner and a place get their key."""
-        columns = _columns_of(kind)
+        remaining = iter(rows)
+        self.load_in_background(table, kind, batch := list(islice(remaining, LOADED_ROWS)))
+        while len(batch) == LOADED_ROWS:
+            self.load_in_background(table, kind, batch := list(islice(remaining, LOADED_ROWS)))
+        self._loading.pop().result()
+
+    def load_in_background(self, table: str, kind: type[msgspec.Struct], rows: Sequence[msgspec.Struct]) -> None:
+        """Do the same as ``load`` on another core. The rows are in the table once ``load`` has been called."""
+        lines = self._encoder.encode_lines(rows)
+        if self._loading:
+            self._loading.pop().result()
+        self._loading.append(self._loader.submit(self._insert, self.db.cursor(), table, _columns_of(kind), lines))
+
+    def _insert(self, cursor: duckdb.DuckDBPyConnection, table: str, columns: dict[str, str], lines: bytes) -> None:
         key = ", key_of(partner, place) AS key" if {"partner", "place"} <= columns.keys() else ""
         empty = ", ".join(f'NULL::{sql_type} AS "{name}"' for name, sql_type in columns.items())
-        self.db.execute(f"CREATE TABLE IF NOT EXISTS {table} AS SELECT *{key} FROM (SELECT {empty}) WHERE false")
-        file, remaining = self.folder / "rows.json", iter(rows)
-        while batch := list(islice(remaining, LOADED_ROWS)):
-            file.write_bytes(self._encoder.encode_lines(batch))
-            source = f"read_json({sql_text(file)}, format = 'newline_delimited', columns = {columns})"
-            self.db.execute(f"INSERT INTO {table} SELECT *{key} FROM {source}")
+        with cursor:
+            cursor.execute(f"CREATE TABLE IF NOT EXISTS {table} AS SELECT *{key} FROM (SELECT {empty}) WHERE false")
+            if lines:
+                (file := self.folder / "rows.json").write_bytes(lines)
+                source = f"read_json({sql_text(file)}, format = 'newline_delimited', columns = {columns})"
+                cursor.execute(f"INSERT INTO {table} SELECT *{key} FROM {source}")
 
     def sort_by_key(self, table: str) -> None:
         """Order a large table, so that each of its ``parts`` reads only its own rows."""
@@ -125,6 +141,12 @@ class Workspace:
         """Add the result of a query to a table, which is created if necessary."""
         self.db.execute(f"INSERT INTO {table} {query}" if table in self._filled else f"CREATE TABLE {table} AS {query}")
         self._filled.add(table)
+
+    def skip_calls(self, what: str, calls: str) -> None:
+        """Note that something about some calls was not checked. calls: a query with ``currency`` and ``units``."""
+        query = f"SELECT coalesce(currency, ''), count(*), coalesce(sum(abs(units)), 0) FROM ({calls}) GROUP BY ALL"
+        for currency, count, units in self.rows(query):
+            self.findings.skip(what, count, {currency: units})
 
     def fail(self, check: Check, key: int, partner: str, what: str, **values: object) -> None:
         """Add a problem with a call. values: ``expected`` and ``actual``."""

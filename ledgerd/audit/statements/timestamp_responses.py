@@ -1,12 +1,13 @@
 """Decodes the responses of RFC 3161 time-stamping authorities.
 
 The library requires DER, in which the elements of a set are sorted. Many authorities list their certificates in the
-order of the chain instead, which CMS allows (RFC 5652, section 5.1). No signature covers that order.
+order of the chain instead, which CMS allows (RFC 5652, section 5.1). No signature covers that order. Some, such as
+DigiCert in 2018, also leave the signed attributes unsorted, and sign them in that order.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 if TYPE_CHECKING:
     from rfc3161_client import TimeStampResponse
@@ -15,6 +16,7 @@ _SIGNED_DATA_PATH: Final = (0, 1, 1, 0)
 """The index at each level: TimeStampResp, its token, the token's content, SignedData."""
 _SET_TAGS: Final = frozenset({0x31, 0xA0, 0xA1})
 """In SignedData: the digest algorithms and signers, the certificates, and the revocation lists."""
+_SIGNED_ATTRIBUTES_TAG: Final = 0xA0
 _LONG_LENGTH: Final = 0x80
 
 
@@ -26,22 +28,44 @@ class _Element(NamedTuple):
     end: int
 
 
+class _SentResponse:
+    """A decoded response whose signature is verified on the bytes that the authority sent."""
+
+    def __init__(self, decoded: TimeStampResponse, token: bytes) -> None:
+        self._decoded, self._token = decoded, token
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._decoded, name)
+
+    def time_stamp_token(self) -> bytes:
+        return self._token
+
+
 def decode_response(response: bytes) -> TimeStampResponse:
-    """Return a response, whatever the order of its certificates. Raises ValueError."""
+    """Return a response, whatever the order of its certificates and signed attributes. Raises ValueError."""
     from rfc3161_client import decode_timestamp_response
 
-    return decode_timestamp_response(_with_sorted_sets(response))
+    decoded = decode_timestamp_response(_with_sorted_sets(response))
+    token = b"".join(response[each.start : each.end] for each in _descend(response, _SIGNED_DATA_PATH[:1])[1:2])
+    return cast("TimeStampResponse", _SentResponse(decoded, token))
+
+
+def _descend(data: bytes, path: tuple[int, ...]) -> list[_Element]:
+    """Return the values within the one at a path; none if there is no such value."""
+    elements = _children(data, _Element(0, 0, len(data)))
+    for index in path:
+        elements = _children(data, elements[index]) if index < len(elements) else []
+    return elements
 
 
 def _with_sorted_sets(data: bytes) -> bytes:
-    """Sort the sets directly within SignedData. Anything else, such as a refusal, is left for the library to judge."""
-    elements = _children(data, _Element(0, 0, len(data)))
-    for index in _SIGNED_DATA_PATH:
-        elements = _children(data, elements[index]) if index < len(elements) else []
-    result = bytearray(data)
-    for field in elements:
-        if data[field.start] in _SET_TAGS and (members := _children(data, field)):
-            result[field.content : field.end] = b"".join(sorted(data[each.start : each.end] for each in members))
+    """Sort the signed attributes, and the sets within SignedData. Anything else is left for the library to judge."""
+    fields, result = _descend(data, _SIGNED_DATA_PATH), bytearray(data)
+    signers = _children(data, fields[-1]) if fields else []
+    sets = [each for one in signers for each in _children(data, one) if data[each.start] == _SIGNED_ATTRIBUTES_TAG]
+    for field in (*sets, *(each for each in fields if data[each.start] in _SET_TAGS)):
+        if members := _children(data, field):
+            result[field.content : field.end] = b"".join(sorted(result[each.start : each.end] for each in members))
     return bytes(result)
 
 

@@ -14,10 +14,13 @@ if TYPE_CHECKING:
 
 def verify_timestamp(response: bytes, message: bytes, authorities: Sequence[Certificate], where: str) -> int:
     """Return the time, in milliseconds, at which a trusted authority saw a message's hash. Raises InvalidProof."""
-    from rfc3161_client import VerificationError, VerifierBuilder
+    from rfc3161_client import PKIStatus, VerificationError, VerifierBuilder
 
     try:
         stamp = decode_response(response)
+        if stamp.status == PKIStatus.GRANTED and not stamp.signed_data.certificates:
+            hint = "Request it again with the authority's certificate, e.g. with openssl ts -query -cert"
+            raise InvalidProof("the time stamp does not include the certificate that signed it", where, hint=hint)
         VerifierBuilder(roots=list(authorities)).build().verify_message(stamp, message)
     except (VerificationError, ValueError) as error:
         what = "the time stamp is invalid, or not from the trusted authority"

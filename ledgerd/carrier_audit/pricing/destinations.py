@@ -21,6 +21,7 @@ from ledgerd.carrier_audit.references import References
 from ledgerd.carrier_audit.sources import ChainFiles
 from ledgerd.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.cdr.ported_numbers import read_lrn_at
+from ledgerd.cdr.route_marks import mark_lrn
 from ledgerd.vault.private_parts import PrivateView, leaf_hashes_of
 from ledgerd.vault.vault import Vault
 
@@ -53,6 +54,7 @@ class VaultReader:
                 route = next((each for each in decode_routes(routes.get(key, "")) if each.partner == row.partner), None)
                 if route is not None:
                     row.direction, row.product = route.direction(record.leg), route.product
+                    row.has_other_lrn = row.lrn_mark not in {None, mark_lrn(route.lrn_at)} or None
                 _add_number(row, record, view := self._vault.private_view(key), route)
                 # A CDR that is resent after the vault was restored gets new salts, but its first record counts.
                 callee = view.fields["callee"].value if view and row.in_vault == FORGED else None

@@ -56,8 +56,8 @@ def check_prices(work: Workspace, accounts: Mapping[str, Account], show: ShowPro
                 difference('the price of an erased call is not the billed one', billed.units / 10000, units / 10000)
             END AS found {_WITHOUT_NUMBER}""",
     )
-    unknown = work.value(f"SELECT count(*) {_WITHOUT_NUMBER} AND (dialled <> '' OR NOT {_IS_AS_BILLED})")
-    work.findings.skip("The prices of calls that were corrected or rated after their numbers were erased", unknown)
+    unknown = f"{_WITHOUT_NUMBER} AND (dialled <> '' OR NOT {_IS_AS_BILLED})"
+    work.skip_calls("The prices of calls that were corrected or rated after their numbers were erased", unknown)
 
 
 def _check_tariff(work: Workspace, tariff: Tariff, legs: Iterable[tuple[Any, ...]]) -> None:

@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import shutil
 import sqlite3
 import zlib
 from contextlib import closing
@@ -9,14 +10,17 @@ from datetime import timedelta
 from decimal import Decimal
 from functools import partial
 from hashlib import sha256
+from unittest.mock import Mock, patch
 
 import duckdb
 import msgspec
 
+from ledgerd.vault.vault import Vault
 from tests.integration.legs.kit import (
     CENTS_A_MINUTE,
     DAY,
     MIDNIGHT_S,
+    Call,
     Carrier,
     amounts_of,
     deck,
@@ -33,6 +37,7 @@ PAID = Decimal("0.30")
 SETTLEMENT = "chains/alpha-own/settlement"
 BETA = f"{SETTLEMENT}/accounts/beta/own-records"
 DATABASE = f"{SETTLEMENT}/calls.duckdb"
+VAULT = "chains/alpha-own/data/vault"
 
 
 def calls_on(day, first_serial):
@@ -51,6 +56,8 @@ class AuditedCarrier(Carrier):
         late = self.calls[CLOSED_DAY][-1]._replace(serial=90, setup_s=MIDNIGHT_S - 3_600)
         self.add_partners()
         self.deliver([call for calls in self.calls.values() for call in calls], "live")
+        self.post_cdrs([Call(80, MIDNIGHT_S + 40_000, 0, "+442079460999").cdr() | {"sip_code": "486"}])
+        self.record_second_branch(self.calls[CLOSED_DAY][2])
         self.close(DROPPED_DAY)
         self.close(CLOSED_DAY)
         self.request("POST", f"/v1/payments/{self.pay('1', PAID)['id']}/reversal", {"reason": "Wrong date"})
@@ -76,6 +83,14 @@ class AuditedCarrier(Carrier):
         restart(self, keep_days=5)
         self.advance(60)
         self.stop()
+
+    def record_second_branch(self, call):
+        """Record a duplicate, as the router of an earlier release did."""
+        never = Mock(return_value=False)
+        with patch.multiple("ledgerd.agent.routing.call_matcher", is_other_branch=never, needs_generation=never):
+            self.post_cdrs([call._replace(talk_s=call.talk_s + 1).cdr() | {"from_tag": "b"}])
+            self.wait_until_idle()
+        self.rebuild_database()
 
     def correct(self, *args, **fields):
         return until(partial(super().correct, *args, **fields))
@@ -139,11 +154,11 @@ LEG_CHANGES = {
 }
 
 
-def on_leg(statement):
+def on_leg(statement, chosen="price > 0"):
     """Return a change of a random leg that also removes the sums of days, which the service would compute again."""
 
     def change(home, dice):
-        query = "SELECT tx, index FROM leg WHERE price > 0 ORDER BY start_ms, partner"
+        query = f"SELECT tx, index FROM leg WHERE {chosen} ORDER BY start_ms, partner"
         tx_id, index = dice.choice(run_sql(home / DATABASE, query))
         reopen = "DELETE FROM closed_day WHERE (partner, day) NOT IN (SELECT (partner, day) FROM dropped_day)"
         run_sql(home / DATABASE, f"{statement} WHERE tx = '{tx_id}' AND index = {index}", reopen)
@@ -169,7 +184,7 @@ def in_database(place, *statements, file=DATABASE):
 def drop_open_day(home, _dice):
     day = OPEN_DAY.toordinal() - 719_163
     chosen = f"FROM leg WHERE partner = 'beta' AND start_ms // 86400000 = {day}"
-    places = run_sql(home / DATABASE, f"SELECT tx || '/' || index {chosen}")
+    places = run_sql(home / DATABASE, f"SELECT tx || '/' || index {chosen} AND price > 0")
     empty = f"UPDATE closed_day SET sums = unhex('90') WHERE partner = 'beta' AND day = {day}"
     run_sql(
         home / DATABASE, f"DELETE {chosen}", empty, f"INSERT INTO dropped_day (partner, day) VALUES ('beta', {day})"
@@ -279,7 +294,7 @@ def change_block(home, _dice):
 def change_destination_and_price(home, _dice):
     """Make an open call to a mobile number one to a landline, at the right price for that."""
     day = OPEN_DAY.toordinal() - 719_163
-    chosen = f"WHERE partner = 'gamma' AND prefix = '447' AND start_ms // 86400000 = {day}"
+    chosen = f"WHERE partner = 'gamma' AND prefix = '447' AND price > 0 AND start_ms // 86400000 = {day}"
     ((place,),) = run_sql(home / DATABASE, f"SELECT min(tx || '/' || index) FROM leg {chosen}")
     run_sql(
         home / DATABASE,
@@ -289,8 +304,31 @@ def change_destination_and_price(home, _dice):
     return f"record {place}"
 
 
+def bill_duplicate(home, _dice):
+    """Give a duplicate all the values that it would have as a call of its own."""
+    ((place,),) = run_sql(
+        home / DATABASE,
+        "DELETE FROM closed_day WHERE partner = 'gamma'",
+        """UPDATE leg SET outcome = 'matched', price = twin.price, destination = twin.destination, call_key = 1,
+            is_corrected = twin.is_corrected FROM leg twin WHERE leg.partner = 'gamma' AND leg.outcome = 'duplicate'
+            AND (twin.partner, twin.start_ms, twin.outcome) = (leg.partner, leg.start_ms, 'matched')""",
+        "SELECT tx || '/' || index FROM leg WHERE call_key = 1",
+    )
+    return f"record {place}: the leg is billed, but so is another record"
+
+
 CHANGES = {
+    "leg duplicate billed": bill_duplicate,
     **{f"leg {name}": on_leg(f"UPDATE leg SET {name} = {value}") for name, value in LEG_CHANGES.items()},
+    **{
+        f"failed leg {name}": on_leg(statement, "recorded_talk_ms = 0 AND partner = 'beta'")
+        for name, statement in {
+            "priced": "UPDATE leg SET price = 1",
+            "answered": "UPDATE leg SET recorded_talk_ms = 1",
+            "moved": "UPDATE leg SET start_ms = start_ms + 1",
+            "dropped": "DELETE FROM leg",
+        }.items()
+    },
     "leg dropped": on_leg("DELETE FROM leg"),
     "leg repeated": on_leg("INSERT INTO leg FROM leg"),
     "leg without price and number": on_leg("UPDATE leg SET prefix = NULL, price = NULL"),
@@ -329,12 +367,30 @@ CHANGES = {
     "other route": in_database(
         "the product differs",
         """UPDATE route_list SET routes = replace(routes, '"beta","",', '"beta","premium",')""",
-        file="chains/alpha-own/data/vault/vault.sqlite",
+        file=f"{VAULT}/vault.sqlite",
     ),
     "other manifest": change_manifest,
     "other block": change_block,
 }
 """Each is given a copy of the directory and a random generator, and returns the place that the audit must name."""
+
+
+def change_destination_without_vault(home):
+    shutil.rmtree(home / VAULT)
+    Vault(home / VAULT, bytes.fromhex((home / VAULT).parents[1].joinpath("secret").read_text())).close()
+    change_destination_and_price(home, None)
+    ((count, amount),) = run_sql(home / DATABASE, "SELECT count(*), sum(price) FROM leg WHERE recorded_talk_ms > 0")
+    return "The destinations of calls that the vault lacks", count, amount
+
+
+def add_earlier_books(home):
+    payment = {"id": "1", "partner": "beta", "currency": "EUR", "amount": 25_000, "day": 1}
+    (home / "books.json").write_text(json.dumps({"payments": [payment]}))
+    return "Entries in books.json", 1, Decimal("2.50")
+
+
+UNPROVABLE_CHANGES = [change_destination_without_vault, add_earlier_books]
+"""Changes of what nothing has anchored. Each returns a line that the report must have, with its count and amount."""
 
 
 def rewrite_statement(export, number, change):

@@ -82,9 +82,9 @@ def test_an_honest_directory_passes_with_the_figures_of_the_model_and_stays_unch
     )
     (balance,) = report["balances"]
     assert Decimal(balance["balance"]) == alpha.revenue(DROPPED_DAY) + alpha.revenue(CLOSED_DAY) - kit.PAID
-    assert sum(report["rows"].values()) == len(calls)
+    assert sum(report["rows"].values()) == len(calls) + 2
     assert report["counts"]["Calls of dropped days, checked against their statements"] == 4
-    assert report["not_checked"] == []
+    assert [each["what"][:27] for each in report["not_checked"]] == ["The directions and products"]
     changes = sorted((change["what"].split()[0], change["actor"]) for change in report["changes"])
     assert changes == [(verb, "admin") for verb in "Applied Corrected Reversed Shifted Withdrew".split()]  # noqa: SIM905
     assert "verified" not in output.lower()
@@ -102,7 +102,7 @@ def test_an_export_passes_without_keys_and_numbers_and_says_what_it_lacks(alpha,
     report = audit_carrier(export)
     assert report.ok, report.problems
     assert Decimal(report.accounts[0].revenue) == sum(map(alpha.revenue, DAYS))
-    assert ["vault" in each.what for each in report.not_checked] == [True]
+    assert ["vault" in each.what for each in report.not_checked] == [True, False]
     stored = b"".join(data for _, data in snapshot(export).values() if data)
     secrets = [path.read_bytes().strip() for path in alpha.carrier.path.rglob("secret")]
     numbers = [call.called[1:].encode() for calls in alpha.calls.values() for call in calls]
@@ -118,6 +118,13 @@ def test_a_changed_dropped_or_repeated_value_fails_the_audit_which_names_it(home
     report = audit_carrier(home)
     assert report.verdict == "failed"
     assert any(place in str(problem) for problem in report.problems), (place, report.problems)
+
+
+@pytest.mark.parametrize("change", kit.UNPROVABLE_CHANGES)
+def test_a_change_of_what_nothing_anchors_is_reported_with_its_count_and_amount(home, change):
+    what, count, amount = change(home)
+    (line,) = (line for line in audit(home)[1].splitlines() if what in line)
+    assert line.endswith(f": {count} ({amount:.2f} EUR)")
 
 
 def raise_price(rows):
@@ -196,9 +203,9 @@ def test_evidence_reveals_steps_that_were_given_up_and_books_that_were_started_a
 @pytest.mark.system("openssl")
 def test_time_stamps_are_evidence_of_checkpoints_and_statements(alpha, export, tmp_path, monkeypatch):
     seen, describe = [], Checkpoints.describe
-    monkeypatch.setattr(Checkpoints, "describe", lambda self: seen.append(self.digests) or describe(self))
-    audit_carrier(export)
-    digest, records = seen[0][-1], sha256(b"records").digest()
+    monkeypatch.setattr(Checkpoints, "describe", lambda self: seen.append(self) or describe(self))
+    number = audit_carrier(export).anchoring.checkpoints
+    digest, records = seen[0].digest_of(number), sha256(b"records").digest()
     with running_authority(tmp_path) as authority:
         stamp = TimestampAuthority(authority.url, "").stamp
         response = stamp(merkle.node_hash(*sorted((digest, records))))
@@ -206,7 +213,7 @@ def test_time_stamps_are_evidence_of_checkpoints_and_statements(alpha, export, t
             stamp(unzip((alpha.folder / "statement.zip").read_bytes())["statement.json"])
         )
     values = {"digest": digest, "records": records, "response": response}
-    day = {"checkpoint": len(seen[0])} | {name: base64.b64encode(value).decode() for name, value in values.items()}
+    day = {"checkpoint": number} | {name: base64.b64encode(value).decode() for name, value in values.items()}
     (tmp_path / "day.json").write_text(json.dumps(day))
     evidence = "--evidence", tmp_path / "day.json", "--evidence", tmp_path / "statement.tsr", "--timestamp-ca"
     status, output = audit(export, *evidence, tmp_path / "root.pem")

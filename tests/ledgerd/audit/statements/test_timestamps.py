@@ -4,19 +4,27 @@ import ssl
 from itertools import permutations
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ec import ECDSA
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509 import load_pem_x509_certificates
 
 from ledger.errors import InvalidProof
+from ledgerd.audit.statements.timestamp_responses import _SIGNED_DATA_PATH, _descend
 from ledgerd.audit.statements.timestamps import verify_timestamp
 from ledgerd.billing.service.timestamping import TimestampAuthority
-from tests.integration.statements.authority import running_authority
+from tests.integration.statements.authority import openssl, running_authority
 
 MESSAGE = b"a statement"
 
 
 @pytest.fixture(scope="module")
-def stamped(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("authority")
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("authority")
+
+
+@pytest.fixture(scope="module")
+def stamped(folder):
     with running_authority(folder) as authority:
         response = TimestampAuthority(authority.url, "timestamp_url").stamp(MESSAGE)
     return response, {name: (folder / f"{name}.pem").read_text() for name in ("tsa", "root", "other")}
@@ -39,6 +47,30 @@ def test_certificates_may_be_in_any_order(stamped):
         # A certificate is not trusted because the response contains it.
         with pytest.raises(InvalidProof):
             verify(reordered, pems["other"])
+
+
+def test_signed_attributes_may_be_in_any_order_that_the_authority_has_signed(stamped, folder):
+    response, pems = stamped
+    signer = (*_SIGNED_DATA_PATH, -1, 0)
+    *_, signed, _, signature = _descend(response, signer)
+    attributes = [response[each.start : each.end] for each in _descend(response, (*signer, -3))]
+    reordered = response.replace(b"".join(attributes), b"".join(reversed(attributes)))
+    with pytest.raises(InvalidProof):
+        verify(reordered, pems["root"])
+    key, as_set = (
+        load_pem_private_key((folder / "tsa.key").read_bytes(), None),
+        b"1" + reordered[signed.start + 1 : signed.end],
+    )
+    signatures = iter(lambda: key.sign(as_set, ECDSA(SHA256())), None)
+    fitting = next(each for each in signatures if len(each) == signature.end - signature.content)
+    assert verify(reordered[: signature.content] + fitting, pems["root"]) == verify(response, pems["root"])
+
+
+def test_a_response_without_a_certificate_is_refused_with_the_reason(stamped, folder):
+    (folder / "message").write_bytes(MESSAGE)
+    openssl(folder, "ts -query -data message -sha256 -out query")
+    with pytest.raises(InvalidProof, match="does not include the certificate"):
+        verify(openssl(folder, "ts -reply -config tsa.cnf -queryfile query"), stamped[1]["root"])
 
 
 def test_a_damaged_response_is_refused(stamped):

@@ -1,0 +1,1 @@
+"""Audits the accounts on a chain with partners."""
