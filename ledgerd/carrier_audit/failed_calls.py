@@ -23,11 +23,11 @@ _IS_FAILED_LEG: Final = f"""outcome IN ('matched', 'duplicate') AND recorded_rin
 _DAY: Final = f"partner, start_ms // {DAY_MS}"
 _EQUAL_DAYS: Final = f"""CREATE TABLE equal_day AS SELECT partner, day FROM (
     SELECT {_DAY} AS day, count(*),
-        sum(hash(place, height, start_ms, coalesce(mos_milli, 0), coalesce(energy_mj, 0), coalesce(co2_ug, 0)))
+        sum(hash(place, start_ms, coalesce(mos_milli, 0), coalesce(energy_mj, 0), coalesce(co2_ug, 0)))
     FROM record JOIN account USING (partner)
     WHERE {_IS_FAILED_RECORD} GROUP BY ALL
     HAVING bool_and(height <= read_height AND start_ms >= keys_from_ms AND key NOT IN (SELECT key FROM change))
-    INTERSECT SELECT {_DAY}, count(*), sum(hash(tx || '/' || index, height::BIGINT, start_ms,
+    INTERSECT SELECT {_DAY}, count(*), sum(hash(tx || '/' || index, start_ms,
         coalesce(facts.mos_milli, 0)::BIGINT, coalesce(facts.energy_mj, 0)::BIGINT, coalesce(facts.co2_ug, 0)::BIGINT))
     FROM book.leg WHERE {_IS_FAILED_LEG} AND {{is_read}} GROUP BY ALL
 )"""
