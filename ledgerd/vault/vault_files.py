@@ -51,6 +51,8 @@ PAGE_BYTES: Final = 16_384
 """Page size of a new database. SQLite's default of 4,096 costs half as much again for private parts of a kilobyte."""
 CHECKPOINT_BYTES: Final = 16 * 1024 * 1024
 """Size at which the write-ahead log is copied into the database. By default, nearly every large commit would do so."""
+RELEASED_BYTES_MAX: Final = 64 * 1024 * 1024
+"""The most free space that is released when a vault is closed, which takes under a second. New calls fill the rest."""
 
 ROLLBACK_JOURNAL_RECORDS_MIN: Final = 1_000
 """Commits of at least this many records use a rollback journal: they are written once, and wait for the disk three
@@ -114,10 +116,18 @@ class VaultFiles:
         with self.lock:
             with suppress(sqlite3.Error):
                 self.numbers.close()
+            with suppress(sqlite3.Error):
+                self._release_free_pages()
             # The database is closed last, because its file lock also protects the other files.
             while self._keys:
                 self._keys.popitem()[1].close()
             self.db.close()
+
+    def _release_free_pages(self) -> None:
+        """Shrink the file by the space that transactions and legs took until they were final."""
+        if not (self.is_copied or self.db.in_transaction) and self.db.execute("PRAGMA freelist_count").fetchone()[0]:
+            # Unlike ``execute``, this runs the statement to its end. It does nothing in a file without ``auto_vacuum``.
+            self.db.executescript(f"PRAGMA incremental_vacuum({RELEASED_BYTES_MAX // PAGE_BYTES})")
 
     def pause(self) -> None:
         """Let other threads use the vault, between two transactions of long work. Needs ``lock``."""
@@ -267,6 +277,8 @@ class VaultFiles:
         """Configure the database. The first statement takes the file lock, which is held until ``close``."""
         self.db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         self.db.execute("PRAGMA locking_mode = EXCLUSIVE")
+        if not self.db.execute("PRAGMA page_count").fetchone()[0]:
+            self.db.execute("PRAGMA auto_vacuum = INCREMENTAL")
         self.set_journal_mode("WAL")
         self.db.execute("PRAGMA synchronous = FULL")
         # Index pages are changed in no order, and again by the next batches, so they should stay in memory.

@@ -233,6 +233,19 @@ def test_lost_key_file_is_distinguished_from_a_shredded_key(tmp_path, vault):
     again.close()
 
 
+def test_closing_releases_the_space_of_deleted_rows(tmp_path, vault):
+    with vault.transaction() as db:
+        db.execute("CREATE TABLE passing AS SELECT zeroblob(4000000) AS data")
+    vault.store([entry(vault, number) for number in range(300)])
+    with vault.transaction() as db:
+        db.execute("DELETE FROM passing")
+    vault.close()
+    assert (tmp_path / "vault" / "vault.sqlite").stat().st_size < 1_500_000
+    again = Vault(tmp_path / "vault", SECRET)
+    assert [again.private_part(key(number)) for number in range(300)] == [private_part()] * 300
+    again.close()
+
+
 def test_full_disk_keeps_existing_data(vault):
     vault.store([entry(vault, 1)])
     (pages,) = vault._db.execute("PRAGMA page_count").fetchone()
