@@ -76,6 +76,8 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     cdrs: int = 0
     """Those that it has sent since the service started."""
     error: str = ""
+    with_rates: bool = False
+    """Whether it was invited with the permission to get rates and to price calls."""
 
 
 class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -101,3 +103,5 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     workers: list[WorkerStatus] = msgspec.field(default_factory=list)
     prepared_calls: int = 0
     """The calls since the start that workers have prepared, on this machine or on others."""
+    prepared_legs: int = 0
+    """The sides of calls that workers have also priced, since the carrier's chain started."""

@@ -161,6 +161,11 @@ class ChainRunner:
         return None if running is None or self.stop.is_set() else running.agent
 
     @property
+    def new_legs(self) -> NewLegs | None:
+        """What prices the records of the carrier's chain, while it can take calls."""
+        return None if self.agent is None else self._new_legs
+
+    @property
     def take_documents(self) -> ChainInlet | None:
         """What gives the chain calls, while it can take them.
 

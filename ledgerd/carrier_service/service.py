@@ -20,8 +20,10 @@ from aiohttp import web
 from ledger.errors import LedgerError, StoreError
 from ledger.genesis import chain_id_of
 from ledgerd.agent.building.record_builder import BuilderCopy
+from ledgerd.agent.building.worker_pricing import PricingCopy
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import HISTORY_MS
+from ledgerd.billing.legs.new_legs import NewLegs
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.mail_outbox import MailOutbox
 from ledgerd.carrier.mail_server import read_mail_server
@@ -281,13 +283,21 @@ class CarrierService:
             self.carrier, platform, self.trunks, self.tokens_in_force, price_calls=partial(quote_calls, self)
         )
         self.intake = await self._intake_stack.enter_async_context(intake)
-        self.router.plans.builders = self._builder_copies
+        self.router.plans.builders, self.router.plans.pricing = self._builder_copies, self._pricing_copy
         self.routes_changed.set()
 
     def _builder_copies(self) -> dict[str, BuilderCopy]:
         """Return the builder of each running chain. The router's thread calls this too."""
         agents = {name: runner.agent for name, runner in self.chains.copy().items()}
         return {name: copy for name, agent in agents.items() if agent is not None and (copy := agent.builder_copy)}
+
+    @property
+    def new_legs(self) -> NewLegs | None:
+        """What prices the records of the carrier's chain, while that runs. Any thread may read this."""
+        return next(filter(None, (runner.new_legs for runner in self.chains.copy().values())), None)
+
+    def _pricing_copy(self) -> PricingCopy | None:
+        return None if (new_legs := self.new_legs) is None else new_legs.pricing_copy
 
     def _start_and_stop_chains(self) -> None:
         chains = self.carrier.chains()

@@ -83,6 +83,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         version=program_version(),
         workers=service.intake.workers.workers(),
         prepared_calls=service.router.examined_by_workers,
+        prepared_legs=0 if service.new_legs is None else service.new_legs.priced_by_workers,
         chains=sorted(chains, key=lambda chain: chain.name),
         calls=counts,
         waiting={

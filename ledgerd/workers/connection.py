@@ -15,12 +15,12 @@ from ledgerd.carrier.invitations.connection import connection_to, pin_of_server
 from ledgerd.runtime.program_version import program_version
 from ledgerd.runtime.threads import run_in_thread
 from ledgerd.workers.enrolment import ServiceLink
-from ledgerd.workers.messages import PATH, SESSION_HEADER, VERSION_HEADER, CdrBatch, Request
+from ledgerd.workers.messages import PATH, SESSION_HEADER, VERSION_HEADER, CdrBatch, Request, ScheduleRequest
 
 T = TypeVar("T")
 TIMEOUT_S: Final = 10.0
 BATCH_TIMEOUT_S: Final = 60.0
-"""A busy service delays a batch on purpose."""
+"""A busy service delays a batch on purpose, and takes seconds to compress a large rate schedule."""
 
 
 def ask_service(link: ServiceLink, request: Request, kind: type[T], session: str = "") -> T:
@@ -38,7 +38,9 @@ def ask_service(link: ServiceLink, request: Request, kind: type[T], session: str
             if pin_of_server(connection) != link.pin:
                 hint = "If the service has a new key, add this worker again"
                 raise PeerError("the server's TLS key is not the service's", where=where, hint=hint)
-            connection.sock.settimeout(BATCH_TIMEOUT_S if isinstance(request, CdrBatch) else TIMEOUT_S)
+            connection.sock.settimeout(
+                BATCH_TIMEOUT_S if isinstance(request, CdrBatch | ScheduleRequest) else TIMEOUT_S
+            )
             connection.request("POST", PATH, body, headers)
             with connection.getresponse() as response:
                 status, data = response.status, response.read()

@@ -35,6 +35,8 @@ class Enrolment(msgspec.Struct, frozen=True, kw_only=True):
     expires_ms: int
     credential_hash: bytes = b""
     """Of the first machine that used the code."""
+    with_rates: bool = False
+    """It gets the terms and rates of the own accounts, and prices their calls."""
 
 
 class ServiceLink(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,7 +63,7 @@ def _write_enrolments(home: Path, workers: dict[str, Enrolment]) -> None:
     replace_file(home / WORKERS_FILE, msgspec.json.encode(workers))
 
 
-def invite_worker(carrier: Carrier, name: str, endpoint: str, now_ms: int) -> str:
+def invite_worker(carrier: Carrier, name: str, endpoint: str, now_ms: int, *, with_rates: bool = False) -> str:
     """Return the code with which one machine can become a worker. Raises LedgerError, OSError."""
     if not _NAME.fullmatch(name):
         expected = "up to 63 lower-case letters, digits, dots and hyphens"
@@ -74,8 +76,11 @@ def invite_worker(carrier: Carrier, name: str, endpoint: str, now_ms: int) -> st
         workers = read_enrolments(carrier.path)
         if name in workers and workers[name].credential_hash:
             raise ConfigError("the worker already exists", where=name, hint=f"Run ledgerctl worker remove {name} first")
-        record_activity(carrier, "access", f"Invited the worker {name}")
-        workers[name] = Enrolment(code_hash=sha256(code.secret).digest(), expires_ms=now_ms + CODE_LIFETIME_MS)
+        record_activity(
+            carrier, "access", f"Invited the worker {name}{', with access to the rates' if with_rates else ''}"
+        )
+        code_hash, expires_ms = sha256(code.secret).digest(), now_ms + CODE_LIFETIME_MS
+        workers[name] = Enrolment(code_hash=code_hash, expires_ms=expires_ms, with_rates=with_rates)
         _write_enrolments(carrier.path, workers)
     return CODE_PREFIX + code.to_text()
 

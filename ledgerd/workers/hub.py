@@ -10,6 +10,7 @@ import secrets
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
@@ -39,6 +40,7 @@ from ledgerd.workers.messages import (
     News,
     OffsetReport,
     Request,
+    ScheduleRequest,
     WorkerSettings,
 )
 from ledgerd.workers.shared_topic import CATCH_UP_S, POLL_S, SharedTopic
@@ -70,6 +72,7 @@ class WorkerHub:
         self._cdrs = Counter[str]()
         self._answering: set[asyncio.Task[object]] = set()
         self._held_checks: list[TopicCheck] = []
+        self._exporting = asyncio.Lock()
 
     def share_topic(self, settings: TopicSettings, adapter: Adapter) -> SharedTopic:
         """Return the watch for a topic. Raises ConfigError, StoreError."""
@@ -118,13 +121,14 @@ class WorkerHub:
         with suppress(LedgerError):
             for name, enrolment in sorted(read_enrolments(self._home).items()):
                 time_ms, error = self._heartbeats.get(name, (None, ""))
+                status = partial(WorkerStatus, name, with_rates=enrolment.with_rates)
                 if not enrolment.credential_hash:
-                    workers += [WorkerStatus(name, "invited")] if now_ms() < enrolment.expires_ms else []
+                    workers += [status("invited")] if now_ms() < enrolment.expires_ms else []
                 elif time_ms is None or steady_ms() - time_ms > SILENT_MS:
-                    workers.append(WorkerStatus(name, "down", cdrs=self._cdrs[name]))
+                    workers.append(status("down", cdrs=self._cdrs[name]))
                 else:
                     state: Literal["up", "failing"] = "failing" if error else "up"
-                    workers.append(WorkerStatus(name, state, partitions[name], self._cdrs[name], error))
+                    workers.append(status(state, partitions[name], self._cdrs[name], error))
         return workers
 
     async def handle(self, http: web.Request) -> web.Response:
@@ -169,6 +173,8 @@ class WorkerHub:
     async def _answer(self, worker: str, request: Request) -> object:
         if isinstance(request, Heartbeat):
             return await self._news(worker, request)
+        if isinstance(request, ScheduleRequest):
+            return await self._export_schedule(worker, request.name)
         if (topic := self._topics.get(request.watch)) is None:
             raise web.HTTPBadRequest(text="unknown topic")
         if isinstance(request, OffsetReport):
@@ -183,8 +189,21 @@ class WorkerHub:
         plan, settings = self._router.plans.current(self._router.table), b""
         if plan.version != heartbeat.plan_version:
             topics = [(topic.settings, topic.adapter) for topic in self._topics.values()]
+            plan = plan if await self._may_have_rates(worker) else plan._replace(pricing=None)
             settings = await asyncio.to_thread(serialize_settings, WorkerSettings(topics, plan))
         return News(worker, self._session, now_ms(), self._router.numbers.evidence.usual_formats(), settings)
+
+    async def _may_have_rates(self, worker: str) -> bool:
+        enrolment = (await asyncio.to_thread(read_enrolments, self._home)).get(worker)
+        return enrolment is not None and enrolment.with_rates
+
+    async def _export_schedule(self, worker: str, name: str) -> bytes:
+        if not await self._may_have_rates(worker):
+            raise web.HTTPForbidden
+        # One at a time, because each is in memory as a whole.
+        async with self._exporting:
+            pricing = self._router.plans.pricing()
+            return b"" if pricing is None else await asyncio.to_thread(pricing.export_schedule, name)
 
     async def _store(self, topic: SharedTopic, batch: CdrBatch) -> None:
         until_ms = steady_ms() + SATURATED_MS_MAX

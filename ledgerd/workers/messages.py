@@ -86,4 +86,10 @@ class StoredOffsets(msgspec.Struct, frozen=True):
     """How often in this session the topic was found to be replaced."""
 
 
-Request = Heartbeat | CdrBatch | OffsetReport
+class ScheduleRequest(msgspec.Struct, frozen=True, tag=True):
+    """Asks for a rate schedule, as ``PricingCopy.export_schedule`` returns it."""
+
+    name: str
+
+
+Request = Heartbeat | CdrBatch | OffsetReport | ScheduleRequest

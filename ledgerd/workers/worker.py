@@ -16,6 +16,7 @@ from typing import Final, NoReturn
 
 from ledger.errors import LedgerError, PeerError
 from ledgerd.agent.building.settings_copies import deserialize_settings
+from ledgerd.agent.building.worker_pricing import WorkerPricer
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, TopicSettings
 from ledgerd.agent.intake.watches import Watches
 from ledgerd.agent.routing.preparation import PreparationTask, Preparer
@@ -29,7 +30,16 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.python_process import run_main
 from ledgerd.workers.connection import Session
 from ledgerd.workers.enrolment import read_service_link
-from ledgerd.workers.messages import HEARTBEAT_S, Cdr, CdrBatch, Heartbeat, News, StoredOffsets, WorkerSettings
+from ledgerd.workers.messages import (
+    HEARTBEAT_S,
+    Cdr,
+    CdrBatch,
+    Heartbeat,
+    News,
+    ScheduleRequest,
+    StoredOffsets,
+    WorkerSettings,
+)
 from ledgerd.workers.offsets import ReportedOffsets
 
 GATHER_S: Final = 0.25
@@ -51,25 +61,42 @@ class Worker:
         """news: the response to the session's first heartbeat."""
         self._session, session.id = session, news.session
         self._preparing = asyncio.Lock()
+        self._pricer: WorkerPricer | None = None
         self._apply(news)
 
     def _apply(self, news: News) -> None:
         self._usual_formats, self._clock_offset_ms = news.usual_formats, news.now_ms - steady_ms()
         if news.settings:
             self._settings: WorkerSettings = deserialize_settings(news.settings)
-            self._preparer = Preparer(self._settings.plan)
+            plan = self._settings.plan
+            self._pricer = None if plan.pricing is None else plan.pricing.remote_pricer(self._pricer)
+            self._preparer = Preparer(plan, self._pricer)
 
     async def run(self) -> NoReturn:
         """Read the topics until a request fails; then leave their groups, and raise LedgerError."""
         watches = Watches([self._open_topic(*topic) for topic in self._settings.topics])
         watches.start()
+        fetching = asyncio.create_task(self._fetch_schedules())
         try:
             while True:
                 await asyncio.sleep(HEARTBEAT_S)
                 error = next(filter(None, (watch.counters.error for watch in watches.watches)), "")
                 self._apply(await self._session.ask(Heartbeat(self._settings.plan.version, error), News))
         finally:
+            fetching.cancel()
             await watches.stop()
+
+    async def _fetch_schedules(self) -> None:
+        """Copy the rate schedules that change, without delaying the heartbeats. The next one reports a failure."""
+        with suppress(PeerError):
+            while True:
+                pricer = self._pricer
+                if pricer is None or not (names := pricer.missing_schedules()):
+                    await asyncio.sleep(GATHER_S)
+                    continue
+                exported = await self._session.ask(ScheduleRequest(names[0]), bytes)
+                async with self._preparing:
+                    await asyncio.to_thread(pricer.add_schedule, names[0], exported)
 
     def _open_topic(self, topic: TopicSettings, adapter: Adapter) -> KafkaTopicReader:
         async def send(_: Adapter, found: Sequence[FoundDocument], /, **_options: bool) -> list[LedgerError | None]:

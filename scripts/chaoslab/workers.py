@@ -1,7 +1,7 @@
 """Plays the reference carrier through Kafka and workers while they fail, and compares every statement.
 
 The statements must equal both the model and those of a single process. After each fault, no statement may be free of
-obstacles unless it has the model's amount.
+obstacles unless it has the model's amount. One worker has no rates, and the carrier must finally pass its audit.
 """
 
 from __future__ import annotations
@@ -37,11 +37,14 @@ from siplab.places import Place, places_for
 from ledgerd.agent.intake.file_feed import AgentConnection
 from ledgerd.carrier.creation import create_carrier
 from ledgerd.carrier.directory import CarrierSettings
+from ledgerd.carrier_audit.audit import audit_carrier
+from ledgerd.carrier_audit.text_report import describe_report
 from ledgerd.remote import ApiFault, Client
 from ledgerd.setup.free_ports import HOST, free_ports
 from ledgerd.setup.local_processes import LocalNode
 
 WORKERS: Final = 3
+WITHOUT_RATES: Final = "worker-2"
 FAULTS: Final = ("kill_worker", "add_worker", "cut_off_worker", "lose_disk", "restart_broker", "restart_service")
 WAIT_S: Final = 300.0
 POST_CDRS: Final = 500
@@ -89,6 +92,7 @@ class WorkerChaos:
                 self._until(self._is_complete, f"all statements are complete after {fault}")
             self._check_without_workers()
             statements = self._close()
+            self._audit()
             self._screen.title(f"A single process gets the same {len(self._cdrs):,} CDRs")
             self._run_single_process()
             held("the statements equal those of a single process", self._close() == statements)
@@ -173,6 +177,17 @@ class WorkerChaos:
         self._start_worker(min(self._places))
         self._until(self._is_complete, "one worker reads all partitions")
         held("the service uses the workers' results", self._api.get("/v1/chains")["prepared_calls"] > 0)
+        held("it uses their prices", self._api.get("/v1/chains")["prepared_legs"] > 0)
+
+    def _audit(self) -> None:
+        self._screen.say("stop the service, and audit it")
+        service = self._processes.pop("hub")
+        service.terminate()
+        held("the service stops cleanly", service.wait(WAIT_S) == 0)
+        report = audit_carrier(self._carrier.path)
+        if not report.ok:
+            raise NotHeld("\n".join(["the audit failed", *describe_report(report)]))
+        held("the audit has checked every statement", report.statements == len(self._partners))
 
     def _run_single_process(self) -> None:
         self._kill(*self._processes)
@@ -276,7 +291,7 @@ class WorkerChaos:
     def _enrol(self, name: str) -> None:
         self._places[name] = self._free_places.pop()
         with self._places[name].inside():
-            enrol_worker(self._carrier, self._folder / name)
+            enrol_worker(self._carrier, self._folder / name, with_rates=name != WITHOUT_RATES)
         self._start_worker(name)
 
     def _remove(self, name: str) -> None:

@@ -9,6 +9,7 @@ from typing import Final
 
 from harness.stage import NotHeld
 from ledgerd.carrier.directory import Carrier
+from ledgerd.workers.enrolment import Enrolment
 
 TOPIC: Final = "cdrs"
 PARTITIONS: Final = 6
@@ -29,9 +30,11 @@ def watch_topic(carrier: Carrier, broker: str) -> None:
         file.write(f'[watch.cdrs]\ntopic = "kafka://{broker}/{TOPIC}"\nsource = "kamailio"\n')
 
 
-def enrol_worker(carrier: Carrier, home: Path) -> None:
+def enrol_worker(carrier: Carrier, home: Path, *, with_rates: bool = True) -> None:
     """Make a directory that of a worker with its name. The service must be running."""
-    code = ledgerctl(carrier.path, "worker", "invite", home.name).split()[-1]
+    # Release 1.3, with which benchmarks take turns, lacks the option.
+    options = ["--with-rates"] if with_rates and "with_rates" in Enrolment.__struct_fields__ else []
+    code = ledgerctl(carrier.path, "worker", "invite", home.name, *options).split()[-1]
     ledgerctl(home, "worker", "join", code)
 
 

@@ -47,6 +47,8 @@ class BuiltRecord(msgspec.Struct, array_like=True, tag=3, gc=False):
     becomes a dead letter, unless the ledger already has the record."""
     onward: BuiltRecord | None = None
     """The second record of a transit call, for the partner that it went to."""
+    leg: bytes = b""
+    """Its priced leg, if a worker has made one; see ``worker_pricing``."""
 
 
 class PreparedRecord(msgspec.Struct, array_like=True, gc=False):

@@ -1,4 +1,4 @@
-"""The work on a call that needs no stored data: parsing, trunks, numbers and building. No I/O.
+"""The work on a call that needs no earlier call: parsing, trunks, numbers, building and pricing.
 
 A worker does this in advance, and each result names what it assumed. The router and the agents use a result only if
 that still holds, and otherwise compute it themselves. A worker that is out of date therefore changes no outcome.
@@ -20,6 +20,7 @@ from ledgerd.agent.building.build_results import BuiltRecord, PreparedRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import BuilderCopy
 from ledgerd.agent.building.record_drafter import CallToBuild
+from ledgerd.agent.building.worker_pricing import PricingCopy, WorkerPricer
 from ledgerd.agent.routing.examination import Examination, ReadCall, Verdict, examine_calls, judge_calls
 from ledgerd.agent.routing.fingerprints import FingerprintKeys, make_fingerprints
 from ledgerd.agent.routing.held_calls import PreparedSide
@@ -50,6 +51,8 @@ class WorkPlan(NamedTuple):
     fingerprint_keys: FingerprintKeys
     builders: Mapping[str, BuilderCopy]
     """By chain."""
+    pricing: PricingCopy | None
+    """For the records of the carrier's chain; None if the service has to price them."""
 
 
 class PreparationTask(msgspec.Struct, array_like=True, gc=False):
@@ -93,8 +96,9 @@ def decode_prepared_call(data: bytes, trunks_version: bytes) -> PreparedCall | N
 class Preparer:
     """Prepares calls by one plan."""
 
-    def __init__(self, plan: WorkPlan) -> None:
-        self.plan = plan
+    def __init__(self, plan: WorkPlan, pricer: WorkerPricer | None = None) -> None:
+        """pricer: from the plan's ``pricing``."""
+        self.plan, self.pricer = plan, pricer
         self._builders = {chain: copy.make_builder() for chain, copy in plan.builders.items()}
 
     def prepare(self, task: PreparationTask) -> list[bytes]:
@@ -149,6 +153,9 @@ class Preparer:
                 # An agent looks for emergency calls only among the documents that come without a record.
                 if isinstance(record, BuiltRecord) and not record.refusal and not is_urgent_record(record.data):
                     side.record = PreparedRecord(builder.version, now_ms, record)
+            linking = builder.settings.profile.linking
+            if self.pricer is not None and linking is not None and chain == self.plan.table.own_chain:
+                self.pricer.add_legs(linking, [side.record.record for side, _ in own if side.record is not None])
 
 
 def _sides_by(read: ReadCall, verdict: Verdict) -> list[PreparedSide]:

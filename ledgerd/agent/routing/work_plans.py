@@ -1,4 +1,4 @@
-"""Keeps the workers' plan in step with the router's table and the chains' builders."""
+"""Keeps the workers' plan in step with the router's table, the chains' builders and the accounts' terms."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Final
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import BuilderCopy
 from ledgerd.agent.building.settings_copies import portable_adapters
+from ledgerd.agent.building.worker_pricing import PricingCopy
 from ledgerd.agent.routing.fingerprints import FingerprintKeys
 from ledgerd.agent.routing.preparation import WorkPlan
 from ledgerd.agent.routing.table import RoutingTable
@@ -23,12 +24,14 @@ class WorkPlans:
 
     Attributes:
         builders: returns the present builder of each running chain.
+        pricing: returns the present terms of the own accounts.
     """
 
     def __init__(
         self, adapters: Mapping[int, Adapter], times: JoinTimeouts, region: str, fingerprint_keys: FingerprintKeys
     ) -> None:
         self.builders: Callable[[], Mapping[str, BuilderCopy]] = dict
+        self.pricing: Callable[[], PricingCopy | None] = lambda: None
         self._adapters, self._times, self._region = adapters, times, region
         self._fingerprint_keys = fingerprint_keys
         # Stands for the settings above, which change only with the router.
@@ -40,9 +43,10 @@ class WorkPlans:
         return blake2b(table.assignments, digest_size=VERSION_BYTES, salt=self._salt).digest()
 
     def current(self, table: RoutingTable) -> WorkPlan:
-        """Return the plan for a table and the present builders."""
-        plan, builders = self._latest, self.builders()
-        if plan is None or plan.table is not table or _versions_of(plan.builders) != _versions_of(builders):
+        """Return the plan for a table and the present builders and terms."""
+        plan, builders, pricing = self._latest, self.builders(), self.pricing()
+        versions = _versions_of(builders, pricing)
+        if plan is None or plan.table is not table or _versions_of(plan.builders, plan.pricing) != versions:
             plan = self._latest = WorkPlan(
                 version=secrets.token_bytes(VERSION_BYTES),
                 trunks_version=self.trunks_version(table),
@@ -52,9 +56,10 @@ class WorkPlans:
                 region=self._region,
                 fingerprint_keys=self._fingerprint_keys,
                 builders=builders,
+                pricing=pricing,
             )
         return plan
 
 
-def _versions_of(builders: Mapping[str, BuilderCopy]) -> set[bytes]:
-    return {builder.version for builder in builders.values()}
+def _versions_of(builders: Mapping[str, BuilderCopy], pricing: PricingCopy | None) -> set[bytes]:
+    return {b"" if pricing is None else pricing.version, *(builder.version for builder in builders.values())}

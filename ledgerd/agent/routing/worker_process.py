@@ -10,15 +10,17 @@ import msgspec
 
 from ledgerd.agent.building.process_pool import serve_tasks
 from ledgerd.agent.building.settings_copies import deserialize_settings
-from ledgerd.agent.routing.preparation import PreparationTask, Preparer
+from ledgerd.agent.routing.preparation import PreparationTask, Preparer, WorkPlan
 
 NICENESS: Final = 5
 """The service has more work for each call than its workers, so it goes first when they compete for a core."""
 
 
-def start_preparing(plan: memoryview) -> Callable[[memoryview], bytes]:
+def start_preparing(settings: memoryview) -> Callable[[memoryview], bytes]:
     """Return the function that answers tasks, given a serialized ``WorkPlan``."""
-    preparer, decode = Preparer(deserialize_settings(plan)), msgspec.msgpack.Decoder(PreparationTask).decode
+    plan: WorkPlan = deserialize_settings(settings)
+    preparer = Preparer(plan, None if plan.pricing is None else plan.pricing.local_pricer())
+    decode = msgspec.msgpack.Decoder(PreparationTask).decode
     return lambda task: msgspec.msgpack.encode(preparer.prepare(decode(task)))
 
 

@@ -6,7 +6,7 @@ Source: docs/adr/0061.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -96,8 +96,17 @@ class LegMaker:
         to_rate = [NumberToRate(called.prefix, called.shown_digits, called.lrn) for called in numbers]
         return MadeLegs(legs, self.price(list(zip(legs, to_rate, strict=True))))
 
-    def price(self, calls: Sequence[tuple[Leg, NumberToRate]]) -> set[str]:
-        """Give legs their prefixes and prices; return the partners whose rates are damaged."""
+    def read_copy(self, path: Path, copy: KeptConnection) -> None:
+        """Use a copy in place of a schedule's file, before the first of its calls is priced."""
+        self._connections[path] = copy
+
+    def price(
+        self, calls: Sequence[tuple[Leg, NumberToRate]], on_problem: Callable[[Leg, str], object] | None = None
+    ) -> set[str]:
+        """Give legs their prefixes and prices; return the partners whose rates are damaged.
+
+        on_problem: is called, in place of a warning, with a leg of each tariff that has an unusable rate, and why.
+        """
         by_tariff, unreadable = defaultdict[tuple[str, str, str], list[tuple[Leg, NumberToRate]]](list), set[str]()
         for call in calls:
             leg = call[0]
@@ -109,7 +118,7 @@ class LegMaker:
                 unreadable.add(tariff.partner)
                 problem = error.sentence()
             if problem:
-                warn_of_missing_prices(own[0][0], problem)
+                (on_problem or warn_of_missing_prices)(own[0][0], problem)
         return unreadable
 
     def _price(self, tariff: Tariff, calls: Sequence[tuple[Leg, NumberToRate]]) -> str:

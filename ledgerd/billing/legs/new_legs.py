@@ -25,7 +25,8 @@ from ledgerd.billing.journal.own_journal import Move
 from ledgerd.billing.legs.batches import Batch, PendingBatches
 from ledgerd.billing.legs.leg import Leg
 from ledgerd.billing.legs.making import LegMaker
-from ledgerd.billing.legs.new_records import NewRecordReader
+from ledgerd.billing.legs.new_records import NewRecordReader, batch_of
+from ledgerd.billing.legs.worker_legs import TermsCopy
 from ledgerd.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.cdr.partner_references import PartnerReferences
@@ -47,32 +48,50 @@ class _Pricing(NamedTuple):
     version: bytes
     maker: LegMaker
     reader: NewRecordReader
+    copy: TermsCopy
 
 
 class NewLegs:
-    """Connects the agent of the carrier's chain, which calls ``price``, with its accounts, which call the others."""
+    """Connects the agent of the carrier's chain, which calls ``price``, with its accounts, which call the others.
+
+    Attributes:
+        priced_by_workers: the legs since the start that came with their records.
+    """
 
     def __init__(self, vault: Vault, genesis: Genesis) -> None:
         self._batches, self._genesis = PendingBatches(vault), genesis
         self._pricing: _Pricing | None = None
+        self.priced_by_workers = 0
+
+    @property
+    def pricing_copy(self) -> TermsCopy | None:
+        """The present terms as a worker gets them; None while some are missing."""
+        return None if (pricing := self._pricing) is None else pricing.copy
 
     def set_terms(self, maker: LegMaker, agreed: AgreedTerms, links: Sequence[ReferenceSecret]) -> None:
         """Price further batches by these terms, unless some are missing."""
         if agreed.problems or not links:
             self._pricing = None
             return
-        self._pricing = _Pricing(_version_of(agreed), maker, NewRecordReader(maker, links, agreed.starts(links)))
+        version, starts = _version_of(agreed), agreed.starts(links)
+        copy = TermsCopy.of(version, agreed.terms, links, starts)
+        self._pricing = _Pricing(version, maker, NewRecordReader(maker, links, starts), copy)
 
     def price(
         self, linking: PartnerReferences, records: Sequence[BuiltRecord], transactions: Sequence[SignedTransaction]
     ) -> Callable[[sqlite3.Connection], None]:
         """Price new records; return the function that adds their legs to their commit."""
-        pricing, sealed = self._pricing, dict[bytes, bytes]()
-        by_key = {record.entry.record_key: record for record in records}
-        described = pricing and pricing.reader.describe(linking, by_key, transactions)
-        if pricing is not None and described and not pricing.maker.price(described.calls):
-            for tx_id, batch in described.by_transaction.items():
-                sealed[tx_id] = self._batches.seal(tx_id, pricing.version, batch)
+        if (pricing := self._pricing) is None:
+            return partial(self._batches.save, sealed={})
+        prepared, sealed = pricing.copy.current_legs(records), dict[bytes, bytes]()
+        unpriced = [record for record in records if record.entry.record_key not in prepared]
+        described = pricing.reader.describe(linking, unpriced)
+        if described is not None and not pricing.maker.price(described.calls):
+            keys = [record.entry.record_key for record in unpriced]
+            outcomes = dict(zip(keys, described.outcomes, strict=True)) | prepared
+            for each in transactions:
+                sealed[each.tx_id] = self._batches.seal(each.tx_id, pricing.version, batch_of(each, outcomes))
+            self.priced_by_workers += len(prepared)
         return partial(self._batches.save, sealed=sealed)
 
     def find(self, block: RawBlock, moves: Mapping[str, Move]) -> BlockLegs | None:

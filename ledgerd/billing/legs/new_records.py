@@ -8,9 +8,9 @@ Source: docs/adr/0061.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from itertools import chain, islice
+from itertools import chain
 from typing import Final, NamedTuple
 from zlib import crc32
 
@@ -55,7 +55,7 @@ class _NewRecord(msgspec.Struct, gc=False):
 
     record: LinkedRecord
     key: bytes
-    place: str
+    index: int
     route: CallRoute
     private: Sequence[bytes]
     agreement: int
@@ -76,10 +76,11 @@ class _Called(msgspec.Struct, gc=False):
     transit_key: int | None = None
 
 
-class DescribedBatches(NamedTuple):
-    """The batches of some transactions, whose legs have no prices yet."""
+class DescribedRecords(NamedTuple):
+    """What some records add to the accounts. The legs have no places and no prices yet."""
 
-    by_transaction: dict[bytes, Batch]
+    outcomes: list[Leg | LeftOut | None]
+    """For each record; None if it is from before the first account."""
     calls: list[tuple[Leg, NumberToRate]]
 
 
@@ -95,48 +96,38 @@ class NewRecordReader:
         self._agreement_in = lru_cache(maxsize=4_096)(self._find_agreement)
         self._currency_of = lru_cache(maxsize=4_096)(maker.currency_of)
 
-    def describe(
-        self, linking: PartnerReferences, records: Mapping[bytes, BuiltRecord], signed: Sequence[SignedTransaction]
-    ) -> DescribedBatches | None:
-        """Return the batches; None if a record was made with other keys or without a route, and has to be read back.
+    def describe(self, linking: PartnerReferences, records: Sequence[BuiltRecord]) -> DescribedRecords | None:
+        """Describe records; None if one was made with other keys or without a route, and has to be read back.
 
-        linking: with which the records were built. records: by their keys.
+        linking: with which the records were built.
         """
-        batches, by_transaction = list[Batch](), list[list[_NewRecord]]()
-        for transaction in signed:
-            batches.append(Batch([], []))
-            if (own := self._read_records(transaction, records, batches[-1].left_out)) is None:
-                return None
-            by_transaction.append(own)
-        new = list(chain.from_iterable(by_transaction))
-        if not self._decrypt_references(linking, new):
+        outcomes: list[Leg | LeftOut | None] = [None] * len(records)
+        new = self._read_records(records, outcomes)
+        if new is None or not self._decrypt_references(linking, new):
             return None
         call_ids = derive_call_ids(linking.call_secret, [(one.private[_CALL_ID], one.record.setup_ms) for one in new])
         calls = list(map(self._describe_leg, new, _called_of_each(new), call_ids))
-        legs = (leg for leg, _ in calls)
-        for batch, own in zip(batches, by_transaction, strict=True):
-            batch.legs = _by_account(islice(legs, len(own)))
-        return DescribedBatches({each.tx_id: batch for each, batch in zip(signed, batches, strict=True)}, calls)
+        for one, (leg, _) in zip(new, calls, strict=True):
+            outcomes[one.index] = leg
+        return DescribedRecords(outcomes, calls)
 
     def _read_records(
-        self, transaction: SignedTransaction, records: Mapping[bytes, BuiltRecord], left_out: list[LeftOut]
+        self, built: Sequence[BuiltRecord], outcomes: list[Leg | LeftOut | None]
     ) -> list[_NewRecord] | None:
-        """Return a transaction's records that belong to an account, and add the others to ``left_out``."""
-        built, tx_id = [records[key] for key in transaction.keys], transaction.tx_id.hex()
+        """Return the records that belong to an account, and set the outcomes of the others."""
         new = []
         for index, (made, record) in enumerate(zip(built, read_records([one.data for one in built]), strict=True)):
             if record.setup_ms < self._first_ms:
                 continue
+            entry = made.entry
             if isinstance(record, LinkedRecord):
-                entry = made.entry
                 route = _decode_routes(entry.routes)[0] if entry.routes else None
                 if route is None or entry.fields is None or not record.link.startswith(account_tag(route.partner)):
                     return None
                 if agreement := self._agreement_in(route.partner, record.setup_ms // QUARTER_HOUR_MS):
-                    place = f"{tx_id}/{index}"
-                    new.append(_NewRecord(record, entry.record_key, place, route, entry.fields.values, agreement))
+                    new.append(_NewRecord(record, entry.record_key, index, route, entry.fields.values, agreement))
                     continue
-            left_out.append(LeftOut(record.setup_ms, talk_ms(record), isinstance(record, StreamRecord)))
+            outcomes[index] = LeftOut(record.setup_ms, talk_ms(record), isinstance(record, StreamRecord))
         return new
 
     def _decrypt_references(self, linking: PartnerReferences, records: Sequence[_NewRecord]) -> bool:
@@ -170,7 +161,7 @@ class NewRecordReader:
         leg = Leg(
             partner=route.partner,
             agreement=new.agreement,
-            place=new.place,
+            place="",
             call_id=call_id,
             start_ms=record.setup_ms,
             answer_ms=record.answer_ms or None,
@@ -205,12 +196,17 @@ class NewRecordReader:
         return None if link is None else key_of_day(link, day)
 
 
-def _by_account(legs: Iterable[Leg]) -> list[Leg]:
-    """Return legs in the order in which they are rebuilt: by partner and day."""
-    groups = defaultdict[tuple[str, int], list[Leg]](list)
-    for leg in legs:
-        groups[leg.partner, leg.start_ms // DAY_MS].append(leg)
-    return list(chain.from_iterable(groups.values()))
+def batch_of(transaction: SignedTransaction, outcomes: Mapping[bytes, Leg | LeftOut | None]) -> Batch:
+    """Give a transaction's legs their places, and return them in the order of a rebuild: by partner and day."""
+    tx_id, left_out = transaction.tx_id.hex(), []
+    by_account = defaultdict[tuple[str, int], list[Leg]](list)
+    for index, outcome in enumerate(map(outcomes.get, transaction.keys)):
+        if isinstance(outcome, Leg):
+            outcome.place = f"{tx_id}/{index}"
+            by_account[outcome.partner, outcome.start_ms // DAY_MS].append(outcome)
+        elif outcome is not None:
+            left_out.append(outcome)
+    return Batch(list(chain.from_iterable(by_account.values())), left_out)
 
 
 def _called_of_each(records: Sequence[_NewRecord]) -> list[_Called]:

@@ -39,6 +39,9 @@ def invite(
     address: Annotated[
         str, typer.Option(metavar="HOST:PORT", help="Where the worker reaches this machine. [default: your endpoint]")
     ] = "",
+    with_rates: Annotated[
+        bool, typer.Option("--with-rates", help="Send the worker your rates, so that it also prices calls.")
+    ] = False,
     home: Home = None,
 ) -> None:
     """On the service's machine, print the command that sets up a worker.
@@ -56,10 +59,11 @@ def invite(
         hint = "Workers read CDRs from Kafka. Add the topic first; see docs/operate/workers.md"
         raise ConfigError("no Kafka topic is configured", where=str(carrier.agent_config), hint=hint)
     try:
-        code = invite_worker(carrier, name, parse_endpoint(address, where="--address"), now_ms())
+        code = invite_worker(carrier, name, parse_endpoint(address, where="--address"), now_ms(), with_rates=with_rates)
     except OSError as error:
         raise store_error_of(error, carrier.path) from None
-    typer.echo("Run this on the worker within an hour. Keep it secret: it gives access to your member secrets.")
+    access = "your member secrets and rates" if with_rates else "your member secrets"
+    typer.echo(f"Run this on the worker within an hour. Keep it secret: it gives access to {access}.")
     typer.echo(f"\n    ledgerctl worker join {code}{' --kafka-config FILE' if platform.kafka_config else ''}")
 
 

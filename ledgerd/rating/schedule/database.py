@@ -19,6 +19,7 @@ import os
 import sqlite3
 import threading
 import weakref
+import zlib
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -93,6 +94,31 @@ class KeptConnection:
                 db.execute(f"PRAGMA cache_size = -{KEPT_CACHE_KIB}")
                 self._db, self._file_state = db, file_state
             yield self._db
+
+
+class MemoryCopy(KeptConnection):
+    """Reads a result of ``export_database`` in place of the file, which is on another machine."""
+
+    def __init__(self, path: Path, exported: bytes) -> None:
+        super().__init__(path)
+        self._copy = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
+        weakref.finalize(self, self._copy.close)
+        self._copy.deserialize(zlib.decompress(exported))
+
+    @contextmanager
+    def reading(self) -> Iterator[sqlite3.Connection]:
+        """Yield the connection. Raises StoreError."""
+        with self._lock, _translating_errors(self._path):
+            yield self._copy
+
+
+def export_database(path: Path, bytes_max: int) -> bytes:
+    """Return a compressed copy of a file; empty if the file is larger than ``bytes_max``. Raises StoreError."""
+    with open_database(path) as db:
+        db.execute("BEGIN")
+        ((size,),) = db.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").fetchall()
+        data = db.serialize() if size <= bytes_max else b""
+    return data and zlib.compress(data, 1)
 
 
 def _state_of(path: Path) -> tuple[int, ...]:

@@ -25,12 +25,13 @@ from harness.warm_start import start_program
 from msgspec.structs import replace
 
 from ledger.errors import PeerError
+from ledgerd.agent.building.settings_copies import deserialize_settings
 from ledgerd.agent.intake.kafka_topic import parse_topic_settings
 from ledgerd.carrier.directory import ChainKeys
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.workers.connection import ask_service
 from ledgerd.workers.enrolment import read_service_link
-from ledgerd.workers.messages import Heartbeat, News, OffsetReport, StoredOffsets
+from ledgerd.workers.messages import Heartbeat, News, OffsetReport, ScheduleRequest, StoredOffsets
 from ledgerd.workers.open_items import find_missing_messages
 from ledgerd.workers.shared_topic import SharedTopic
 from tests.integration.documented_commands import blocks_of
@@ -73,13 +74,13 @@ class Workers(ExitStack):
     def home(self, name):
         return self.service.carrier.path.with_name(name)
 
-    def add(self, name):
+    def add(self, name, *options):
         """Type the manual's commands."""
         blocks = [block for block in blocks_of("docs/operate/workers.md") if block.section == "Add a worker"]
         invite, join, serve, show = (shlex.split(line) for block in blocks for line in block.commands.splitlines())
         values = {"worker-1": name, "10.0.0.5:9090": self.service.carrier.settings.listen}
         # The service runs in this process, so its log lines may be among a command's output.
-        invitation = self.service.command(*(values.get(word, word) for word in invite[1:]))
+        invitation = self.service.command(*(values.get(word, word) for word in invite[1:]), *options)
         values["CODE"] = re.search(r"worker join (\S+)", invitation)[1]
         ledgerctl_output(*(values.get(word, word) for word in join[1:]), "--home", self.home(name))
         assert serve == ["ledgerd", "serve"]
@@ -110,7 +111,7 @@ def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, b
     calls, alpha = traffic.history(600), two.alpha
     with Workers(alpha, broker, "private") as workers, two:
         workers.add("one")
-        workers.add("two")
+        workers.add("two", "--with-rates")
         for partner in without_ledgerd:
             add_partner(alpha.request, shape, partner)
         # One side of these calls arrives before its trunks and agreement exist.
@@ -128,6 +129,8 @@ def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, b
         assert two.settle(alpha, f"{shape.first_day}..{LAST_DAY}") == -100 * owed
         status = alpha.request("GET", "/v1/chains")
         assert status["prepared_calls"]
+        assert status["prepared_legs"]
+        assert [each["with_rates"] for each in status["workers"]] == [False, True]
         assert [(each["state"], each["cdrs"] > 0) for each in status["workers"]] == [("up", True)] * 2
         check_access(alpha, workers, monkeypatch)
 
@@ -137,6 +140,12 @@ def check_access(alpha, workers, monkeypatch):
     settings = ask_service(link, Heartbeat(is_check=True), News).settings
     assert all(ChainKeys.read(chain.path).secret in settings for chain in alpha.carrier.chains())
     assert b"PrivateKey" not in settings
+    assert deserialize_settings(settings).plan.pricing is None
+    news = ask_service(trusted := read_service_link(workers.home("two")), Heartbeat(is_check=True), News)
+    schedule = ScheduleRequest(min(deserialize_settings(news.settings).plan.pricing.schedules()))
+    assert ask_service(trusted, schedule, bytes, news.session)
+    with pytest.raises(PeerError, match="does not accept"):
+        ask_service(link, schedule, bytes, news.session)
     assert [file.name for file in workers.home("one").iterdir()] == ["service.json"]
     assert "has 2 partitions" in ledgerctl_output("doctor", "--home", workers.home("one"))
     with pytest.raises(PeerError, match="TLS key"):
