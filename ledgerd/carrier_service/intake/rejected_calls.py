@@ -35,7 +35,9 @@ from ledgerd.schemas.types import Count
 
 EXAMPLES_MAX: Final = 3
 RECORDED_COPIES: Final = "possible duplicate that is already recorded"
-"""The cause of the group whose CDRs are no dead letters."""
+EQUAL_CALLS: Final = "equal to another recorded call, apart from its Call-ID"
+_STOPS_CLOSING: Final = {RECORDED_COPIES: True, EQUAL_CALLS: False}
+"""By the cause of each group whose CDRs are recorded, and so are not dead letters."""
 _CACHED_SPOOLS: Final = 256
 _UNREADABLE_ROW: Final = "a row "
 """Begins the cause of a row in a call export. Such a row is read with its file, so a retry cannot succeed."""
@@ -70,6 +72,8 @@ class RejectedGroup(msgspec.Struct, frozen=True, kw_only=True):
     """For up to three possible duplicates, their times and those of the recorded calls."""
     recorded: list[RecordedDuplicate] = []
     """If there are any, the CDRs were recorded before they became doubtful. Withdraw the duplicates, then dismiss."""
+    stops_closing: bool = True
+    """False if the calls are probably separate ones, so that statements can be signed with them."""
 
 
 class RejectedCalls(msgspec.Struct, frozen=True):
@@ -134,9 +138,16 @@ def _merge(groups: Iterable[RejectedGroup]) -> Iterator[RejectedGroup]:
         )
 
 
-def _group_of_copies(copies: Sequence[RecordedCopy]) -> RejectedGroup:
+def _groups_of_copies(router: Router) -> list[RejectedGroup]:
+    read = router.earlier.delivered.copies.read
+    by_cause = {cause: read(stops_closing=stops_closing) for cause, stops_closing in _STOPS_CLOSING.items()}
+    return [_group_of_copies(cause, copies) for cause, copies in by_cause.items() if copies]
+
+
+def _group_of_copies(cause: str, copies: Sequence[RecordedCopy]) -> RejectedGroup:
     return RejectedGroup(
-        cause=RECORDED_COPIES,
+        cause=cause,
+        stops_closing=_STOPS_CLOSING[cause],
         cdrs=len({(copy.key, copy.content) for copy in copies}),
         retrying=0,
         can_retry=False,
@@ -174,7 +185,7 @@ def _count_discarded(router: Router, letters: Iterable[QueueEvent]) -> None:
 def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAction) -> int:
     """Apply an action to a group, and return its size. Blocks; raises StoreError."""
     if asked.action == "dismiss":
-        return router.earlier.delivered.copies.dismiss(asked.last_ms)
+        return router.earlier.delivered.copies.dismiss(asked.last_ms, stops_closing=_STOPS_CLOSING[asked.cause])
     count, time_ms = 0, now_ms()
     for spool in spools:
         with closing(DeadLetterQueue(spool)) as letters:
@@ -203,8 +214,7 @@ async def get_rejected_calls(request: web.Request) -> RejectedCalls:
     service = request.app[SERVICE]
     service.tokens.require(request, "settle-read")
     groups = await asyncio.to_thread(list_rejected, _spools_of(service))
-    copies = await service.read_router(lambda router: router.earlier.delivered.copies.read())
-    return RejectedCalls([*groups, _group_of_copies(copies)] if copies else groups)
+    return RejectedCalls(groups + await service.read_router(_groups_of_copies))
 
 
 async def post_rejected_calls(request: web.Request) -> RejectedCalls:
@@ -212,10 +222,10 @@ async def post_rejected_calls(request: web.Request) -> RejectedCalls:
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
     asked = await read_json(request, RejectedCallsAction)
-    if asked.cause == RECORDED_COPIES and asked.action != "dismiss":
+    if asked.cause in _STOPS_CLOSING and asked.action != "dismiss":
         hint = "Withdraw the duplicates with a correction, then use the action dismiss"
         raise FieldError("these calls are already recorded", where="action", actual=asked.action, hint=hint)
-    if asked.action == "dismiss" and asked.cause != RECORDED_COPIES:
+    if asked.action == "dismiss" and asked.cause not in _STOPS_CLOSING:
         raise FieldError("only possible duplicates that are already recorded can be dismissed", where="action")
     if asked.action == "dismiss" and asked.ids is not None:
         raise FieldError("calls that are already recorded can only be dismissed together", where="ids")

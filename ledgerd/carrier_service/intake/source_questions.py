@@ -27,6 +27,7 @@ from ledgerd.carrier.reconciliation import ItemKind, Size
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, FOREVER, Gap, Hours, find_gaps
 from ledgerd.carrier_service.intake.import_progress import format_file_id
+from ledgerd.carrier_service.intake.parallel_files import SPAN_HOURS_MIN, find_further_lanes
 from ledgerd.carrier_service.intake.unread_files import (
     ROW_BYTES,
     Problem,
@@ -239,7 +240,24 @@ class SourceQuestions:
             return is_settled_day and all(own.keys().isdisjoint(empty) for own in hours.values())
 
         questions = (self._about_gap(gap, span, is_recorded_elsewhere) for gap in gaps)
-        return [question for question in questions if question.missing]
+        return [question for question in (*questions, *self._about_lanes(span, find)) if question.missing]
+
+    def _about_lanes(self, span: range, find: Callable[[Mapping[str, Hours]], list[Gap]]) -> Iterator[Question]:
+        """Yield the questions about hours for which a source has calls, but fewer files than usual."""
+        reach = range(span.start - COMPARED_DAYS * DAY_HOURS, self._now_ms // HOUR_MS + 1)
+        for source, files in self._sources.counts.read_file_hours(reach, SPAN_HOURS_MIN).items():
+            own, others = self._hours.get(source, {}), {n: hours for n, hours in self._hours.items() if n != source}
+            for count, lane in enumerate(find_further_lanes(files), start=2):
+                name = f"{source}/{count}"
+                for gap in (gap for gap in find({**others, name: lane}) if gap.source == name):
+                    # The hours without any call are a question of their own.
+                    question = self._about_gap(gap, span, own.keys().isdisjoint)
+                    start, end = _minute(gap.hours.start * HOUR_MS), _minute(gap.hours.stop * HOUR_MS)
+                    text = (
+                        f"{source} usually has {count} files for the same hours, as from {count} switches, but has "
+                        f"fewer between {start} and {end} UTC. Import the missing file."
+                    )
+                    yield question._replace(source=source, text=text)
 
     def _about_gap(self, gap: Gap, span: range, is_recorded: Callable[[range], bool]) -> Question:
         totals = _sum_of(self._hours[gap.source].values()) if gap.source in self._hours else self._totals

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
+from datetime import UTC, date, datetime
 from statistics import median_low
 from typing import Final, NamedTuple
 
@@ -44,6 +45,19 @@ class _Vote(NamedTuple):
 def is_zone_shift(shift_ms: int) -> bool:
     """Return whether a time zone differs from UTC by that much."""
     return shift_ms % _QUARTER_MS == 0 and abs(shift_ms) <= max(ZONE_SHIFTS_MS)
+
+
+def may_be_misread(time_ms: int, shift_ms: int) -> bool:
+    """Return whether a wrong time zone, or swapping the day and the month, can move a time by so much."""
+    if abs(shift_ms) <= SHIFT_MS_MAX:
+        return True
+    # The date is that of the source's own time zone.
+    dates = ((_date_of(time_ms + zone_ms), _date_of(time_ms + zone_ms + shift_ms)) for zone_ms in (0, *ZONE_SHIFTS_MS))
+    return any((own.year, own.month, own.day) == (other.year, other.day, other.month) for own, other in dates)
+
+
+def _date_of(time_ms: int) -> date:
+    return datetime.fromtimestamp(time_ms // 1000, UTC).date()
 
 
 def propose_shifts(hits: Sequence[Hits], known: Iterable[int]) -> list[int]:

@@ -19,6 +19,8 @@ WHOLE_CALL_MS_MAX: Final = 24 * HOUR_MS
 _END_TOLERANCE_MS: Final = START_TOLERANCE_MS + EXPORT_DURATION_TOLERANCE_MS
 _PART_MS_MIN: Final = 10_000
 """No switch cuts calls more often."""
+_OTHER_CALLS_MAX: Final = 2
+"""Among more calls with its numbers, some would fit into a long call by chance."""
 _PHASE_MS: Final = START_TOLERANCE_MS
 _PHASES: Final = MINUTE_MS // _PHASE_MS
 _NEAR: Final = (-1, 0, 1)
@@ -71,6 +73,13 @@ def find_later_parts(
                 if len(names) == len({side for side, _ in names}):
                     yield row, Counterpart(whole.cdr, [*names])
                 break
+
+
+def select_parts(calls: Sequence[Call], whole: Fingerprint) -> list[Call]:
+    """Return the later parts of a whole call among the calls with its numbers; none if these numbers are busy."""
+    during = [call for call in calls if whole.setup_ms < call.cdr.setup_ms < whole.answer_ms + whole.talk_ms]
+    parts = [call for call in during if may_be_part(call.cdr) and _fits_between_cuts(call.cdr, whole)]
+    return parts if len(during) - len(parts) <= _OTHER_CALLS_MAX else []
 
 
 def find_recorded_parts(

@@ -24,7 +24,7 @@ FULL_WEIGHT: Final = 6
 """That of a witness that is very unlikely to be chance."""
 ROWS_PER_WITNESS_MAX: Final = 5
 """Keeps scheduled calls, such as the daily test calls of alarm systems, from being taken for an overlap."""
-_OTHER_DAY_MS: Final = DAY_MS - HOUR_MS - MINUTE_MS
+OTHER_DAY_MS: Final = DAY_MS - HOUR_MS - MINUTE_MS
 """The shortest day, with a margin for the start of a job."""
 
 
@@ -87,7 +87,7 @@ class Tally:
 def is_scheduled(cdr: Fingerprint, other: Fingerprint, shift_ms: int) -> bool:
     """Return whether Call-IDs show that a CDR is the same job as a call of another day, but not that call."""
     are_comparable = bool(other.call_id_form) and cdr.call_id_form == other.call_id_form
-    return abs(shift_ms) >= _OTHER_DAY_MS and are_comparable and cdr.call_id != other.call_id
+    return abs(shift_ms) >= OTHER_DAY_MS and are_comparable and cdr.call_id != other.call_id
 
 
 def is_large_share(count: int, rows: int) -> bool:

@@ -85,6 +85,35 @@ def shows_two_servers(counts: Iterable[tuple[PairKind, PairCount]]) -> bool:
     return any(count.exceeds_chance for count in sums.values())
 
 
+def find_lone_twins(calls: Iterable[RecordedCall], since_ms: int) -> Iterator[tuple[RecordedCall, RecordedCall]]:
+    """Yield the calls that have a twin and overlap no third call with their numbers, each before that earlier twin."""
+    by_numbers = defaultdict[tuple[int, int, int], list[RecordedCall]](list)
+    for call in calls:
+        if (cdr := call.cdr).called and cdr.caller and not cdr.has_whole_minutes:
+            by_numbers[cdr.number_slot, cdr.called, cdr.caller].append(call)
+    for group in (own for own in by_numbers.values() if 1 < len(own) < BUSY_CALLS):
+        for first, second in combinations(sorted(group, key=_setup_of), 2):
+            is_equal = are_simultaneous(first.cdr, second.cdr) and may_be_twins(first.cdr, second.cdr, EVERYTHING)
+            if is_equal and second.cdr.setup_ms >= since_ms:
+                together = [call for call in group if overlap(call.cdr, first.cdr) and _share_side(call, first)]
+                if together in ([first, second], [second, first]):
+                    yield second, first
+
+
+def are_twins_usual(counts: Iterable[tuple[PairKind, PairCount]], side: int, partner: str) -> bool:
+    """Return whether a partner has so many calls that nearly coincide, as in conferences, that some are twins."""
+    own = defaultdict[int, PairCount](PairCount)
+    for kind, count in counts:
+        if (kind.side, kind.partner, kind.is_busy) == (side, partner, False):
+            own[kind.likeness].add(count)
+    # The first kind includes redials, and the second calls that are far apart.
+    return min(own[EVERYTHING].near_pairs, own[NUMBERS].near_pairs) > own[EVERYTHING].twins
+
+
+def _share_side(call: RecordedCall, other: RecordedCall) -> bool:
+    return any(own and own == theirs for own, theirs in zip(call.partners, other.partners, strict=True))
+
+
 def count_pairs(calls: Iterable[RecordedCall], since_ms: int = 0) -> dict[PairKind, PairCount]:
     """Count the twins and the near pairs among the answered calls of one source, unless both began before a time."""
     calls = [call for call in calls if call.cdr.called]

@@ -33,14 +33,14 @@ function adviceForRecorded(calls) {
  * @param {any[]} groups
  * @param {((groups: any[]) => void) | null} onChanged null if the user may not change anything
  */
-export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs, may_be_duplicates: mayBeDuplicates, examples, recorded = [] }) => {
+export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs, may_be_duplicates: mayBeDuplicates, examples, recorded = [], stops_closing: stopsClosing = true }) => {
   const whose = partners.length > NAMED_PARTNERS ? f.plural(partners.length, "partner") : partners.join(", ");
-  const advice = recorded.length ? adviceForRecorded(recorded)
+  const advice = recorded.length ? adviceForRecorded(recorded) + (stopsClosing ? "" : " They may also be separate calls, so they do not stop a closing.")
     : mayBeDuplicates ? `${examples.join(" ")} These CDRs are not billed yet. Discard them if they describe the recorded calls. Otherwise, record them.${cause.includes("time zone") ? ZONE_ADVICE : ""}`
     : cause.includes("too old") ? "If a retry does not help, settle these calls with a credit or debit note."
     : canRetry ? "Retry once the cause is fixed, or import corrected CDRs and discard these." : "Correct these rows, import the file again, and discard these.";
   return {
-    kind: "Rejected", isUrgent: true, title: `${f.plural(cdrs, "CDR")}${recorded.length ? "" : " rejected"}: ${cause}`,
+    kind: stopsClosing ? "Rejected" : "In doubt", isUrgent: stopsClosing, title: `${f.plural(cdrs, "CDR")}${recorded.length ? "" : " rejected"}: ${cause}`,
     detail: `${whose && `Calls with ${whose}. `}Last ${recorded.length ? "found" : "rejected"} ${utcMinute(lastMs)}. ${retrying ? "Retrying…" : advice}`,
     buttons: onChanged && h("span", { class: "buttons", "data-cause": cause, "data-cdrs": cdrs, "data-last": lastMs },
       mayBeDuplicates ? h("button", { type: "button", disabled: retrying === cdrs, value: "record", onclick: (event) => act(event, onChanged) }, "Record as further calls")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import islice, zip_longest
 from typing import Final, TypeVar
 
@@ -21,7 +21,7 @@ from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS, Hits
 from ledgerd.cdr.identity.fingerprint import CALL_ID_BITS, KEY_SLOT_BITS, NUMBER_SLOT_BITS, Fingerprint, slots_around
 from ledgerd.cdr.identity.look_alikes import Row
 from ledgerd.cdr.identity.parts import TIMER_STEP_MS
-from ledgerd.cdr.identity.same_call import are_equally_long
+from ledgerd.cdr.identity.same_call import NEAR_MS, are_equally_long
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 T = TypeVar("T")
@@ -35,11 +35,13 @@ _HITS_MAX: Final = 1_500
 _DURATION_PROBES: Final = 12
 _COUNTED_SLOTS: Final = 16
 _LONG_CALL_SLOTS: Final = 12 * HOUR_MS >> NUMBER_SLOT_BITS
+_AFTER_END_SLOTS: Final = 2 * HOUR_MS >> NUMBER_SLOT_BITS
 _AMONG: Final = "IN (SELECT value FROM json_each(?))"
 _CALLED: Final = f"identity >> {CALLED_SHIFT} {_AMONG}"
 _CALLER: Final = f"(identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} {_AMONG}"
 _SECONDS: Final = f"talk_ms / 1000 {_AMONG}"
 _MINUTE: Final = f"call.key >> {CALL_ID_BITS}"
+_SETUP_MS: Final = f"({_MINUTE} << {KEY_SLOT_BITS}) + offset_ms % {1 << KEY_SLOT_BITS}"
 
 
 class CallSearch:
@@ -118,12 +120,41 @@ class CallSearch:
             if row.position in with_number or row.position in with_duration
         ]
 
+    def find_with_called_number(self, slots: Mapping[int, Sequence[int]]) -> dict[int, list[Sighting]]:
+        """Return the answered calls that have a row's called number in one of its slots, both by its position."""
+        wanted, found = defaultdict[tuple[int, int], list[int]](list), defaultdict[int, list[Sighting]](list)
+        for position, own in slots.items():
+            hashes = hash_called_number(self._delivered.keys, self._calls[position], own) if own else ()
+            for place in zip(own, hashes):  # noqa: B905 - none without a number
+                wanted[place].append(position)
+        if wanted:
+            condition, called = f"talk_ms >= 0 AND {_CALLED}", str([called for _, called in wanted])
+            for sighting in self._find({slot for slot, _ in wanted}, condition, [called]):
+                for position in wanted.get((sighting.cdr.number_slot, sighting.cdr.called), ()):
+                    found[position].append(sighting)
+        return found
+
+    def find_answered_between(self, setups_ms: range, ends_ms: range, covered: Collection[int]) -> list[Sighting]:
+        """Return the answered calls that began in one span of time, and may have ended in another."""
+        slots = [
+            slot for slot in covered if setups_ms[0] >> NUMBER_SLOT_BITS <= slot <= setups_ms[-1] >> NUMBER_SLOT_BITS
+        ]
+        condition = f"talk_ms > 0 AND {_SETUP_MS} BETWEEN ? AND ? AND {_SETUP_MS} + talk_ms BETWEEN ? AND ?"
+        return self._find(slots, condition, [setups_ms[0], setups_ms[-1], ends_ms[0] - NEAR_MS, ends_ms[-1]])
+
+    def _find(self, slots: Collection[int], condition: str, values: Sequence[object]) -> list[Sighting]:
+        keys = set(spread(self._delivered.keys_in_slots(slots, condition, values), _HITS_MAX))
+        self._nearby.read(keys)
+        return [sighting for key in keys for sighting in self._nearby.with_key(key) if sighting.cdr.is_answered]
+
     def find_long_calls(self, rows: Sequence[Row], covered: Collection[int], budget: Budget) -> list[Sighting]:
         """Return the calls that are long enough to have been cut, and may have been in progress when a row began."""
         ordered = sorted(covered)
         own_slots = {row.cdr.number_slot for row in rows}
         slots = sorted({slot for own in own_slots for slot in _between(ordered, own, _LONG_CALL_SLOTS, 0)})
-        if not slots or budget.rows <= 0:
+        # Only just after the end of the other source can a call have later parts here without its first one.
+        follows_end = any(own not in covered and _between(ordered, own, _AFTER_END_SLOTS, 0) for own in own_slots)
+        if not slots or (budget.rows <= 0 and not follows_end):
             return []
         # The margin covers the ringing, and the setup time within its slot.
         condition = f"talk_ms > {TIMER_STEP_MS} AND ({_MINUTE} << {KEY_SLOT_BITS}) + talk_ms + {2 * TIMER_STEP_MS} > ?"

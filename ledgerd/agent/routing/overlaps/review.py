@@ -43,7 +43,7 @@ from ledgerd.cdr.identity.landmarks import (
 from ledgerd.cdr.identity.later_parts import WHOLE_CALL_MS_MAX, find_recorded_parts, may_be_part
 from ledgerd.cdr.identity.look_alikes import CALLER, RecordedCall
 from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS
-from ledgerd.cdr.identity.twin_evidence import count_pairs, shows_two_servers
+from ledgerd.cdr.identity.twin_evidence import are_twins_usual, count_pairs, find_lone_twins, shows_two_servers
 from ledgerd.vault.vault import Vault
 
 SETTLED_MS: Final = 3 * HOUR_MS
@@ -144,6 +144,23 @@ class Review:
                     shown.update(self._state.unlisted(source, near))
             for each in sorted(shown):
                 self._list_twins(source, each, writers, leg)
+            if span not in shown:
+                self._note_lone_twins(source, span, own)
+
+    def _note_lone_twins(self, source: int, span: int, calls: Sequence[RecordedCall]) -> None:
+        """Point out the twins that are too few to show two servers, unless their partner often has such calls."""
+        pairs = list(find_lone_twins(calls, since_ms=span << SPAN_BITS))
+        undecided = self._undecided([call for pair in pairs for call in pair]) if pairs else []
+        counts = self._state.counts(source, range(span - _POOLED_SPANS[-1], span + _POOLED_SPANS[-1] + 1))
+        copies = [
+            RecordedCopy.of(call.cdr, partner, twin.cdr)._replace(stops_closing=False)
+            for call, twin in pairs
+            if call in undecided and twin in undecided
+            for side, partner in enumerate(call.partners)
+            if partner and partner == twin.partners[side] and not are_twins_usual(counts, side, partner)
+        ]
+        with self._vault.transaction() as db:
+            self._delivered.copies.save(db, copies)
 
     def _list_twins(self, source: int, span: int, writers: Collection[int], leg: Leg) -> None:
         slots = range(span * SLOTS_PER_SPAN, (span + 1) * SLOTS_PER_SPAN)

@@ -17,12 +17,21 @@ from typing import Final, NamedTuple
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.doubtful_cdrs import Suspect
+from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.known_overlaps import MATCHING, Alignment, Budget, Overlap, Suspicions
 from ledgerd.agent.routing.nearby_calls import NearbyCalls
 from ledgerd.agent.routing.overlaps.call_search import CallSearch, spread, with_rare_durations
 from ledgerd.agent.routing.overlaps.match_check import Match, MatchCheck
+from ledgerd.agent.routing.overlaps.source_ends import SourceEnds
 from ledgerd.agent.routing.sightings import Sighting
-from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX, SHIFT_SLOTS, Hits, is_zone_shift, propose_shifts
+from ledgerd.cdr.identity.clock_shifts import (
+    SHIFT_MS_MAX,
+    SHIFT_SLOTS,
+    Hits,
+    is_zone_shift,
+    may_be_misread,
+    propose_shifts,
+)
 from ledgerd.cdr.identity.fingerprint import (
     NUMBER_SLOT_BITS,
     PLATFORM,
@@ -46,7 +55,14 @@ from ledgerd.cdr.identity.look_alikes import (
     Row,
     SideName,
 )
-from ledgerd.cdr.identity.overlap_evidence import FULL_WEIGHT, WITNESSES_MIN, Tally, find_stray_copies, is_large_share
+from ledgerd.cdr.identity.overlap_evidence import (
+    FULL_WEIGHT,
+    OTHER_DAY_MS,
+    WITNESSES_MIN,
+    Tally,
+    find_stray_copies,
+    is_large_share,
+)
 from ledgerd.cdr.identity.same_call import Verdict
 
 _SAMPLE_ROWS: Final = 200
@@ -58,6 +74,8 @@ _SUSPICIONS_MAX: Final = 6
 _ROWS_PER_COMPARISON: Final = 2_000
 """The cost of a row under one alignment, in the units of ``Budget``; the next is that of an earlier call."""
 _ROWS_PER_CALL: Final = 300
+_SPAN_ROWS: Final = 8
+"""Fewer rows cover too little time to show that another source has no other calls then."""
 _EXCUSED_SLOTS: Final = 3
 """An overlap may begin with unanswered calls, which do not count as evidence."""
 
@@ -96,6 +114,7 @@ class SourceJudge:
         """The calls and the answered rows under each alignment that is more than a proposal."""
         self._described: dict[Sighting, Call] = {}
         self._doubts: dict[int, Suspect] = {}
+        self._copies: list[RecordedCopy] = []
         self.has_skipped = False
 
     @property
@@ -142,6 +161,8 @@ class SourceJudge:
         hits = self._search.find_at_other_times(self._open_answered(), covered, suspicions.shift_budget)
         for alignment in self._proposals(hits, tried):
             self._compare(alignment)
+        for other in self._covered:
+            self._compare_ends(other)
         for alignment in [each for each in suspicions.tallies if each.shift_ms][:-_SUSPICIONS_MAX]:
             del suspicions.tallies[alignment]
         # Last, because the rows that it holds would be missing from the evidence.
@@ -150,7 +171,8 @@ class SourceJudge:
         return self._doubts
 
     def save(self, db: sqlite3.Connection) -> None:
-        """Remember the overlaps that were found, in the open transaction of ``db``."""
+        """Remember the overlaps and the recorded copies that were found, in the open transaction of ``db``."""
+        self._delivered.copies.save(db, self._copies)
         if self._learnt:
             self._delivered.overlaps.save(db, self._learnt, self._writer, max(self._step_slots))
 
@@ -214,6 +236,38 @@ class SourceJudge:
             self._aligned[alignment] = calls, sample
             self._hold_unanswered([row for row in rows if not row.cdr.is_answered], alignment)
 
+    def _compare_ends(self, other: int) -> None:
+        """Look for a small overlap where another layout begins or ends. Platforms keep sending, and have no end."""
+        rows = [row for row in self._open_answered() if row.cdr.called]
+        if not rows or source_of(self._writer) == source_of(other) == PLATFORM:
+            return
+
+        def describe(sighting: Sighting) -> Call | None:
+            return self._describe(sighting) if self._belongs_to(other, sighting.cdr) else None
+
+        ends = SourceEnds(self._nearby, self._search, self._covered[other], describe)
+        self._copies += ends.find_recorded_parts(rows, LookAlikes((), self._rows.taken).is_free)
+        if len(rows) < _SPAN_ROWS and source_of(self._writer) == PLATFORM:
+            return
+        for shift_ms in ends.propose_shifts(rows, [0, *(each.shift_ms for each in self._known if each.other == other)]):
+            alignment = Alignment(other, shift_ms)
+            if abs(shift_ms) < OTHER_DAY_MS and self._is_all_of_other(ends, self._open(rows), alignment):
+                self._learn(alignment, EVERYTHING)
+                self._compare(alignment)
+
+    def _is_all_of_other(self, ends: SourceEnds, rows: Sequence[Row], alignment: Alignment) -> bool:
+        """Return whether most calls that the other source has in the time of some rows are among these."""
+        unjudged = [row for row in ends.without_repeated(rows) if row.position not in self._rows.judged]
+        calls, aligned = self._align(unjudged, alignment)
+        tally = Tally(EVERYTHING, shift_ms=alignment.shift_ms)
+        tally.add(aligned, calls, self._covered[alignment.other])
+        # Successive files with little else may have the same hourly job.
+        may_be_job = alignment.other == layout_of(self._writer) and len(rows) < _SPAN_ROWS
+        witnesses_min = 1 if is_zone_shift(alignment.shift_ms) and not may_be_job else 2
+        if tally.weight < witnesses_min * FULL_WEIGHT:
+            return False
+        return ends.count_other_calls(_shifted(rows, alignment.shift_ms)) <= tally.witnesses
+
     def _align(self, rows: Sequence[Row], alignment: Alignment) -> tuple[LookAlikes, list[Row]]:
         """Return the calls that resemble some answered rows under an alignment, and the rows as they are compared."""
         aligned = self._search.with_numbers(_shifted(rows, alignment.shift_ms))
@@ -276,8 +330,13 @@ class SourceJudge:
             self._doubts[row.position] = Suspect(Verdict.OTHER_DURATION, *whole, rank=None)
 
     def _add(self, calls: dict[int, Counterpart], alignment: Alignment, verdict: Verdict) -> None:
-        for position, call in calls.items():
-            self._doubts[position] = Suspect(Verdict.OTHER_CLOCK if alignment.shift_ms else verdict, *call)
+        """Hold rows. Those that repeat the calls of an unrelated date may be a campaign, and are only listed."""
+        for row in (row for row in self._rows.unmatched if row.position in calls) if calls else ():
+            call = calls[row.position]
+            if may_be_misread(row.cdr.setup_ms, alignment.shift_ms):
+                self._doubts[row.position] = Suspect(Verdict.OTHER_CLOCK if alignment.shift_ms else verdict, *call)
+            elif row.cdr.is_answered:
+                self._copies += (RecordedCopy.of(row.cdr, row.partners[side], call.cdr) for side, _ in call.sides)
 
     def _learn(self, alignment: Alignment, likeness: int) -> None:
         self._known.setdefault(alignment, set()).add(likeness)

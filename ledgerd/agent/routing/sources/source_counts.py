@@ -126,6 +126,18 @@ class SourceCounts:
                 self._cached = now_hour, hours
             return self._cached[1]
 
+    def read_file_hours(self, hours: range, span_hours_min: int) -> dict[str, list[dict[int, HourCount]]]:
+        """Return by source the hours of each file that reaches into some hours, and spans at least so many."""
+        query = """SELECT json_group_array(json_array(source, file, hour, rows, calls, seconds)) FROM source_hour
+            WHERE file IN (SELECT file FROM source_hour WHERE file GROUP BY file
+                HAVING max(hour) >= ? AND min(hour) < ? AND max(hour) - min(hour) + 1 >= ?)"""
+        with self._vault.read_connection() as db:
+            (encoded,) = db.execute(query, (hours.start, hours.stop, span_hours_min)).fetchone()
+        files = defaultdict[str, dict[int, dict[int, HourCount]]](dict)
+        for source, file, hour, *count in msgspec.json.decode(encoded):
+            files[source].setdefault(file, {})[hour] = HourCount(*count)
+        return {source: [*own.values()] for source, own in files.items()}
+
     def read_spans(self) -> dict[int, tuple[int, int]]:
         """Return for each file from when, and until before when, its calls were set up, in whole hours."""
         query = "SELECT file, min(hour), max(hour) + 1 FROM source_hour WHERE file GROUP BY file"

@@ -3,13 +3,15 @@
 import errno
 import gzip
 import re
+import shutil
+from random import Random
 
 import pytest
 
 from ledgerd.agent.routing.sources.kept_files import kept_directory
 from ledgerd.carrier_service.intake import importing
-from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources
-from tests.integration.legs.kit import amounts_of, make_calls
+from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources, undo
+from tests.integration.legs.kit import MIDNIGHT_S, Call, amounts_of, make_calls
 from tests.integration.service.whole_way_kit import RefusedError, until
 
 CALLS = make_calls(20)
@@ -52,3 +54,67 @@ def test_a_file_that_a_watch_leaves_stops_the_closing_until_it_is_imported_or_di
         assert alpha.close_day() == amounts_of(CALLS)
         (file,) = list_sources(alpha)["files"]
         assert "withdrew 20 records" in alpha.command("sources", "undo", file["id"], "--reason", "Wrong file")
+
+
+def make_day(days_back, switch=0):
+    """Return three calls for each hour of a day."""
+    dice, midnight_s = Random(2 * days_back + switch), MIDNIGHT_S - 86_400 * days_back
+    return [
+        Call(serial, midnight_s + 1_200 * at + dice.uniform(1, 999), dice.randint(20, 600), f"+442079{serial:06}")
+        for at in range(72)
+        for serial in [1_000 * days_back + 100 * switch + at]
+    ]
+
+
+def test_the_missing_file_of_one_of_two_switches_stops_the_closing(tmp_path):
+    with carrier(tmp_path) as alpha:
+        for switch, days_back in [(0, (3, 2, 1, 0)), (1, (3, 2, 1))]:
+            alpha.deliver([call for back in days_back for call in make_day(back, switch)], "file")
+        with pytest.raises(RefusedError, match=r"an estimated \d+ calls .* worth about"):
+            alpha.close_day()
+        assert "usually has 2 files for the same hours" in alpha.command("sources", "list")
+        alpha.deliver(make_day(0, 1), "file")
+        assert alpha.close_day() == amounts_of(make_day(0) + make_day(0, 1))
+
+
+def test_a_snapshot_of_the_disk_that_is_put_back_stops_the_closing(tmp_path):
+    with carrier(tmp_path) as alpha:
+        alpha.deliver([call for back in (3, 2, 1) for call in make_day(back)] + make_day(0)[:30], "live")
+        alpha.stop()
+        shutil.copytree(alpha.carrier.path, tmp_path / "snapshot", ignore=shutil.ignore_patterns("*.sock"))
+        alpha.restart()
+        alpha.deliver(make_day(0)[30:], "live")
+        alpha.stop()
+        shutil.rmtree(alpha.carrier.path)
+        (tmp_path / "snapshot").rename(alpha.carrier.path)
+        alpha.restart()
+        alpha.deliver(make_day(-1), "live")
+        with pytest.raises(RefusedError, match=r"an estimated \d+ calls .* worth about"):
+            alpha.close_day()
+        alpha.deliver(make_day(0), "file")
+        assert alpha.close_day() == amounts_of(make_day(0))
+
+
+def test_rows_that_were_skipped_stop_the_closing_until_the_earlier_import_is_undone(tmp_path):
+    with carrier(tmp_path) as alpha:
+        wrong = alpha.import_file(export(CALLS), choices={"timezone": "America/New_York"})["file_id"]
+        alpha.wait_until_idle()
+        alpha.deliver(CALLS, "file")
+        assert [(each["kind"], each["size"]["calls"]) for each in list_sources(alpha)["questions"]] == [
+            ("skipped_rows", 20)
+        ]
+        with pytest.raises(RefusedError, match="20 calls"):
+            alpha.close_day()
+        undo(alpha, wrong)
+        alpha.deliver(CALLS, "file")
+        assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_a_row_that_a_file_has_twice_is_pointed_out_without_stopping_the_closing(tmp_path):
+    with carrier(tmp_path) as alpha:
+        alpha.deliver([*CALLS, CALLS[3]], "file")
+        assert alpha.close_day() == amounts_of([*CALLS, CALLS[3]])
+        (group,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
+        assert (group["cdrs"], group["stops_closing"], group["partners"]) == (1, False, ["beta", "gamma"])
+        dismissal = {"action": "dismiss", "cause": group["cause"], "last_ms": group["last_ms"]}
+        assert alpha.request("POST", "/v1/rejected-calls", dismissal) == {"groups": []}

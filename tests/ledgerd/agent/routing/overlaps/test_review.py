@@ -1,13 +1,17 @@
 """After the review, each call is recorded once, or its further records are listed; clean traffic lists nothing."""
 
 import os
+from collections import Counter
 from random import Random
 
 import pytest
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.agent.routing.known_overlaps import Budget
+from ledgerd.agent.routing.overlaps.source_ends import SourceEnds
+from ledgerd.carrier_service.intake.rejected_calls import EQUAL_CALLS, RejectedCallsAction, apply_action
 from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS
+from ledgerd.runtime.clock import now_ms
 from tests.ledgerd.agent.routing.overlaps.test_source_judge import (
     CALL,
     NO_CALLER,
@@ -91,7 +95,11 @@ async def test_a_call_centre_that_two_servers_report_is_asked_about(tmp_path):
 @pytest.mark.parametrize(
     ("shift_ms", "is_export_first"), [(437_000, False), (-3 * HOUR_MS, True), (-9 * DAY_MS - 5_437_000, False)]
 )
-async def test_an_overlap_that_the_budget_skipped_is_found_after_a_restart(tmp_path, seed, shift_ms, is_export_first):
+async def test_an_overlap_that_the_budget_skipped_is_found_after_a_restart(
+    tmp_path, monkeypatch, seed, shift_ms, is_export_first
+):
+    # As if the overlap were not where a source ends.
+    monkeypatch.setattr(SourceEnds, "propose_shifts", lambda *_: [])
     calls = draw_answered(200, seed=seed)
     live, rows = calls[:120], changed(calls[100:], later(shift_ms))
     async with Carrier(tmp_path) as alpha:
@@ -133,7 +141,7 @@ async def test_separate_calls_list_nothing(tmp_path, seed, fixed):
     async with Carrier(tmp_path) as alpha:
         await alpha.send(*calls[::2])
         await alpha.send(*calls[1::2], *earlier, platform="opensips")
-        assert (await alpha.review(), alpha.doubts()) == ({}, [])
+        assert (await alpha.review(), alpha.doubts(), notices_of(alpha)) == ({}, [], {})
 
 
 async def test_calls_that_arrive_during_the_review_of_their_span_are_reviewed_again(tmp_path):
@@ -147,3 +155,30 @@ async def test_calls_that_arrive_during_the_review_of_their_span_are_reviewed_ag
         assert reviews.unreviewed(NOON_MS + DAY_MS)
         await alpha.review()
         assert not reviews.unreviewed(NOON_MS + DAY_MS)
+
+
+def notices_of(alpha):
+    copies = alpha.router.earlier.delivered.copies.read(stops_closing=False)
+    return Counter((copy.partner, copy.seconds) for copy in copies)
+
+
+async def test_one_twin_is_pointed_out_and_stops_the_closing_once_further_ones_follow(tmp_path):
+    calls = draw_answered(40)
+    twins = changed(calls[::10], other_leg)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls, twins[0])
+        assert (await alpha.review(), notices_of(alpha)) == ({}, sides_of(twins[:1]))
+        for twin in twins[1:]:
+            await alpha.send(twin)
+        listed = await alpha.review()
+        assert (alpha.sides() - listed, notices_of(alpha)) == (sides_of(calls), {})
+
+
+async def test_a_row_that_a_file_has_twice_is_pointed_out_until_it_is_dismissed(tmp_path):
+    calls = draw_answered(20)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*calls, calls[3], without=NO_ID)
+        assert (await alpha.review(), notices_of(alpha)) == ({}, sides_of([calls[3]]))
+        apply_action(alpha.router, [], RejectedCallsAction("dismiss", EQUAL_CALLS, now_ms()))
+        await alpha.send(calls[3]._replace(call_id="other@example.com", called="+4930901820", caller="+4930901821"))
+        assert (await alpha.review(), notices_of(alpha)) == ({}, {})

@@ -3,6 +3,8 @@
 In each test, the doubtful CDRs are left unrecorded, as if they were discarded.
 """
 
+from datetime import UTC, datetime, timedelta
+from itertools import permutations
 from math import ceil
 from random import Random
 
@@ -66,7 +68,6 @@ DIFFERENCES = {
     "clock with Call-IDs": ([later(-11 * MINUTE_MS)], []),
     "slightly wrong clock": ([later(40_000)], NO_ID),
     "date": ([later(-DAY_MS)], NO_ID + NO_CALLER),
-    "month": ([later(-30 * DAY_MS + HOUR_MS)], NO_ID + NO_ANSWER),
     "zone and duration": ([later(HOUR_MS), in_minutes], NO_ID),
     "zone and both numbers": ([later(HOUR_MS), translated, screened], NO_ID),
     "called number and duration": ([translated, in_minutes], NO_ID),
@@ -127,13 +128,40 @@ async def test_held_rows_are_recorded_after_a_decision(tmp_path):
         assert alpha.sides() == sides_of(calls + calls)
 
 
-@pytest.mark.parametrize("shift_ms", [HOUR_MS, -DAY_MS, -88 * DAY_MS])
+@pytest.mark.parametrize("shift_ms", [HOUR_MS, -DAY_MS])
 async def test_two_files_with_the_same_columns_and_other_clocks_are_asked_about(tmp_path, shift_ms):
     calls = draw_calls(30)
     async with Carrier(tmp_path) as alpha:
         await alpha.load(*calls, without=NO_ID)
         await alpha.load(*changed(calls, later(shift_ms)), without=NO_ID)
         assert (alpha.sides(), set(alpha.doubts())) == (sides_of(calls), {CLOCK})
+
+
+@pytest.mark.parametrize("is_export_first", [False, True])
+async def test_rows_with_the_day_and_the_month_swapped_are_held(tmp_path, is_export_first):
+    days = (datetime.fromtimestamp(NOON_MS / 1000, UTC) - timedelta(back) for back in range(300))
+    recent = [day for day in days if day.day <= 12]
+    day, swapped = next(
+        pair
+        for pair in permutations(recent, 2)
+        if (pair[0].day, pair[0].month, pair[0].year) == (pair[1].month, pair[1].day, pair[1].year)
+    )
+    live, rows = (changed(draw_calls(30), later(int(each.timestamp()) * 1000 - NOON_MS)) for each in (day, swapped))
+    async with Carrier(tmp_path) as alpha:
+        steps = [lambda: alpha.send(*live), lambda: alpha.load(*rows, without=NO_ID + NO_ANSWER)]
+        for step in steps[::-1] if is_export_first else steps:
+            await step()
+        assert (alpha.sides(), set(alpha.doubts())) == (sides_of(live), {CLOCK})
+
+
+@pytest.mark.parametrize("shift_ms", [-5 * DAY_MS + HOUR_MS, -100 * DAY_MS])
+async def test_rows_that_repeat_the_calls_of_any_other_date_are_listed(tmp_path, shift_ms):
+    calls = draw_calls(30)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*calls, without=NO_ID)
+        await alpha.load(*changed(calls, later(shift_ms)), without=NO_ID)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls + calls), [])
+        assert alpha.recorded_copies() == sides_of(call for call in calls if call.talk_ms)
 
 
 async def test_a_file_with_only_setup_times_is_found_in_one_with_only_answer_times_in_another_zone(tmp_path):
