@@ -127,7 +127,7 @@ class AgentHttpApi:
             # These paths need no token, and must not take memory that is needed for CDRs.
             raise TooLarge("this endpoint does not accept a body", where="body", expected="0 bytes")
 
-    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None]) -> None:
+    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None], client: str = "") -> None:
         """Answer a request whose head passed ``check_head``."""
         try:
             adapter = self._adapters.get(head.path)
@@ -140,7 +140,7 @@ class AgentHttpApi:
                 answer(self._reply_to_result(result))
                 self.answer_s.observe(time.perf_counter() - began_s)
 
-            self._agent.intake.post(adapter, body, tell)
+            self._agent.intake.post(adapter, body, tell, client)
         except Exception as error:  # noqa: BLE001 - the last line of defence; logged under an id
             answer(internal_error_reply(error))
 

@@ -69,8 +69,8 @@ class Application(Protocol):
     def check_head(self, head: Head) -> None:
         """Raise LedgerError if a request is refused because of its headers; the server then drops its body."""
 
-    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None]) -> None:
-        """Process a request, and call ``answer`` once, now or later. Raises nothing."""
+    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None], client: str, /) -> None:
+        """Process a request, and call ``answer`` once, now or later. client: its IP address. Raises nothing."""
 
     def reply_to(self, error: LedgerError) -> Reply:
         """Return the response for an error."""
@@ -170,6 +170,7 @@ class _Connection(asyncio.Protocol):
     __slots__ = (
         "_at_work",
         "_chunk",
+        "_client",
         "_coming",
         "_ending_since_s",
         "_head_bytes",
@@ -189,6 +190,7 @@ class _Connection(asyncio.Protocol):
     def __init__(self, server: HttpServer) -> None:
         self._server = server
         self._transport: asyncio.Transport | None = None
+        self._client = ""
         self._parser = httptools.HttpRequestParser(self)
         self._coming: _Request | None = None
         self._waiting: deque[_Request] = deque()
@@ -206,6 +208,7 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Add the connection to the server, or close it if there are too many."""
         self._transport = cast("asyncio.Transport", transport)
+        self._client = (transport.get_extra_info("peername") or ("",))[0]
         if not self._server.add_connection(self):
             self._transport.abort()
 
@@ -435,7 +438,7 @@ class _Connection(asyncio.Protocol):
         else:
             # Release the buffer, so that a long body is not in memory twice while the application works.
             body, request.body = bytes(request.body), b""
-            self._server.application.handle(request.head, body, partial(self._send_reply, request))
+            self._server.application.handle(request.head, body, partial(self._send_reply, request), self._client)
 
     def _wait_for_data(self) -> None:
         """Wait for more data, or close the connection if the client has ended its side of it."""

@@ -94,11 +94,11 @@ class AgentHttpApiWithQueries(AgentHttpApi):
         else:
             super().check_head(head)
 
-    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None]) -> None:
+    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None], client: str = "") -> None:
         """Answer a request; searches run in a thread, so that proxies do not wait for them."""
         route = self._routes.get(head.path)
         if route is None:
-            super().handle(head, body, answer)
+            super().handle(head, body, answer, client)
             return
 
         def send_result(task: asyncio.Task[bytes]) -> None:

@@ -135,7 +135,7 @@ class ConfiguredSources:
     def _open_source(
         self, source: SourceSettings, agent: SpoolService, default_group: str, share_topic: ShareTopic | None
     ) -> Watch:
-        keep, positions = agent.intake.keep, agent.directory / "watch"
+        keep, positions = partial(agent.intake.keep, sender=f"the watch {source.name}"), agent.directory / "watch"
         if isinstance(source, DatabaseSettings):
             chosen = {name: adapter for name, adapter in self._by_name.items() if name == source.source}
             return DatabaseWatch(source, {**self._built_in, **chosen}, keep, directory=positions)

@@ -22,7 +22,7 @@ class Bare:
     def check_head(self, head: Head) -> None:
         """Let everything in."""
 
-    def handle(self, _head: Head, _body: bytes, answer: Callable[[Reply], None]) -> None:
+    def handle(self, _head: Head, _body: bytes, answer: Callable[[Reply], None], _client: str = "") -> None:
         """Answer at once."""
         answer(Reply(202, success_body(0)))
 

@@ -19,6 +19,7 @@ import msgspec
 from ledger.errors import EncodingError, LedgerError, StoreError, StoreFull
 from ledgerd.agent.intake.document_reader import GZIP_MAGIC, gunzip_body, read_documents
 from ledgerd.agent.intake.figure_monitor import FigureMonitor
+from ledgerd.agent.intake.senders import Senders
 from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.spool.spool import DISK_FULL_HINT
 from ledgerd.agent.spool.writer import SpoolWriter
@@ -176,6 +177,7 @@ class Intake:
         counters: counts of received documents since the start.
         figures: shows the sources whose times and durations disagree.
         row_filter: leaves out duplicates that only their rows reveal. These have no fault, like any other duplicate.
+        senders: if set, it is told where each stored document is from.
     """
 
     def __init__(
@@ -192,6 +194,7 @@ class Intake:
         self.counters = IntakeCounters()
         self.figures = FigureMonitor()
         self.row_filter: RowFilter | None = None
+        self.senders: Senders | None = None
         self._writer = writer
         self._add_dead_letters = add_dead_letters
         self._has_room = has_room
@@ -201,7 +204,9 @@ class Intake:
         self._tasks: set[asyncio.Task[None]] = set()
         self._unpacking = asyncio.Lock()
 
-    def post(self, adapter: Adapter, body: bytes, answer: Callable[[IntakeResult | Exception], None]) -> None:
+    def post(
+        self, adapter: Adapter, body: bytes, answer: Callable[[IntakeResult | Exception], None], sender: str = ""
+    ) -> None:
         """Store the CDRs of a post, and call ``answer`` once with the result or the error.
 
         Valid documents are then in the spool, and the others in the dead letters, all on disk. Errors are EncodingError
@@ -211,25 +216,27 @@ class Intake:
         is_unmarked = not self.sensitive.may_occur_in(body)
         if is_unmarked and adapter.is_ordinary(body):
             self.figures.add_ordinary(adapter, body)
-            self._write_post(int(adapter.kind), [body], (), _ONE_STORED, answer)
+            self._write_post(int(adapter.kind), [body], (), _ONE_STORED, answer, sender)
             return
         if is_unmarked and len(body) <= PLAIN_BYTES_MAX and (documents := adapter.split_ordinary(body)):
             self.figures.add_ordinary(adapter, *documents)
-            self._write_post(int(adapter.kind), documents, (), IntakeResult(is_array=True, kept=len(documents)), answer)
+            self._write_post(
+                int(adapter.kind), documents, (), IntakeResult(is_array=True, kept=len(documents)), answer, sender
+            )
             return
         post = self._split_usual_post(adapter, body) if is_unmarked else None
         found = []
         if post is not None and len(post.documents) <= TURN_RECORDS and self._filter_for(adapter) is None:
             found = [validate_document(adapter, FoundDocument(document)) for document in post.documents]
         if post is None or not found or any(one.fault for one in found):
-            task = asyncio.create_task(self._store_post(adapter, body, post, answer))
+            task = asyncio.create_task(self._store_post(adapter, body, post, answer, sender))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
             return
         result = IntakeResult(post.is_array, len(found), warnings=missing_party_warnings(found))
         self.figures.add(adapter, found)
         self._write_post(
-            int(adapter.kind), [one.document for one in found], _encode_parsed_documents(found), result, answer
+            int(adapter.kind), [one.document for one in found], _encode_parsed_documents(found), result, answer, sender
         )
 
     def _filter_for(self, adapter: Adapter) -> RowFilter | None:
@@ -242,6 +249,7 @@ class Intake:
         readings: Sequence[bytes],
         result: IntakeResult,
         answer: Callable[[IntakeResult | Exception], None],
+        sender: str,
     ) -> None:
         """Write valid documents with the next disk sync, and then call ``answer`` with ``result``."""
 
@@ -254,6 +262,8 @@ class Intake:
             answer(result)
             self._on_stored(kind, documents)
 
+        if self.senders is not None:
+            self.senders.add(kind, documents, sender)
         try:
             self._writer.put([(kind, document) for document in documents], finish, readings)
         except StoreError as error:
@@ -276,23 +286,28 @@ class Intake:
         return _Post(documents, is_array)
 
     async def _store_post(
-        self, adapter: Adapter, body: bytes, post: _Post | None, answer: Callable[[IntakeResult | Exception], None]
+        self,
+        adapter: Adapter,
+        body: bytes,
+        post: _Post | None,
+        answer: Callable[[IntakeResult | Exception], None],
+        sender: str,
     ) -> None:
         """Store the documents of a long or unusual post."""
         result: IntakeResult | Exception
         try:
             found = await _validate_all(adapter, list(map(FoundDocument, post.documents))) if post is not None else []
             if post is not None and found and all(one.fault is None for one in found):
-                await self.keep(adapter, found, are_good=True)
+                await self.keep(adapter, found, are_good=True, sender=sender)
                 result = IntakeResult(post.is_array, len(found), warnings=missing_party_warnings(found))
             elif body.startswith(GZIP_MAGIC):
                 # Bodies are decompressed one at a time, because a thousand small ones may be large together.
                 async with self._unpacking:
                     text = await asyncio.to_thread(gunzip_body, body)
-                    result = await self._store_text(adapter, text, is_array=_is_array(adapter, text))
+                    result = await self._store_text(adapter, text, sender, is_array=_is_array(adapter, text))
             else:
                 is_array = post.is_array if post is not None else _is_array(adapter, body)
-                result = await self._store_text(adapter, body, is_array=is_array)
+                result = await self._store_text(adapter, body, sender, is_array=is_array)
         except EncodingError as error:
             result = error
             if len(body) <= DEAD_BODY_BYTES_MAX:
@@ -304,7 +319,7 @@ class Intake:
             result = error
         answer(result)
 
-    async def _store_text(self, adapter: Adapter, body: bytes, *, is_array: bool) -> IntakeResult:
+    async def _store_text(self, adapter: Adapter, body: bytes, sender: str, *, is_array: bool) -> IntakeResult:
         """Store the documents of a post of any length and format, in parts.
 
         Raises EncodingError if the post is empty or invalid. An empty list is valid.
@@ -319,7 +334,7 @@ class Intake:
             check_skipped_rows(calls=result.kept + result.refused + len(waiting), skipped=result.left_out)
             while len(waiting) > BATCH_RECORDS:
                 some, waiting = await _validate_all(adapter, waiting[:BATCH_RECORDS]), waiting[BATCH_RECORDS:]
-                result.add_results(some, await self.keep(adapter, some))
+                result.add_results(some, await self.keep(adapter, some, sender=sender))
                 if has_too_many_invalid(valid=result.kept, invalid=result.refused):
                     result.is_stopped = result.is_array = True
                     return result
@@ -329,12 +344,18 @@ class Intake:
             result.is_array = True
             return result
         waiting = await _validate_all(adapter, waiting)
-        result.add_results(waiting, await self.keep(adapter, waiting))
+        result.add_results(waiting, await self.keep(adapter, waiting, sender=sender))
         result.is_array |= result.kept + result.refused > 1
         return result
 
     async def keep(
-        self, adapter: Adapter, found: Sequence[FoundDocument], *, are_good: bool = False, are_filtered: bool = False
+        self,
+        adapter: Adapter,
+        found: Sequence[FoundDocument],
+        *,
+        are_good: bool = False,
+        are_filtered: bool = False,
+        sender: str = "",
     ) -> list[LedgerError | None]:
         """Store documents from a post, file or topic durably; return the fault of each, None for a valid one.
 
@@ -349,6 +370,8 @@ class Intake:
         validated = [remove_sensitive_parties(self.sensitive, adapter, one) for one in validated]
         good = [one for one in compress(validated, are_kept) if one.fault is None]
         bad = [(one.document, describe_fault(one.fault, one.line)) for one in validated if one.fault is not None]
+        if self.senders is not None:
+            self.senders.add(kind, (one.document for one in good), sender)
         try:
             # The space for valid and invalid documents is checked before any are written, so that no post is stored in
             # part.

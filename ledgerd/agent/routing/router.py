@@ -136,6 +136,7 @@ class Router(SpoolService):
         except StoreError:
             self._close()
             raise
+        self.intake.senders = self.sources.senders
         self.examined_by_workers = 0
         self._workers = LocalWorkers(self._spool, self.plans, self.numbers.evidence)
         self._position = self._spool.cursor

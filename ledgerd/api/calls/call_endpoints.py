@@ -156,7 +156,7 @@ class CallEndpoints:
         self._token_check.check(head.headers.get(b"authorization", b""))
         self.proxies.add_request(head.headers.get(b"user-agent", b""))
 
-    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None]) -> None:
+    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None], _client: str = "") -> None:
         """Process a request, and call ``answer`` once with the response, now or later. Raises nothing."""
         if head.headers and is_debugging():
             # Requests from the API have no headers here, and are logged there.

@@ -27,7 +27,7 @@ from ledgerd.carrier.reconciliation import ItemKind, Size
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, FOREVER, Gap, Hours, find_gaps
 from ledgerd.carrier_service.intake.import_progress import format_file_id
-from ledgerd.carrier_service.intake.parallel_files import SPAN_HOURS_MIN, find_further_lanes
+from ledgerd.carrier_service.intake.switches import SPAN_HOURS_MIN, split_by_files, split_by_sender
 from ledgerd.carrier_service.intake.unread_files import (
     ROW_BYTES,
     Problem,
@@ -56,6 +56,9 @@ _FILE_TEXTS: Final[dict[Problem, str]] = {
     "name and a place that the watch reads.",
     "stuck": "The watch {watch} should have read {files} by now. Check the permissions, and the service log.",
 }
+
+
+FindGaps = Callable[[Mapping[str, Hours]], list[Gap]]
 
 
 class Question(NamedTuple):
@@ -240,24 +243,22 @@ class SourceQuestions:
             return is_settled_day and all(own.keys().isdisjoint(empty) for own in hours.values())
 
         questions = (self._about_gap(gap, span, is_recorded_elsewhere) for gap in gaps)
-        return [question for question in (*questions, *self._about_lanes(span, find)) if question.missing]
+        return [question for question in (*questions, *self._about_switches(span, find)) if question.missing]
 
-    def _about_lanes(self, span: range, find: Callable[[Mapping[str, Hours]], list[Gap]]) -> Iterator[Question]:
-        """Yield the questions about hours for which a source has calls, but fewer files than usual."""
-        reach = range(span.start - COMPARED_DAYS * DAY_HOURS, self._now_ms // HOUR_MS + 1)
-        for source, files in self._sources.counts.read_file_hours(reach, SPAN_HOURS_MIN).items():
-            own, others = self._hours.get(source, {}), {n: hours for n, hours in self._hours.items() if n != source}
-            for count, lane in enumerate(find_further_lanes(files), start=2):
-                name = f"{source}/{count}"
-                for gap in (gap for gap in find({**others, name: lane}) if gap.source == name):
+    def _about_switches(self, span: range, find: FindGaps) -> Iterator[Question]:
+        """Yield the questions about hours for which a source has calls, but none from one of its switches."""
+        reach, counts = range(span.start - COMPARED_DAYS * DAY_HOURS, self._now_ms // HOUR_MS + 1), self._sources.counts
+        senders, files = counts.read_sender_hours(reach), counts.read_file_hours(reach, SPAN_HOURS_MIN)
+        for source in sorted(self._hours.keys() & {*senders, *files}):
+            own, others = self._hours[source], {name: hours for name, hours in self._hours.items() if name != source}
+            if source in senders:
+                switches = split_by_sender(source, own, senders[source])
+            else:
+                switches = split_by_files(source, files[source])
+            for gap in find(others | switches) if switches else ():
+                if gap.source in switches and gap.source != source:
                     # The hours without any call are a question of their own.
-                    question = self._about_gap(gap, span, own.keys().isdisjoint)
-                    start, end = _minute(gap.hours.start * HOUR_MS), _minute(gap.hours.stop * HOUR_MS)
-                    text = (
-                        f"{source} usually has {count} files for the same hours, as from {count} switches, but has "
-                        f"fewer between {start} and {end} UTC. Import the missing file."
-                    )
-                    yield question._replace(source=source, text=text)
+                    yield self._about_gap(gap, span, own.keys().isdisjoint)._replace(source=source)
 
     def _about_gap(self, gap: Gap, span: range, is_recorded: Callable[[range], bool]) -> Question:
         totals = _sum_of(self._hours[gap.source].values()) if gap.source in self._hours else self._totals

@@ -28,7 +28,7 @@ class Echo:
         if head.path == b"/forbidden":
             raise ApiError("not this one", where="path")
 
-    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None]) -> None:
+    def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None], _client: str = "") -> None:
         if self.is_slow:
             self.later.append((body, answer))
         else:
@@ -58,6 +58,9 @@ class Pipe:
 
     def get_write_buffer_size(self) -> int:
         return self.unsent
+
+    def get_extra_info(self, name: str) -> Any:
+        return {"peername": ("192.0.2.1", 49152)}[name]
 
     def can_write_eof(self) -> bool:
         return True

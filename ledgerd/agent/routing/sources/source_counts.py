@@ -31,10 +31,17 @@ _SCHEMA: Final = (
         PRIMARY KEY (source, hour, file)
     ) WITHOUT ROWID""",
 )
+_SENDERS_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS sender_hour (
+    source TEXT, hour INTEGER, file INTEGER, sender TEXT, rows INTEGER, calls INTEGER, seconds INTEGER,
+    PRIMARY KEY (source, hour, file, sender)
+) WITHOUT ROWID"""
+"""The part of ``source_hour`` whose sender is known."""
 _ADD_ROWS: Final = """INSERT INTO source_rows VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
     SET rows = rows + excluded.rows, read_ms = max(read_ms, excluded.read_ms)"""
-_ADD_HOUR: Final = """INSERT INTO source_hour VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
+_ADD_COUNT: Final = """ON CONFLICT DO UPDATE
     SET rows = rows + excluded.rows, calls = calls + excluded.calls, seconds = seconds + excluded.seconds"""
+_ADD_HOUR: Final = f"INSERT INTO source_hour VALUES (?, ?, ?, ?, ?, ?) {_ADD_COUNT}"  # noqa: S608 - constants
+_ADD_SENDER: Final = f"INSERT INTO sender_hour VALUES (?, ?, ?, ?, ?, ?, ?) {_ADD_COUNT}"  # noqa: S608 - constants
 
 
 class HourCount(NamedTuple):
@@ -75,7 +82,8 @@ class SourceCounts:
         self._vault = vault
         self._cached: tuple[int, dict[str, dict[int, HourCount]]] = 0, {}
         """The last result of ``read_hours`` with its hour, because a closing asks once for each partner."""
-        with vault.read_connection() as db:
+        with vault.transaction() as db:
+            db.execute(_SENDERS_SCHEMA)
             since = db.execute("SELECT value FROM routing WHERE name = 'hours since'").fetchone()
         self.hours_since_ms: int = since[0] if since else now_ms * bool(read_received_by_day(vault))
         if since is None:
@@ -92,8 +100,8 @@ class SourceCounts:
         rows = [(count.source.export, source_name(count.source), count.fate, count.rows, read_ms) for count in counts]
         db.executemany(_ADD_ROWS, rows)
 
-    def add_hours(self, db: sqlite3.Connection, source: RowSource, calls: Sequence[RoutedCall]) -> None:
-        """Count the calls of a source that a step has read for the first time."""
+    def add_hours(self, db: sqlite3.Connection, source: RowSource, sender: str, calls: Sequence[RoutedCall]) -> None:
+        """Count the calls of a source that a step has read for the first time. sender: empty if unknown."""
         seconds_by_hour = defaultdict[int, list[int]](list)
         for call in calls:
             is_billable = (call.routes or call.is_open) and not (call.is_repeat or call.is_held_twice)
@@ -104,6 +112,8 @@ class SourceCounts:
             for hour, seconds in seconds_by_hour.items()
         ]
         db.executemany(_ADD_HOUR, rows)
+        if sender:
+            db.executemany(_ADD_SENDER, [(*row[:3], sender, *row[3:]) for row in rows])
         self._cached = 0, {}
 
     def read_rows(self, file: int | None = None) -> list[FileRows]:
@@ -125,6 +135,20 @@ class SourceCounts:
                     hours.setdefault(source, {})[hour] = HourCount(*count)
                 self._cached = now_hour, hours
             return self._cached[1]
+
+    def read_sender_hours(self, hours: range) -> dict[str, dict[str, dict[int, HourCount]]]:
+        """Return by source and sender those of some hours that have any call; only for sources with several senders."""
+        query = """SELECT json_group_array(json_array(source, sender, hour, rows, calls, seconds)) FROM (
+            SELECT source, sender, hour, sum(rows) AS rows, sum(calls) AS calls, sum(seconds) AS seconds
+            FROM sender_hour WHERE hour >= ? AND hour < ?
+                AND source IN (SELECT source FROM sender_hour GROUP BY source HAVING min(sender) < max(sender))
+            GROUP BY source, sender, hour)"""
+        with self._vault.read_connection() as db:
+            (encoded,) = db.execute(query, (hours.start, hours.stop)).fetchone()
+        by_source = defaultdict[str, dict[str, dict[int, HourCount]]](dict)
+        for source, sender, hour, *count in msgspec.json.decode(encoded):
+            by_source[source].setdefault(sender, {})[hour] = HourCount(*count)
+        return by_source
 
     def read_file_hours(self, hours: range, span_hours_min: int) -> dict[str, list[dict[int, HourCount]]]:
         """Return by source the hours of each file that reaches into some hours, and spans at least so many."""
@@ -155,10 +179,12 @@ class SourceCounts:
         self._cached = 0, {}
         db.execute("DELETE FROM source_rows WHERE file = ?", (file,))
         db.execute("DELETE FROM source_hour WHERE file = ?", (file,))
+        db.execute("DELETE FROM sender_hour WHERE file = ?", (file,))
 
     @staticmethod
     def prune(db: sqlite3.Connection, before_ms: int) -> None:
         """Forget old hours and files."""
         db.execute("DELETE FROM source_hour WHERE hour < ?", (before_ms // HOUR_MS,))
+        db.execute("DELETE FROM sender_hour WHERE hour < ?", (before_ms // HOUR_MS,))
         old_files = "SELECT file FROM source_rows WHERE file GROUP BY file HAVING max(read_ms) < ?"
         db.execute(f"DELETE FROM source_rows WHERE file IN ({old_files})", (before_ms,))  # noqa: S608 - a constant

@@ -14,6 +14,7 @@ from functools import lru_cache
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.intake.senders import Senders
 from ledgerd.agent.routing.delivered_calls import KEEP_MS, DeliveredCalls
 from ledgerd.agent.routing.held_calls import UNASSIGNED, WAITING, RoutedCall
 from ledgerd.agent.routing.manifests import ManifestLog, RowCount, RowFate, RowSource
@@ -62,12 +63,13 @@ class SourceLog:
         files: the imports, and the decisions about sources.
         unmarked: the imported rows that do not name their file.
         dropped: the calls that have to be sent again after an undo.
+        senders: those of the rows in the spool.
     """
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls, manifests: ManifestLog, now_ms: int) -> None:
         self._vault, self.counts, self.files = vault, SourceCounts(vault, manifests, now_ms), FileLog(vault)
         self.unmarked, self.dropped = UnmarkedRows(vault, delivered), DroppedCopies(vault, delivered.keys)
-        self._pruned_day = 0
+        self.senders, self._pruned_day = Senders(), 0
         with vault.transaction() as db:
             db.execute(_SCHEMA)
 
@@ -106,7 +108,11 @@ class SourceLog:
         for source, calls in self._by_source(db, result, has_unmarked=has_unmarked).items():
             by_file[source.export] += calls
             new = [call for call in calls if not call.number]
-            self.counts.add_hours(db, source, new)
+            by_sender = defaultdict[str, list[RoutedCall]](list)
+            for call in new:
+                by_sender[self.senders.take(call.documents[0][1])].append(call)
+            for sender, own in by_sender.items():
+                self.counts.add_hours(db, source, sender, own)
             if len(new) < len(calls):
                 self.counts.add_rows(db, _later_fates(source, calls, result.table.carrier), 0)
             if source.export >> FILE_BITS:

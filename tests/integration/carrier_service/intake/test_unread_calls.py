@@ -2,6 +2,7 @@
 
 import errno
 import gzip
+import json
 import re
 import shutil
 from random import Random
@@ -72,8 +73,27 @@ def test_the_missing_file_of_one_of_two_switches_stops_the_closing(tmp_path):
             alpha.deliver([call for back in days_back for call in make_day(back, switch)], "file")
         with pytest.raises(RefusedError, match=r"an estimated \d+ calls .* worth about"):
             alpha.close_day()
-        assert "usually has 2 files for the same hours" in alpha.command("sources", "list")
+        assert "have arrived from switch 2 of export-" in alpha.command("sources", "list")
         alpha.deliver(make_day(0, 1), "file")
+        assert alpha.close_day() == amounts_of(make_day(0) + make_day(0, 1))
+
+
+@pytest.mark.parametrize("is_failover", [False, True])
+def test_the_dead_feed_of_one_of_two_proxies_stops_the_closing_unless_the_other_took_over(tmp_path, is_failover):
+    (inbox := tmp_path / "cdr").mkdir()
+    with carrier(
+        tmp_path, f'[watch.second]\ndirectory = "{inbox}"\npattern = "*.json"\nsource = "kamailio"\n'
+    ) as alpha:
+        calls, lost = make_day(3, 1) + make_day(2, 1) + make_day(1, 1) + make_day(0, 1)[:30], make_day(0, 1)[30:]
+        (inbox / "cdrs.json").write_text("".join(json.dumps(call.cdr()) + "\n" for call in calls))
+        alpha.deliver([call for back in (3, 2, 1, 0) for call in make_day(back)] + lost * is_failover, "live")
+        until(lambda: not (inbox / "cdrs.json").exists())
+        alpha.wait_until_idle()
+        if not is_failover:
+            with pytest.raises(RefusedError, match=r"an estimated \d+ calls .* worth about"):
+                alpha.close_day()
+            assert "have arrived from kamailio at the watch second," in alpha.command("sources", "list")
+            alpha.deliver(lost, "file")
         assert alpha.close_day() == amounts_of(make_day(0) + make_day(0, 1))
 
 

@@ -1,14 +1,15 @@
-"""Tells apart the switches of a source by their files, which have different calls of the same hours. No I/O.
+"""Tells apart the switches of one source, so that each has its own pattern of hours. No I/O.
 
-A source's files are dealt into *lanes*, in each of which they follow each other. A second lane that is usually filled,
-and is empty for some hours, lacks a file.
+CDRs are told apart by the address or the watch that they came from. Imported files have no sender, so they are dealt
+into *lanes*, in each of which they follow each other. Files with other calls of the same hours fill further lanes.
 
 Source: docs/connect/import.md, "Hours without calls".
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from operator import sub
 from typing import Final, NamedTuple
 
 from ledgerd.agent.routing.sources.source_counts import HourCount
@@ -27,8 +28,19 @@ class _File(NamedTuple):
     hours: Hours
 
 
-def find_further_lanes(files: Iterable[Hours]) -> list[Hours]:
-    """Return the hours of each lane but the first, given those of each file. The larger files get the first lanes."""
+def split_by_sender(source: str, hours: Hours, senders: Mapping[str, Hours]) -> dict[str, Hours]:
+    """Return the hours of each sender by a name for it, and under the source's own name those of the other calls."""
+    first = min(min(own) for own in senders.values())
+    rest = {hour: count for hour, count in hours.items() if hour >= first}
+    for own in senders.values():
+        for hour in rest.keys() & own.keys():
+            rest[hour] = HourCount(*map(sub, rest[hour], own[hour]))
+    unknown = {hour: count for hour, count in rest.items() if count.rows}
+    return {f"{source} at {sender}": own for sender, own in senders.items()} | {source: unknown}
+
+
+def split_by_files(source: str, files: Iterable[Hours]) -> dict[str, Hours]:
+    """Return the hours of each lane but the first by a name for it. The larger files get the first lanes."""
     spanning = [file for hours in files if (file := _without_outliers(hours)) is not None]
     lanes, filled = list[dict[int, HourCount]](), list[set[int]]()
     for file in sorted(spanning, key=lambda file: (-sum(count.calls for count in file.hours.values()), file[:2])):
@@ -42,7 +54,7 @@ def find_further_lanes(files: Iterable[Hours]) -> list[Hours]:
         filled[free].update(inner)
         for hour, count in file.hours.items():
             lanes[free][hour] = HourCount(*map(sum, zip(count, lanes[free].get(hour, (0, 0, 0)), strict=True)))
-    return [*lanes[1:]]
+    return {f"switch {number} of {source}": lane for number, lane in enumerate(lanes[1:], start=2)}
 
 
 def _without_outliers(hours: Hours) -> _File | None:

@@ -1,7 +1,7 @@
 """Only files with different calls of the same hours make a further lane."""
 
 from ledgerd.agent.routing.sources.source_counts import HourCount
-from ledgerd.carrier_service.intake.parallel_files import find_further_lanes
+from ledgerd.carrier_service.intake.switches import split_by_files
 
 
 def file_of(first, end, calls=10):
@@ -12,10 +12,10 @@ def test_successive_files_with_shared_hours_late_calls_and_repeats_are_one_lane(
     days = [file_of(24 * day + 2, 24 * day + 27) for day in range(7)]
     days[5] |= file_of(30, 40, calls=1)
     every_five_minutes = [file_of(200, 202)] * 12
-    assert find_further_lanes([*days, file_of(0, 170, calls=0), *every_five_minutes]) == []
+    assert split_by_files("a", [*days, file_of(0, 170, calls=0), *every_five_minutes]) == {}
 
 
 def test_the_smaller_of_two_switches_is_the_second_lane_whatever_the_length_of_their_files():
     small = [file_of(24 * day, 24 * day + 24, calls=3) for day in (1, 2, 4, 5)]
-    (lane,) = find_further_lanes([*small, file_of(0, 168)])
+    (lane,) = split_by_files("a", [*small, file_of(0, 168)]).values()
     assert lane == small[0] | small[1] | small[2] | small[3]
