@@ -10,7 +10,9 @@ from __future__ import annotations
 
 import sqlite3
 import sys
-from collections.abc import Collection, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
 from typing import Final, NamedTuple
 
 import msgspec
@@ -21,6 +23,7 @@ else:
     from backports import zstd
 
 from ledger.errors import StoreDamaged
+from ledger.util.time_units import DAY_MS
 from ledgerd.billing.legs.leg import Leg
 from ledgerd.vault.schema import PENDING_LEGS_SCHEMA
 from ledgerd.vault.vault import Vault
@@ -34,14 +37,18 @@ class LeftOut(NamedTuple):
     is_stream: bool
 
 
-class Batch(msgspec.Struct, array_like=True, gc=False):
+class Batch(msgspec.Struct, gc=False):
     """What the records of one transaction add to the accounts."""
 
     legs: list[Leg]
     left_out: list[LeftOut]
 
 
-_decode: Final = msgspec.msgpack.Decoder(Batch).decode
+Outcome = Leg | LeftOut | None
+"""What one record adds to the accounts; None if it is from before the first of them. A leg has no place yet."""
+_FORMAT: Final = b"outcome of each record"
+"""Batches that were sealed in another format cannot be opened, and are rebuilt."""
+_decode: Final = msgspec.msgpack.Decoder(list[Outcome]).decode
 
 
 class PendingBatches:
@@ -52,10 +59,13 @@ class PendingBatches:
         with vault.transaction() as db:
             db.execute(PENDING_LEGS_SCHEMA)
 
-    def seal(self, tx_id: bytes, terms_version: bytes, batch: Batch) -> bytes:
-        """Return a batch as it is stored. terms_version: names the terms and rates by which it was priced."""
-        compressed = zstd.compress(msgspec.msgpack.encode(batch), 1)
-        return self._vault.encrypt_with_member_secret(compressed, tx_id + terms_version)
+    def seal(self, tx_id: bytes, terms_version: bytes, outcomes: Sequence[Outcome | msgspec.Raw]) -> bytes:
+        """Return a transaction's batch as it is stored.
+
+        terms_version: names the terms and rates by which it was priced. outcomes: of its records; some may be encoded.
+        """
+        compressed = zstd.compress(msgspec.msgpack.encode(outcomes), 1)
+        return self._vault.encrypt_with_member_secret(compressed, _FORMAT + tx_id + terms_version)
 
     @staticmethod
     def save(db: sqlite3.Connection, sealed: Mapping[bytes, bytes]) -> None:
@@ -69,7 +79,8 @@ class PendingBatches:
         if row is None:
             return None
         try:
-            return _decode(zstd.decompress(self._vault.decrypt_with_member_secret(row[0], tx_id + terms_version)))
+            compressed = self._vault.decrypt_with_member_secret(row[0], _FORMAT + tx_id + terms_version)
+            return _batch_of(tx_id.hex(), _decode(zstd.decompress(compressed)))
         except (StoreDamaged, zstd.ZstdError, msgspec.DecodeError):
             return None
 
@@ -82,3 +93,15 @@ class PendingBatches:
             with self._vault.transaction() as db:
                 db.executemany("DELETE FROM pending_legs WHERE number = ?", [(number,) for number in done])
                 db.execute(orphans, (max(done),))
+
+
+def _batch_of(tx_id: str, outcomes: Sequence[Outcome]) -> Batch:
+    """Give a transaction's legs their places, and return them in the order of a rebuild: by partner and day."""
+    by_account, left_out = defaultdict[tuple[str, int], list[Leg]](list), []
+    for index, outcome in enumerate(outcomes):
+        if isinstance(outcome, Leg):
+            outcome.place = f"{tx_id}/{index}"
+            by_account[outcome.partner, outcome.start_ms // DAY_MS].append(outcome)
+        elif outcome is not None:
+            left_out.append(outcome)
+    return Batch(list(chain.from_iterable(by_account.values())), left_out)

@@ -25,7 +25,7 @@ from ledgerd.billing.journal.own_journal import Move
 from ledgerd.billing.legs.batches import Batch, PendingBatches
 from ledgerd.billing.legs.leg import Leg
 from ledgerd.billing.legs.making import LegMaker
-from ledgerd.billing.legs.new_records import NewRecordReader, batch_of
+from ledgerd.billing.legs.new_records import NewRecordReader
 from ledgerd.billing.legs.worker_legs import TermsCopy
 from ledgerd.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.billing.terms.partner_terms import PartnerTerms
@@ -88,9 +88,11 @@ class NewLegs:
         described = pricing.reader.describe(linking, unpriced)
         if described is not None and not pricing.maker.price(described.calls):
             keys = [record.entry.record_key for record in unpriced]
-            outcomes = dict(zip(keys, described.outcomes, strict=True)) | prepared
+            outcomes = {**dict(zip(keys, described.outcomes, strict=True)), **prepared}
             for each in transactions:
-                sealed[each.tx_id] = self._batches.seal(each.tx_id, pricing.version, batch_of(each, outcomes))
+                sealed[each.tx_id] = self._batches.seal(
+                    each.tx_id, pricing.version, [outcomes[key] for key in each.keys]
+                )
             self.priced_by_workers += len(prepared)
         return partial(self._batches.save, sealed=sealed)
 

@@ -8,9 +8,8 @@ Source: docs/adr/0061.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
-from itertools import chain
 from typing import Final, NamedTuple
 from zlib import crc32
 
@@ -28,8 +27,7 @@ from ledger.partner_references import (
 )
 from ledger.util.time_units import DAY_MS, MINUTE_MS, QUARTER_HOUR_MS
 from ledgerd.agent.building.build_results import BuiltRecord
-from ledgerd.agent.delivery.outbox import SignedTransaction
-from ledgerd.billing.legs.batches import Batch, LeftOut
+from ledgerd.billing.legs.batches import LeftOut, Outcome
 from ledgerd.billing.legs.called_numbers import HashedCalledNumber
 from ledgerd.billing.legs.leg import Leg
 from ledgerd.billing.legs.leg_facts import LegFacts, is_delivered
@@ -79,8 +77,8 @@ class _Called(msgspec.Struct, gc=False):
 class DescribedRecords(NamedTuple):
     """What some records add to the accounts. The legs have no places and no prices yet."""
 
-    outcomes: list[Leg | LeftOut | None]
-    """For each record; None if it is from before the first account."""
+    outcomes: list[Outcome]
+    """For each record."""
     calls: list[tuple[Leg, NumberToRate]]
 
 
@@ -101,7 +99,7 @@ class NewRecordReader:
 
         linking: with which the records were built.
         """
-        outcomes: list[Leg | LeftOut | None] = [None] * len(records)
+        outcomes: list[Outcome] = [None] * len(records)
         new = self._read_records(records, outcomes)
         if new is None or not self._decrypt_references(linking, new):
             return None
@@ -111,9 +109,7 @@ class NewRecordReader:
             outcomes[one.index] = leg
         return DescribedRecords(outcomes, calls)
 
-    def _read_records(
-        self, built: Sequence[BuiltRecord], outcomes: list[Leg | LeftOut | None]
-    ) -> list[_NewRecord] | None:
+    def _read_records(self, built: Sequence[BuiltRecord], outcomes: list[Outcome]) -> list[_NewRecord] | None:
         """Return the records that belong to an account, and set the outcomes of the others."""
         new = []
         for index, (made, record) in enumerate(zip(built, read_records([one.data for one in built]), strict=True)):
@@ -194,19 +190,6 @@ class NewRecordReader:
     def _day_key(self, partner: str, day: int) -> bytes | None:
         link = secret_for_references(self._links[partner], partner, day)
         return None if link is None else key_of_day(link, day)
-
-
-def batch_of(transaction: SignedTransaction, outcomes: Mapping[bytes, Leg | LeftOut | None]) -> Batch:
-    """Give a transaction's legs their places, and return them in the order of a rebuild: by partner and day."""
-    tx_id, left_out = transaction.tx_id.hex(), []
-    by_account = defaultdict[tuple[str, int], list[Leg]](list)
-    for index, outcome in enumerate(map(outcomes.get, transaction.keys)):
-        if isinstance(outcome, Leg):
-            outcome.place = f"{tx_id}/{index}"
-            by_account[outcome.partner, outcome.start_ms // DAY_MS].append(outcome)
-        elif outcome is not None:
-            left_out.append(outcome)
-    return Batch(list(chain.from_iterable(by_account.values())), left_out)
 
 
 def _called_of_each(records: Sequence[_NewRecord]) -> list[_Called]:

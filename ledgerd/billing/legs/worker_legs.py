@@ -30,7 +30,6 @@ VERSION_BYTES: Final = 8
 SCHEDULE_BYTES_MAX: Final = 256 * 1024 * 1024
 """A larger schedule is not copied to other machines, because the service would need as much memory to send it."""
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(Leg).decode
 
 
 class TermsCopy(NamedTuple):
@@ -53,16 +52,14 @@ class TermsCopy(NamedTuple):
         version = sha256(terms_version + _encode([links, sorted(starts.items())])).digest()[:VERSION_BYTES]
         return cls(version, [replace(each, changes=(), amendments={}, shifts=()) for each in terms], links, starts)
 
-    def current_legs(self, records: Sequence[BuiltRecord]) -> dict[bytes, Leg]:
-        """Return by record key the legs that workers have priced by these terms; none if one is invalid."""
-        try:
-            return {
-                record.entry.record_key: _decode(record.leg[VERSION_BYTES:])
-                for record in records
-                if record.leg.startswith(self.version)
-            }
-        except msgspec.DecodeError:
-            return {}
+    def current_legs(self, records: Sequence[BuiltRecord]) -> dict[bytes, msgspec.Raw]:
+        """Return by record key the encoded legs that workers have priced by these terms."""
+        version = self.version
+        return {
+            record.entry.record_key: msgspec.Raw(record.leg[VERSION_BYTES:])
+            for record in records
+            if record.leg.startswith(version)
+        }
 
     def schedules(self) -> dict[str, Schedule]:
         """Return the rate schedules, each under a name that changes with its steps."""

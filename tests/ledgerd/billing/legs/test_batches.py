@@ -2,6 +2,7 @@
 
 from contextlib import closing
 
+import msgspec
 import pytest
 
 from ledgerd.agent.delivery.outbox import Outbox, SignedTransaction
@@ -14,14 +15,15 @@ from ledgerd.vault.vault import Vault
 LEG = Leg(
     partner="beta",
     agreement=1,
-    place="a/0",
+    place="",
     start_ms=5,
     direction="incoming",
     origin=0,
     trunk="paris",
     facts=LegFacts(),
 )
-BATCH = Batch([LEG], [LeftOut(1, 2, is_stream=False)])
+LEFT_OUT = LeftOut(1, 2, is_stream=False)
+OUTCOMES = [LEG, None, LEFT_OUT, msgspec.Raw(msgspec.msgpack.encode(LEG))]
 
 
 @pytest.fixture
@@ -32,7 +34,7 @@ def vault(tmp_path):
 
 def commit(vault, *tx_ids, in_outbox=()):
     batches = PendingBatches(vault)
-    sealed = {tx_id: batches.seal(tx_id, b"terms", BATCH) for tx_id in tx_ids}
+    sealed = {tx_id: batches.seal(tx_id, b"terms", OUTCOMES) for tx_id in tx_ids}
     signed = [SignedTransaction(tx_id, b"", 0, 0, 0, (), b"") for tx_id in in_outbox]
     Outbox(vault).put([], signed, spool=b"", position=None, also=lambda db: batches.save(db, sealed))
     return batches
@@ -40,7 +42,8 @@ def commit(vault, *tx_ids, in_outbox=()):
 
 def test_a_batch_is_found_only_with_its_terms_and_is_encrypted(vault):
     batches = commit(vault, b"one")
-    assert batches.find(b"one", b"terms") == BATCH
+    legs = [msgspec.structs.replace(LEG, place=f"{b'one'.hex()}/{index}") for index in (0, 3)]
+    assert batches.find(b"one", b"terms") == Batch(legs, [LEFT_OUT])
     assert (batches.find(b"one", b"later terms"), batches.find(b"two", b"terms")) == (None, None)
     assert not any(b"paris" in file.read_bytes() for file in vault.directory.iterdir())
 
