@@ -2,7 +2,7 @@
 
 No partner reads that chain, so a partner reference has the mark in place of the hash of an announcement.
 
-Source: docs/spec/carrier-checkpoints.md, "Routes".
+Source: docs/spec/carrier-checkpoints.md.
 """
 
 from __future__ import annotations
