@@ -1,6 +1,6 @@
 """The periods, entries and payments in the log of the books.
 
-Earlier releases kept them in ``books.json``. The first change copies that file to the log, in the same commit.
+Earlier releases kept them in ``books.json``. That file is copied to the log when the books are anchored, or changed.
 """
 
 from __future__ import annotations
@@ -116,6 +116,13 @@ class BooksFile:
             hint = "Move the file away, or restore it together with books.log and books.head"
             raise damaged_books("the file does not belong to the present log", "books.json", hint)
         return digest, books
+
+    def convert(self) -> None:
+        """Copy the books of an earlier release to the log, unless that has been done."""
+        with self._lock:
+            self.read()
+            if self._unconverted is not None:
+                self._write(CarrierBooks())
 
     def add_periods(self, periods: Iterable[BilledPeriod]) -> None:
         """Add the periods that are new, and mark those that were superseded."""

@@ -22,12 +22,14 @@ from ledgerd.agent.routing.held_calls import HeldCalls, RoutedCall
 from ledgerd.agent.routing.shared_vaults import shared_vault
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.invoice_checks import StoredChecks
+from ledgerd.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.cdr.mentions import MentionFinder
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.config.options import AgentConfig
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
+from ledgerd.vault.call_destinations import read_lrn
 from ledgerd.vault.erasure import check_request, encode_party
 from ledgerd.vault.vault import Vault
 from ledgerd.vault.vault_files import ALL_MONTHS
@@ -42,11 +44,21 @@ EraseTrunks = Callable[[Path, MentionFinder, bool], int]
 """Erases trunks from the database in a settlement directory, unless it is a dry run, and returns their number."""
 
 
+class RatedNumber(NamedTuple):
+    """What the vault has of the numbers that price a call, in international form without the plus."""
+
+    dialled: str
+    lrn: str | None
+    """None unless the number is ported."""
+
+
 class ErasedCalls(NamedTuple):
     """The records of a person, each as ``TX_ID/INDEX``."""
 
     as_callee: list[str]
     as_caller: list[str]
+    numbers: dict[str, RatedNumber]
+    """Of those whose called number the vault has."""
 
 
 KeepPrices = Callable[[ErasedCalls], None]
@@ -119,6 +131,13 @@ class Place(NamedTuple):
     def settlement(self) -> Path:
         """A chain's settlement directory."""
         return self.spool.with_name("settlement")
+
+
+def _read_rated_number(vault: Vault, record_key: bytes, callee: bytes, routes: str) -> RatedNumber:
+    route = next(iter(decode_routes(routes)), CallRoute(""))
+    rated, lrn = route.renumbering.apply(callee) if route.renumbering else callee, read_lrn(vault, record_key, route)
+    dialled = rated[1:].decode("utf-8", "replace") if rated.startswith(b"+") else ""
+    return RatedNumber(dialled, lrn and lrn.removeprefix("+"))
 
 
 def places_of(carrier: Carrier) -> list[Place]:
@@ -211,15 +230,17 @@ class CarrierErasure:
     def _keep_prices(self, vault: Vault, spellings: Sequence[str]) -> None:
         """Keep the prices of the person's calls. The erasure goes on if that fails. Raises StoreError."""
         records = [record for own in vault.calls_of_each(spellings, ALL_MONTHS).values() for record in own]
-        rows, (_, callees) = (
+        rows, (routes, callees) = (
             vault.find_by_number(records),
             vault.routes_and_callees([each.record_key for each in records]),
         )
-        names, calls = set(map(encode_party, spellings)), ErasedCalls([], [])
+        names, calls = set(map(encode_party, spellings)), ErasedCalls([], [], {})
         for record_key, row in rows.items():
             if row.tx_id is not None:
                 places = calls.as_callee if callees.get(record_key) in names else calls.as_caller
                 places.append(f"{row.tx_id.hex()}/{row.index}")
+                if callee := callees.get(record_key):
+                    calls.numbers[places[-1]] = _read_rated_number(vault, record_key, callee, routes[record_key])
         try:
             self.keep_prices(calls)
         except LedgerError as error:

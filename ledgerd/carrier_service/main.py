@@ -188,5 +188,5 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
         await stack.enter_async_context(sending_notifications(service, gateway[MONEY], gateway[ALARMS]))
         await stack.enter_async_context(gateway[OVERVIEW].refreshing())
         await stack.enter_async_context(completing_moves(service))
-        await stack.enter_async_context(anchoring(service))
+        await stack.enter_async_context(anchoring(service, gateway[MONEY].books))
         yield service

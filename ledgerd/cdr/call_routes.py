@@ -13,11 +13,13 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from ledger.cdr import Leg
+from ledger.partner_references import NO_CALL
 from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.ported_numbers import locate_lrn
+from ledgerd.cdr.route_marks import make_mark
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
 from ledgerd.cdr.trunks.number_formats import dial_string
@@ -234,6 +236,13 @@ def route_with_lrn(route: CallRoute | None, lrn_at: int | None) -> str:
     if route is None:
         return ""
     return encode_routes((route if lrn_at == route.lrn_at else replace(route, lrn_at=lrn_at),))
+
+
+@lru_cache(maxsize=4_096)
+def mark_of_routes(stored: str, leg: int) -> bytes:
+    """Return the mark of a record with this leg, given its routes as they are stored; zeros if it has none."""
+    routes = decode_routes(stored)
+    return make_mark(routes[0].direction(leg), routes[0].product, routes[0].lrn_at) if routes else NO_CALL
 
 
 @lru_cache(maxsize=1_024)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import secrets
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, ClassVar, Final, NamedTuple
@@ -21,6 +21,7 @@ from ledger.partner_references import (
     UNKNOWN_ORIGIN,
     ReferencedCall,
     ReferenceSecret,
+    ReferenceTokens,
     caller_prefix,
     compute_reference_tokens,
     make_references,
@@ -144,11 +145,14 @@ class PartnerReferences:
         calls: Sequence[SourceCall],
         called: Sequence[bytes],
         callers: Sequence[bytes] = (),
+        *,
+        mark_of: Callable[[int], bytes] | None = None,
     ) -> list[CallRecord]:
         """Return the records, with partner references if there is an agreement with the partner.
 
         called, callers: callee and caller of each call, as normalized by ``ledgerd.cdr.numbers``. ``callers`` is only
         needed if the chain's partner references include the first digits of the caller's number.
+        mark_of: returns the route mark of a record, given its index. Only accounts have marks.
         """
         groups = defaultdict[tuple[str, int], list[tuple[int, ReferencedCall]]](list)
         routed = {call.partner: call for call in calls if call.partner}
@@ -169,7 +173,13 @@ class PartnerReferences:
                 places, known = zip(*group, strict=True)
                 names = [(record_keys[place], referenced.setup_ms) for place, referenced in group]
                 key = key_of_day(link, day)
-                references = make_references(key, names, compute_reference_tokens(key, known))
+                tokens = compute_reference_tokens(key, known)
+                if self.tags_accounts and mark_of is not None:
+                    tokens = [
+                        ReferenceTokens(own.call, mark_of(place), own.number, own.origin)
+                        for place, own in zip(places, tokens, strict=True)
+                    ]
+                references = make_references(key, names, tokens)
                 if self.tags_accounts:
                     tag = account_tag(member_id)
                     references = [tag + each[ACCOUNT_TAG_BYTES:] for each in references]

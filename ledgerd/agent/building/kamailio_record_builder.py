@@ -21,7 +21,7 @@ from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
 from ledgerd.cdr.account_tags import commitments_in_accounts
 from ledgerd.cdr.builder import CarrierProfile
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decide_routes, decode_slip, stored_route
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decide_routes, decode_slip, mark_of_routes, stored_route
 from ledgerd.cdr.kamailio_records import DraftRecord, make_drafter
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
@@ -109,7 +109,14 @@ class KamailioRecordBuilder:
             known = list(map(_call_for_partner_references, private, setups_ms, routes))
             # The records were just encoded in canonical form, so this need not be checked.
             records = [decode_noncanonical(data, CallRecord) for data in datas]
-            linked = self._linking.add_references(records, keys, known, callees, callers if self._has_origins else ())
+            linked = self._linking.add_references(
+                records,
+                keys,
+                known,
+                callees,
+                callers if self._has_origins else (),
+                mark_of=lambda place: mark_of_routes(entries[place].routes, legs[place]),
+            )
             datas = [
                 data if record is before else encode(record)
                 for data, record, before in zip(datas, linked, records, strict=True)

@@ -21,7 +21,7 @@ from ledgerd.agent.building.transit_calls import route_by_present_trunks, split_
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.account_tags import commitments_in_accounts
 from ledgerd.cdr.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
-from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, route_with_lrn
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, mark_of_routes, route_with_lrn
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.ported_numbers import locate_lrn
@@ -161,7 +161,14 @@ class RecordDrafter:
         ]
         if self._linking is not None:
             callers = [own[0] for own in values] if self._version >= ORIGIN_SINCE else []
-            records = self._linking.add_references(records, keys, calls, [own[1] for own in values], callers)
+            records = self._linking.add_references(
+                records,
+                keys,
+                calls,
+                [own[1] for own in values],
+                callers,
+                mark_of=lambda place: mark_of_routes(entries[place].routes, drafts[place].record.leg),
+            )
         return records, [
             BuiltRecord(encode(record), entry, draft.warning or national_number_warning(own, profile), draft.flags)
             for record, draft, entry, own in zip(records, drafts, entries, values, strict=True)

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import secrets
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final
 
 import msgspec
 
 from ledger.errors import StoreError
-from ledgerd.billing.journal.own_accounts import OwnAccounts
+from ledgerd.billing.journal.own_accounts import OwnAccount, OwnAccounts
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
@@ -42,7 +42,12 @@ class KeptNumber(msgspec.Struct, frozen=True, array_like=True):
 
 
 def keep_numbers(
-    accounts: OwnAccounts, tables: DatabaseReader, *, as_callee: Collection[str], as_caller: Collection[str]
+    accounts: OwnAccounts,
+    tables: DatabaseReader,
+    *,
+    as_callee: Collection[str],
+    as_caller: Collection[str],
+    correct: Callable[[OwnAccount, str, KeptNumber], KeptNumber],
 ) -> None:
     """Store the digits of the calls that are about to be erased. Raises LedgerError.
 
@@ -51,6 +56,7 @@ def keep_numbers(
         tables: its database.
         as_callee: the places of the records whose called number is erased.
         as_caller: those of the person's other records, which lose only their LRN.
+        correct: is given a place and what the database has of it, and returns that as the vault has it.
     """
     import duckdb
 
@@ -66,7 +72,8 @@ def keep_numbers(
         by_partner[partner][place] = KeptNumber(KnownNumber(*known), ported.get((partner, place)))
     for partner, kept in by_partner.items():
         if (account := accounts.find(partner)) is not None:
-            account.journal.write_file(FILE_PREFIX + secrets.token_hex(8), msgspec.msgpack.encode(kept))
+            corrected = {place: correct(account, place, number) for place, number in kept.items()}
+            account.journal.write_file(FILE_PREFIX + secrets.token_hex(8), msgspec.msgpack.encode(corrected))
             # Nothing may stop an erasure. The account's next step names the file in any case.
             with suppress(StoreError):
                 account.journal.name_new_files()

@@ -45,5 +45,5 @@ class RepeatedLegs:
 
 
 def _is_beyond_router(leg: Leg) -> bool:
-    """Return whether the router may pass on a copy of a call: it was withdrawn, or another machine recorded it."""
-    return leg.corrected_talk_ms == 0 or leg.call_id is None
+    """Return whether the router may pass on a copy of a call: it was withdrawn, shifted, or recorded elsewhere."""
+    return leg.corrected_talk_ms == 0 or leg.call_id is None or bool(leg.shift_ms)

@@ -18,6 +18,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.audit.statements.files import format_utc
 from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.billing.accounts.books import Basis
+from ledgerd.billing.accounts.lines import count_calls
 from ledgerd.billing.accounts.views import Obstacle
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import FILE_NAME
@@ -35,6 +36,7 @@ from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.billed_prices import BilledPrices
 from ledgerd.billing.statements.final_records import FinalRecords, SortedRecords
 from ledgerd.billing.statements.refusals import Obstructed
+from ledgerd.cdr.route_marks import NOT_PORTED, mark_route, read_mark
 from ledgerd.rating.call_matching import DUPLICATE_MS
 from ledgerd.rating.periods import Calendar, Days, format_day, runs_of
 from ledgerd.rating.schedule.database import damaged
@@ -48,6 +50,10 @@ _EDGE_MS: Final = 2 * DUPLICATE_MS
 _REPAIR: Final = (
     f"Ask your operator to stop the service, delete settlement/{FILE_NAME} in the directory of your own chain, and "
     "start it again. The database is then rebuilt from the chain"
+)
+_ROUTE_REPAIR: Final = (
+    "Ask your operator to restore the vault of your own chain from a backup. If you have changed these calls' trunk, "
+    "apply it to earlier calls instead"
 )
 
 
@@ -105,6 +111,9 @@ def compare_with_chain(account: AccountState, journal: OwnJournal, source: Final
         get_log("ledger-settle").warning(
             "destinations not compared", member_id=account.partner, calls=comparison.without_number
         )
+    if rerouted := comparison.rerouted:
+        text = f"the vault has another direction, product or LRN than the chain for {count_calls(len(rerouted))}"
+        raise Obstructed([Obstacle("damaged", f"{text}, e.g. {min(rerouted.values())}", _ROUTE_REPAIR)])
     if comparison.differences:
         more = comparison.count - len(comparison.differences)
         named = "; ".join([*comparison.differences, *[f"and {more:,} more"] * bool(more)])
@@ -117,6 +126,7 @@ class _Comparison:
     Attributes:
         differences: the first of ``count``, in words.
         without_number: how many calls only the database has the digits of.
+        rerouted: by place, the names of the calls whose route is not the one that their record commits to.
     """
 
     def __init__(
@@ -141,6 +151,7 @@ class _Comparison:
         self._moved: dict[tuple[str, str], KnownNumber] = {}
         self._totals = Counter[tuple[int, bool, str, str]]()
         self.differences, self.count, self.without_number = list[str](), 0, 0
+        self.rerouted = dict[str, str]()
 
     def compare(self, days: set[int]) -> None:
         account = self._account
@@ -283,6 +294,9 @@ class _Comparison:
             for index, leg in zip(doubtful, self._make([record for record, _, _ in chosen], numbers), strict=True):
                 legs[index] = leg
             self.without_number += len(doubtful)
+        for record, called, leg in zip(records, answers, legs, strict=True):
+            if record.place not in self._amended and not _has_marked_route(record, called, leg):
+                self.rerouted[leg.place] = _name_call(leg.place, leg.start_ms)
         return legs
 
     def _make(self, records: Sequence[RecordToMatch], numbers: Sequence[HashedCalledNumber]) -> list[Leg]:
@@ -328,12 +342,25 @@ class _Comparison:
             self._note(f"the totals of {format_day(day)} are not those of its calls")
 
     def _note_call(self, place: str, start_ms: int, problem: str) -> None:
-        self._note(f"the call at {format_utc(start_ms)} UTC (record {record_id(place)}) {problem}")
+        self._note(f"{_name_call(place, start_ms)} {problem}")
 
     def _note(self, difference: str) -> None:
         self.count += 1
         if len(self.differences) < NAMED_MAX:
             self.differences.append(difference)
+
+
+def _name_call(place: str, start_ms: int) -> str:
+    return f"the call at {format_utc(start_ms)} UTC (record {record_id(place)})"
+
+
+def _has_marked_route(record: RecordToMatch, called: HashedCalledNumber, leg: Leg) -> bool:
+    """Return False if a leg is priced by another route than its record commits to."""
+    if (mark := read_mark(record.announced_key)) is None or leg.units is None or leg.answer_ms is None:
+        return True
+    has_route = bool(called.prefix) and not called.is_unassigned
+    is_ported_alike = not has_route or (called.lrn is None) == (mark.lrn == NOT_PORTED)
+    return is_ported_alike and mark.route == mark_route(leg.direction, leg.product or "")
 
 
 def _known_number(row: _Stored) -> KnownNumber:

@@ -20,6 +20,7 @@ from ledger.transaction import Kind
 from ledgerd.agent.routing.router import Router
 from ledgerd.backup.books_gap import open_books_gap, read_books_gap
 from ledgerd.billing.statements.own_account_log import OwnAccountLog
+from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.carrier.books_log import BooksChanged, file_version, open_books_log
 from ledgerd.carrier.checkpoints import (
     BooksBehind,
@@ -47,9 +48,9 @@ NOT_ANCHORED_TASK: Final = ServiceTask(
 
 
 @asynccontextmanager
-async def anchoring(service: CarrierService) -> AsyncIterator[None]:
+async def anchoring(service: CarrierService, books: BooksFile) -> AsyncIterator[None]:
     """Record checkpoints in the background until the ``with`` block ends."""
-    writer = _CheckpointWriter(service)
+    writer = _CheckpointWriter(service, books)
     task = run_in_background(writer.run())
     try:
         yield
@@ -60,8 +61,9 @@ async def anchoring(service: CarrierService) -> AsyncIterator[None]:
 
 
 class _CheckpointWriter:
-    def __init__(self, service: CarrierService) -> None:
+    def __init__(self, service: CarrierService, books: BooksFile) -> None:
         self._service, self._books = service, open_books_log(service.carrier.path)
+        self._convert_earlier_books = books.convert
         self.lock = asyncio.Lock()
         self._accounts: OwnAccountLog | None = None
         """Those whose chain has anchors, and whose earlier data is named by steps."""
@@ -121,6 +123,8 @@ class _CheckpointWriter:
                 # The damage is reported elsewhere, and the account's next step has the digests.
                 with suppress(StoreDamaged):
                     account.journal.name_earlier_data()
+            with suppress(StoreDamaged):
+                self._convert_earlier_books()
             self._accounts = accounts
         if self._anchor is None:
             anchor, (number, expires_ms) = read_anchor(accounts.signer), self._pending

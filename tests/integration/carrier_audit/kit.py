@@ -55,9 +55,10 @@ class AuditedCarrier(Carrier):
         self.folder, self.calls = self.carrier.path.parent, {day: calls_on(day, 10 * at) for at, day in enumerate(DAYS)}
         late = self.calls[CLOSED_DAY][-1]._replace(serial=90, setup_s=MIDNIGHT_S - 3_600)
         self.add_partners()
+        self.add_premium_rates()
         self.deliver([call for calls in self.calls.values() for call in calls], "live")
         self.post_cdrs([Call(80, MIDNIGHT_S + 40_000, 0, "+442079460999").cdr() | {"sip_code": "486"}])
-        self.record_second_branch(self.calls[CLOSED_DAY][2])
+        self.record_second_branch(self.calls[OPEN_DAY][1])
         self.close(DROPPED_DAY)
         self.close(CLOSED_DAY)
         self.request("POST", f"/v1/payments/{self.pay('1', PAID)['id']}/reversal", {"reason": "Wrong date"})
@@ -83,6 +84,12 @@ class AuditedCarrier(Carrier):
         restart(self, keep_days=5)
         self.advance(60)
         self.stop()
+
+    def add_premium_rates(self):
+        """Give gamma a product at twice the price, which no trunk has."""
+        cents = {prefix: 2 * rate for prefix, rate in CENTS_A_MINUTE["gamma"].items()}
+        rates = {"their_prices": deck(cents), "first_day": str(CLOSED_DAY), "product": "premium"}
+        self.request("POST", "/v1/partners/gamma/rates", rates)
 
     def record_second_branch(self, call):
         """Record a duplicate, as the router of an earlier release did."""
@@ -304,6 +311,17 @@ def change_destination_and_price(home, _dice):
     return f"record {place}"
 
 
+def change_route_and_legs(home, _dice):
+    """Give gamma's calls the other product, in the vault and in their legs, at the right price for that."""
+    run_sql(
+        home / VAULT / "vault.sqlite",
+        """UPDATE route_list SET routes = replace(routes, '"gamma","",', '"gamma","premium",')""",
+    )
+    premium = "UPDATE leg SET product = 'premium', price = 2 * price WHERE partner = 'gamma'"
+    run_sql(home / DATABASE, premium, "DELETE FROM closed_day WHERE partner = 'gamma'")
+    return "is not the one that the record commits to"
+
+
 def bill_duplicate(home, _dice):
     """Give a duplicate all the values that it would have as a call of its own."""
     ((place,),) = run_sql(
@@ -319,6 +337,12 @@ def bill_duplicate(home, _dice):
 
 CHANGES = {
     "leg duplicate billed": bill_duplicate,
+    "other route": in_database(
+        "the product differs",
+        """UPDATE route_list SET routes = replace(routes, '"beta","",', '"beta","premium",')""",
+        file=f"{VAULT}/vault.sqlite",
+    ),
+    "other route and legs": change_route_and_legs,
     **{f"leg {name}": on_leg(f"UPDATE leg SET {name} = {value}") for name, value in LEG_CHANGES.items()},
     **{
         f"failed leg {name}": on_leg(statement, "recorded_talk_ms = 0 AND partner = 'beta'")
@@ -364,11 +388,6 @@ CHANGES = {
     "file of a step dropped": on_file("0*", lambda path: path.unlink()),
     "file of a step repeated": repeat_last_step,
     "file of an account dropped": remove_account,
-    "other route": in_database(
-        "the product differs",
-        """UPDATE route_list SET routes = replace(routes, '"beta","",', '"beta","premium",')""",
-        file=f"{VAULT}/vault.sqlite",
-    ),
     "other manifest": change_manifest,
     "other block": change_block,
 }
@@ -385,6 +404,7 @@ def change_destination_without_vault(home):
 
 def add_earlier_books(home):
     payment = {"id": "1", "partner": "beta", "currency": "EUR", "amount": 25_000, "day": 1}
+    payment |= {"days": [1, 1], "reference": "", "actor": "", "time_ms": 0}
     (home / "books.json").write_text(json.dumps({"payments": [payment]}))
     return "Entries in books.json", 1, Decimal("2.50")
 

@@ -30,6 +30,7 @@ from tests.integration.carrier_audit import kit
 from tests.integration.carrier_audit.kit import CHANGES, CLOSED_DAY, DAYS, DROPPED_DAY, OPEN_DAY
 from tests.integration.legs.kit import amounts_of
 from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.service.whole_way_kit import RefusedError
 from tests.integration.statements.authority import running_authority
 from tests.integration.statements.forgeries import unzip
 
@@ -84,9 +85,9 @@ def test_an_honest_directory_passes_with_the_figures_of_the_model_and_stays_unch
     assert Decimal(balance["balance"]) == alpha.revenue(DROPPED_DAY) + alpha.revenue(CLOSED_DAY) - kit.PAID
     assert sum(report["rows"].values()) == len(calls) + 2
     assert report["counts"]["Calls of dropped days, checked against their statements"] == 4
-    assert [each["what"][:27] for each in report["not_checked"]] == ["The directions and products"]
+    assert report["not_checked"] == []
     changes = sorted((change["what"].split()[0], change["actor"]) for change in report["changes"])
-    assert changes == [(verb, "admin") for verb in "Applied Corrected Reversed Shifted Withdrew".split()]  # noqa: SIM905
+    assert changes == [(verb, "admin") for verb in "Applied Applied Corrected Reversed Shifted Withdrew".split()]  # noqa: SIM905
     assert "verified" not in output.lower()
 
 
@@ -125,6 +126,26 @@ def test_a_change_of_what_nothing_anchors_is_reported_with_its_count_and_amount(
     what, count, amount = change(home)
     (line,) = (line for line in audit(home)[1].splitlines() if what in line)
     assert line.endswith(f": {count} ({amount:.2f} EUR)")
+
+
+def test_neither_an_erasure_nor_a_closing_accepts_what_was_changed_without_a_key(tmp_path):
+    with virtual_carrier(tmp_path, kind=kit.AuditedCarrier) as carrier:
+        home, calls = carrier.carrier.path, kit.calls_on(OPEN_DAY, 0)
+        carrier.add_partners()
+        carrier.add_premium_rates()
+        carrier.deliver(calls, "live")
+        carrier.stop()
+        kit.run_sql(home / kit.DATABASE, "UPDATE leg SET prefix = '44'")
+        carrier.command("erase", next(call.called for call in calls if "+447" in call.called), "--reason", "letter")
+        kit.change_route_and_legs(home, None)
+        kit.add_earlier_books(home)
+        carrier.rebuild_database()
+        assert "moved_to" in (home / "books.json").read_text()
+        with pytest.raises(RefusedError, match="another direction, product or LRN than the chain for 4 calls"):
+            carrier.close_day("gamma")
+        assert carrier.close_day("beta") == {"beta": amounts_of(calls)["beta"]}
+    unproven = {each.what.partition(" at ")[0]: each.amounts for each in audit_carrier(home).not_checked}
+    assert unproven["Earlier changes of the entries that were copied from books.json"] == {"EUR": "2.50"}
 
 
 def raise_price(rows):
