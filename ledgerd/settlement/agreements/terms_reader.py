@@ -5,7 +5,7 @@ Source: docs/settle/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
 
@@ -35,8 +35,9 @@ from ledgerd.settlement.history.notice_history import with_rate_notices
 from ledgerd.settlement.history.shared_corrections import SharedCorrections
 from ledgerd.settlement.history.shift_history import find_applied_shifts, find_shifts
 from ledgerd.settlement.messages.agreement_terms import terms_digest
+from ledgerd.settlement.messages.claims import DisputedCall
 from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer, lacks_price_lists
-from ledgerd.settlement.messages.encrypted_messages import OfferWithTerms
+from ledgerd.settlement.messages.encrypted_messages import MessageContents, OfferWithTerms
 from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 
@@ -153,14 +154,18 @@ def _find_offer(mail: Correspondence, number: int, agreed: bytes | None) -> Rece
     return received
 
 
+def iter_priced_calls(contents: MessageContents) -> Iterator[DisputedCall]:
+    """Return the calls whose prices a message reports, in a list of calls or in a claim."""
+    return chain.from_iterable(part.calls for part in (contents.calls, contents.claim) if part is not None)
+
+
 def find_reported_prices(own: str, partner: str, mail: Correspondence) -> list[ReportedPrice]:
     """Return the prices that a partner reported for its own records; for each record, the price reported last."""
     pair, found = pair_of(own, partner), dict[str, ReportedPrice]()
     for written in mail.others.values():
         if written.sender != partner:
             continue
-        calls = [one.calls for one in (written.contents.calls, written.contents.claim) if one is not None]
-        for call in chain.from_iterable(calls):
+        for call in iter_priced_calls(written.contents):
             side = call.sides[pair.index(partner)]
             if side is not None:
                 direction = INCOMING if pair[call.charged_by] == own else OUTGOING

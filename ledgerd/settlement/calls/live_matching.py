@@ -334,7 +334,7 @@ class LiveMatcher:
             # The origin of the caller is the reason if the partner's record has another price with ours.
             why = None if self._price(theirs, ours, ours.origin)[0] in {None, units} else "origin"
         elif why == "called number" and (reported := self._reported.get((ours.partner, theirs.place))) is not None:
-            units = reported.units
+            units = 0 if theirs.answer_ms is None else reported.units
         our_height, their_height = ours.height or 0, theirs.height or 0
         is_corrected = (ours.is_corrected and our_height >= their_height) or (
             theirs.is_corrected and their_height >= our_height

@@ -145,6 +145,8 @@ def store_reported_prices(
     texts = dict.fromkeys(("partner", "place", "direction", "destination", "currency"), "VARCHAR")
     columns, db = texts | {"agreement": "BIGINT", "units": "BIGINT"}, tables.db
     unmatched = price_sql("CASE WHEN answer_ms IS NULL THEN 0 ELSE units END")
+    # The partner reports no further price for a call that it has withdrawn.
+    paired = price_sql("CASE WHEN talk_ms_theirs = 0 AND (is_corrected OR price_theirs = 0) THEN 0 ELSE units END")
     with tables.transaction():
         create_table(db, "reported", columns, [{"partner": name, **price._asdict()} for name, price in prices])
         rows = [
@@ -160,9 +162,9 @@ def store_reported_prices(
                 AND NOT is_ours AND standing IS NULL
                 AND (price IS DISTINCT FROM {unmatched} OR record.direction <> known.direction)
             RETURNING record.partner, start_ms // {DAY_MS}""").fetchall()
-        changed += db.execute(f"""UPDATE book.settled SET price_theirs = {price_sql("units")} FROM reported
+        changed += db.execute(f"""UPDATE book.settled SET price_theirs = {paired} FROM reported
             WHERE settled.partner = reported.partner AND record_theirs = place AND why = 'called number'
-                AND price_theirs IS DISTINCT FROM {price_sql("units")}
+                AND price_theirs IS DISTINCT FROM {paired}
             RETURNING settled.partner, start_ms // {DAY_MS}""").fetchall()
         tables.reopen_days(set(changed))
         db.execute("DROP TABLE reported; DROP TABLE term")

@@ -178,16 +178,15 @@ class SharedAccountState(AccountState):
         )
 
     def _has_outdated_prices(self, sent: SentStatement) -> bool:
-        """Return whether its sender lacked the present prices of billed calls that only the other carrier recorded."""
+        """Return whether its sender lacked the present prices of calls whose number only the other carrier knows.
+
+        Such a call can count in any period, whoever stated that: as a late call, or after a claim has lapsed.
+        """
         other = other_side(sent.basis.sender)
-        closed = [each.days for each in self.closed.in_force if each.basis.sender == other]
-        if not closed:
-            return False
         if last_revision_height(self.mail, self.members[other], other) > sent.cut_off:
             return True
-        span = min(first for first, _ in closed), max(last for _, last in closed)
         return other == self.own and has_unreported_revisions(
-            self.tables, self.members[self.own], self.partner, self.mail, span
+            self.tables, self.members[self.own], self.partner, self.mail, (0, now_ms() // DAY_MS + 1)
         )
 
     def find_doubts(self, days: Days | None = None) -> Iterator[Gap]:

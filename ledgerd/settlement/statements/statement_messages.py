@@ -18,7 +18,7 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.rating.periods import Days
 from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.agreements.terms_reader import find_reported_prices
+from ledgerd.settlement.agreements.terms_reader import find_reported_prices, iter_priced_calls
 from ledgerd.settlement.calls.disputed_calls import iter_calls_unknown_to_partner
 from ledgerd.settlement.messages.claims import CallList, split_for_messages
 from ledgerd.settlement.messages.correspondence import Correspondence
@@ -74,8 +74,8 @@ def last_revision_height(mail: Correspondence, member: str, side: Side) -> int:
     """Return the last block in which a member has changed a price that it had reported; 0 if it never has."""
     amounts, height = dict[str, int](), 0
     for message in sorted(mail.others.values(), key=lambda each: each.height):
-        if message.sender == member and message.contents.calls is not None:
-            for record in filter(None, (call.sides[side] for call in message.contents.calls.calls)):
+        if message.sender == member:
+            for record in filter(None, (call.sides[side] for call in iter_priced_calls(message.contents))):
                 if amounts.get(record.record_place, record.amount) != record.amount:
                     height = message.height
                 amounts[record.record_place] = record.amount
