@@ -68,7 +68,7 @@ def compute_balances(books: CarrierBooks, today: int) -> Balances:
             elif entry.kind == "payment":
                 paid[account, share.days] -= share.amount
             else:
-                billed[account, share.days] += share.amount
+                billed[account, books.due_period(entry, share.days)] += share.amount
                 held[account, share.days] += entry.held
 
     unpaid = billed.copy()

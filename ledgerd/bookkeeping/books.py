@@ -57,6 +57,36 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
             terms[term.partner].append(term)
         return dict(terms)
 
+    @cached_property
+    def _statements_by_entry(self) -> dict[str, BilledPeriod]:
+        return {entry_id: period for period in self.periods_in_force for entry_id in period.entry_ids}
+
+    @cached_property
+    def _closed_periods(self) -> set[tuple[str, Days]]:
+        return {(period.partner, period.days) for period in self.periods_in_force}
+
+    @cached_property
+    def _write_off_days(self) -> dict[tuple[str, Days], list[int]]:
+        dates = defaultdict(list)
+        for entry in self.entries_in_force:
+            for days in entry.periods if entry.kind == "write_off" else ():
+                dates[entry.partner, days].append(entry.day)
+        return dict(dates)
+
+    def due_period(self, entry: Entry, days: Days) -> Days:
+        """Return the period with which an entry for some days is paid: that of the statement which lists it, if any.
+
+        A credit note for a closed period keeps reducing that period, because the partner may have deducted it there. So
+        does an entry whose period was written off before it was listed.
+        """
+        statement = self._statements_by_entry.get(entry.id)
+        if statement is None or statement.days == days:
+            return days
+        key = entry.partner, days
+        is_written_off = any(day <= statement.booked_day for day in self._write_off_days.get(key, ()))
+        is_credit_for_closed = entry.kind == "credit_note" and key in self._closed_periods
+        return days if is_written_off or is_credit_for_closed else statement.days
+
     def currencies(self, partner: str) -> set[str]:
         """Return the currencies in which anything is booked with a partner."""
         billed = {period.currency for period in self.periods if period.partner == partner}

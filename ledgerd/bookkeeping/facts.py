@@ -37,6 +37,8 @@ class BilledPeriod(msgspec.Struct, frozen=True):
     """Who signed or closed it for us; empty if that was not recorded."""
     earlier_costs: tuple[EarlierCost, ...] = ()
     """They are part of ``cost``. Release 1.3 did not store them."""
+    entry_ids: tuple[str, ...] = ()
+    """The fees and notes that its statement adds to the amount to pay."""
 
 
 class OpenAmount(msgspec.Struct, frozen=True):

@@ -12,6 +12,8 @@ from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import Days, format_period
 
 Group = Literal["opening", "charges", "notes", "payments"]
+REVERSAL_SUFFIX: Final = "-reversal"
+"""Follows the ID of an entry in that of its reversal."""
 _GROUPS: Final[dict[str, Group]] = {
     "opening_balance": "opening", "fee": "charges", "invoice": "charges", "release": "charges", "credit_note": "notes",
     "debit_note": "notes", "write_off": "notes", "bank_charge": "notes", "payment": "payments",
@@ -104,7 +106,7 @@ def entry_movement(books: CarrierBooks, entry: Entry) -> Movement:
         contra=_contra_of(entry),
         booked_day=entry.day,
         effective_day=entry.day if period is None else min(entry.day, period[1]),
-        due_day=None if period is None else books.due_day(entry.partner, period),
+        due_day=None if period is None else books.due_day(entry.partner, books.due_period(entry, period)),
         reference=entry.reference,
         actor=entry.actor,
     )
@@ -132,7 +134,7 @@ def _reversed(movement: Movement, day: int, reference: str, actor: str) -> Movem
     # A payment may have been returned by the bank, whereas anything else was wrong from the start.
     is_payment = movement.group == "payments"
     return movement._replace(
-        id=f"{movement.id}-reversal",
+        id=movement.id + REVERSAL_SUFFIX,
         type=f"{movement.type}_reversal",
         text=f"Reversal: {movement.text}",
         amount=-movement.amount,

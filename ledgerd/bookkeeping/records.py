@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 
@@ -16,6 +16,7 @@ EntryKind = Literal[
 
 ``invoice_offset``: the part of a period's cost that the invoice for an earlier period has already charged.
 """
+FEES_AND_NOTES: Final = frozenset({"fee", "credit_note", "debit_note"})
 Party = Literal["us", "partner"]
 AccountRole = Literal[
     "partner", "bank", "revenue", "cost", "fee_revenue", "fee_cost", "write_offs", "bank_charges", "opening"

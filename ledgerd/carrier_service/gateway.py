@@ -41,6 +41,7 @@ from ledgerd.carrier_service.books.period_closing import CLOSING_ROUTE
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.erasure.requests import ERASURE_ROUTES, add_erasure_requests
 from ledgerd.carrier_service.extensions import api_routes
+from ledgerd.carrier_service.intake.call_source import CALL_SOURCE_ROUTE
 from ledgerd.carrier_service.intake.importing import IMPORT_ROUTE
 from ledgerd.carrier_service.intake.rejected_calls import REJECTED_CALL_ROUTES
 from ledgerd.carrier_service.intake.source_routes import SOURCE_ROUTES, add_sources
@@ -292,6 +293,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *UPLOAD_ROUTES,
     IMPORT_ROUTE,
     *SOURCE_ROUTES,
+    CALL_SOURCE_ROUTE,
     *REJECTED_CALL_ROUTES,
     *PARTNER_ROUTES,
     *PARTNER_SETTINGS_ROUTES,

@@ -37,6 +37,7 @@ from ledgerd.carrier_service.rate_drafts import (
     store_drafts,
 )
 from ledgerd.rating.decks.deck_choices import RateBy
+from ledgerd.rating.periods import format_day
 from ledgerd.rating.schedule.rates import Mode, RatingAnswer, Tariff
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.runtime.clock import now_ms
@@ -69,6 +70,8 @@ class RateUploads(msgspec.Struct, frozen=True):
 
     partner: str
     uploads: list[RateUpload]
+    first_day: str
+    """Of the account. A first deck that takes effect on this day prices all its calls."""
 
 
 class OwnRates:
@@ -148,7 +151,7 @@ class OwnRates:
             )
             for upload in reversed(account.schedule.uploads)
         ]
-        return RateUploads(self._partner, uploads)
+        return RateUploads(self._partner, uploads, format_day(read_present_terms(self._journal).first_day))
 
     def _in_name_order(self, currencies: list[str]) -> list[str]:
         return in_name_order(self._carrier.name, self._partner, currencies)

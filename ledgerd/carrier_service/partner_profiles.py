@@ -81,6 +81,19 @@ class PartnerProfile:
 
         self.update(change)
 
+    def forget_rounding(self) -> None:
+        """Remove the saved rounding of all decks, so that the next one keeps that of the account."""
+
+        def change(profile: Profile) -> Profile:
+            decks = {
+                key: msgspec.structs.replace(deck, choices=msgspec.structs.replace(deck.choices, call_rounding=""))
+                for key, deck in profile.decks.items()
+            }
+            return profile._replace(decks=decks)
+
+        if any(deck.choices.call_rounding for deck in self.read().decks.values()):
+            self.update(change)
+
 
 def deck_key(direction: str, product: str) -> str:
     """Return a key of ``Profile.decks``."""

@@ -64,7 +64,7 @@ def _quote(rates: TariffRates, calls: Sequence[QuotedCall]) -> dict[QuotedCall, 
             dialled = call.called.removeprefix("+")
             if (rate := pricer.find(digits, caller_prefix(call.caller), call.answer_ms, dialled=dialled)) is not None:
                 terms = rates.uploads[rate.upload].terms
-                if (units := charge_for(rate, call.talk_ms, terms.rounding)) is not None:
+                if (units := charge_for(rate, call.talk_ms, terms.rounding_at(call.answer_ms))) is not None:
                     quotes[call] = Quote(units, terms.currency, rate.destination)
     return quotes
 

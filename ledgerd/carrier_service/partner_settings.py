@@ -7,19 +7,29 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextlib import suppress
 from typing import Annotated, Final, Literal
 
 import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError, FieldError
+from ledger.errors import ConfigError, FieldError, StoreError
 from ledger.texts import Setting
 from ledgerd.billing.journal.own_journal import JournalEntry, Listing
 from ledgerd.billing.journal.own_steps import in_name_order
 from ledgerd.billing.link_keys import LinkKeys
+from ledgerd.billing.statements.booked_amounts import read_payment_days
+from ledgerd.billing.terms.deck_terms import describe_rounding
 from ledgerd.billing.terms.entered_terms import parse_billing_zone
-from ledgerd.billing.terms.own_terms import find_calendar_start, find_next_period, read_present_terms, store_terms
+from ledgerd.billing.terms.own_terms import (
+    find_calendar_start,
+    find_first_open_day,
+    find_next_period,
+    read_present_terms,
+    read_terms_on,
+    store_terms,
+)
 from ledgerd.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.records import FeeEnd, MonthlyFee
@@ -28,12 +38,14 @@ from ledgerd.carrier.trunks_file import delete_trunks, read_declared_trunks, wri
 from ledgerd.carrier_service.handover import own_runner_of, read_last_call
 from ledgerd.carrier_service.json_requests import read_json
 from ledgerd.carrier_service.money_routes import MONEY
+from ledgerd.carrier_service.partner_profiles import PartnerProfile
 from ledgerd.carrier_service.rate_drafts import DIRECTIONS
 from ledgerd.carrier_service.rate_review.routes import PARTNER
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.errors import NotFound
 from ledgerd.http.routes import Content, Route
-from ledgerd.rating.periods import Cycle, format_day
+from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option
+from ledgerd.rating.periods import Calendar, Cycle, format_day
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
 
@@ -59,6 +71,14 @@ class PartnerSettings(msgspec.Struct, frozen=True):
     """The day from which these two apply."""
     next_period: str
     """The first day of the next period."""
+    first_day: str
+    """Of the account."""
+    first_open_day: str
+    """The day after the last closed period; ``first_day`` if none is closed."""
+    call_rounding: str
+    """Of each call's price in the next period, e.g. `2-up`; empty if the decks differ."""
+    payment_days: int | None
+    """For the running period; null while the books are damaged."""
 
 
 class PartnerChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -70,8 +90,10 @@ class PartnerChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     their_currency: str | None = None
     cycle: Cycle | None = None
     billing_timezone: str | None = None
-    calendar_from: Literal["next-period", "first-day"] = "next-period"
-    """When these two take effect. ``first-day`` corrects them for all calls, until a period has been closed."""
+    call_rounding: str | None = None
+    """The decimal places of each call's price in both directions, e.g. `2` or `2-up`."""
+    calendar_from: Literal["next-period", "first-open-period", "first-day"] = "next-period"
+    """When these three take effect. ``first-day`` corrects them for all calls, until a period has been closed."""
 
 
 class _Partner:
@@ -86,7 +108,10 @@ class _Partner:
 
     def read(self) -> PartnerSettings:
         journal, (ours, theirs) = self._account.journal, self._read_currencies()
-        latest = journal.terms[-1].terms
+        latest, next_period = journal.terms[-1].terms, find_next_period(journal, now_ms())
+        payment_days = None
+        with suppress(StoreError):
+            payment_days = read_payment_days(journal, self._name, next_period - 1)
         return PartnerSettings(
             partner=self._name,
             title=journal.listing.title,
@@ -97,8 +122,22 @@ class _Partner:
             cycle=latest.cycle,
             billing_timezone=latest.zone,
             calendar_from=format_day(find_calendar_start(journal)),
-            next_period=format_day(find_next_period(journal, now_ms())),
+            next_period=format_day(next_period),
+            first_day=format_day(read_present_terms(journal).first_day),
+            first_open_day=format_day(find_first_open_day(journal)),
+            call_rounding=self._read_rounding(next_period),
+            payment_days=payment_days,
         )
+
+    def _read_rounding(self, day: int) -> str:
+        schedule, start_ms = self._account.schedule.read(), self._start_ms(day)
+        uploads = (schedule.rates(tariff).uploads_between(start_ms, start_ms + 1) for tariff in schedule.tariffs())
+        roundings = {upload.terms.rounding_at(start_ms) for in_force in uploads for upload in in_force}
+        roundings = roundings or {read_present_terms(self._account.journal).rounding}
+        return str(roundings.pop()) if len(roundings) == 1 else ""
+
+    def _start_ms(self, day: int) -> int:
+        return Calendar(((0, read_terms_on(self._account.journal, day).zone),)).start_ms(day)
 
     async def change(self, change: PartnerChange, actor: str) -> None:
         async with self._service.handover_lock:
@@ -107,7 +146,11 @@ class _Partner:
                 listing = replace(listing, title=parse_title(change.title))
             if change.is_archived is not None:
                 listing = replace(listing, standing="archived" if change.is_archived else "active")
-            await asyncio.to_thread(self._set_calendar, change, actor)
+            rounding = None if change.call_rounding is None else parse_rounding_option(change.call_rounding)
+            day = self._find_start(change)
+            await asyncio.to_thread(self._set_calendar, change, day, actor)
+            if rounding is not None:
+                await asyncio.to_thread(self._set_rounding, rounding, day, actor)
             await asyncio.to_thread(self._set_currencies, change, actor)
             await self._set_listing(listing)
         if listing.title != before.title:
@@ -166,17 +209,40 @@ class _Partner:
             self._runner.read_accounts()
             self._service.update_routes()
 
-    def _set_calendar(self, change: PartnerChange, actor: str) -> None:
+    def _find_start(self, change: PartnerChange) -> int:
+        """Return the day from which a change of the terms applies."""
+        journal = self._account.journal
+        if change.calendar_from == "first-day" and journal.has_closed_period:
+            what = "earlier periods cannot be changed, because a period has been closed"
+            raise ConfigError(what, where=Setting("calendar_from"))
+        is_next = change.calendar_from == "next-period"
+        return find_next_period(journal, now_ms()) if is_next else find_first_open_day(journal)
+
+    def _set_rounding(self, rounding: CallRounding, day: int, actor: str) -> None:
+        journal, schedule, chain = self._account.journal, self._account.schedule, self._runner.chain
+        with journal.changing():
+            schedule.publish()
+            PartnerProfile(self._service.carrier, self._name).forget_rounding()
+            schedule.store.set_rounding(rounding, self._start_ms(day))
+            keys = LinkKeys(chain.settlement, read_secret(chain.member_secret))
+            terms = replace(read_present_terms(journal), first_day=day, rounding=rounding)
+            store_terms(
+                journal, keys, self._name, terms, actor=actor, rate_steps=schedule.count_stored(), keeps_calendar=True
+            )
+        self._record(f"Changed the rounding: calls are {describe_rounding(rounding)}, from {format_day(day)}")
+
+    def _set_calendar(self, change: PartnerChange, day: int, actor: str) -> None:
         if change.cycle is None and change.billing_timezone is None:
             return
         journal, chain = self._account.journal, self._runner.chain
         with journal.changing():
             present = read_present_terms(journal)
             zone = parse_billing_zone(ProposedTerms(billing_timezone=(change.billing_timezone or present.zone).strip()))
-            if change.calendar_from == "first-day" and journal.has_closed_period:
-                what = "earlier periods cannot be changed, because a period has been closed"
-                raise ConfigError(what, where=Setting("calendar_from"))
-            day = present.first_day if change.calendar_from == "first-day" else find_next_period(journal, now_ms())
+            follows_closing = journal.has_closed_period and day <= find_first_open_day(journal)
+            if follows_closing and change.calendar_from != "next-period" and zone != read_terms_on(journal, day).zone:
+                # The last closed day would end at another time.
+                what = "the time zone can only be changed from the next period, because a period has been closed"
+                raise ConfigError(what, where=Setting("billing_timezone"), expected=read_terms_on(journal, day).zone)
             terms = replace(present, first_day=day, cycle=change.cycle or present.cycle, zone=zone)
             if (terms.cycle, terms.zone) == (present.cycle, present.zone) and find_calendar_start(journal) <= day:
                 return

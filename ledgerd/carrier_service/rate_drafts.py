@@ -166,11 +166,21 @@ def _stage_in_currency(job: DeckJob, account: RatedAccount, direction: str) -> S
 def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff: Tariff) -> RateTerms:
     price_list, start_ms = deck.price_list, deck.file.from_ms
     earlier = account.schedule.rates(tariff).uploads_between(start_ms, start_ms + 1)
-    usual_rounding = earlier[0].terms.rounding if earlier else account.rounding
-    rounding = price_list.rounding if choices.call_rounding or price_list.stated_rounding else usual_rounding
+    rounding, later_roundings = account.rounding, list[tuple[int, CallRounding]]()
+    if choices.call_rounding or price_list.stated_rounding:
+        rounding = price_list.rounding
+    elif earlier:
+        rounding = earlier[0].terms.rounding_at(start_ms)
+        later_roundings = [change for change in earlier[0].terms.later_roundings if change[0] > start_ms]
     holidays = tuple(parse_holiday(day, Setting("holidays", option="--holiday")) for day in choices.holiday)
     conditions = price_list.price_conditions(holidays, account.zone)
-    return RateTerms(price_list.currency, rounding, conditions, choices.rate_by or price_list.rate_by)
+    return RateTerms(
+        currency=price_list.currency,
+        rounding=rounding,
+        conditions=conditions,
+        rate_by=choices.rate_by or price_list.rate_by,
+        later_roundings=tuple(later_roundings),
+    )
 
 
 def can_stay_open(question: Guess) -> bool:

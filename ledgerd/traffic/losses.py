@@ -149,7 +149,8 @@ class _PriceHistory:
     def price_at(self, time_ms: int) -> float:
         """Raises PriceError if the call would have had no price."""
         rate = self._rate_at(time_ms)
-        units = charge_for(rate, 1000 * self._call.seconds, self._rates.uploads[rate.upload].terms.rounding)
+        rounding = self._rates.uploads[rate.upload].terms.rounding_at(self._call.answer_ms)
+        units = charge_for(rate, 1000 * self._call.seconds, rounding)
         return self._factor * (units or 0)
 
     def describe(self, time_ms: int) -> LossCause:

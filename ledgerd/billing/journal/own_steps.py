@@ -95,6 +95,10 @@ class Closing(msgspec.Struct, frozen=True):
     time_ms: int
     overrides: list[str]
     """What the actor accepted in order to close the period, such as calls without a price."""
+    books_position: int | None = None
+    """How many records the books had. None in the closings of earlier releases."""
+    entry_ids: list[str] = []
+    """The fees and notes in its amount to pay, and the reversals that cancel those of earlier statements."""
 
 
 def in_name_order(own: str, partner: str, currencies: list[str]) -> list[str]:

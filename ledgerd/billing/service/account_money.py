@@ -82,6 +82,7 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
                     superseded_day=superseded_day,
                     actor=signers.get(account.members[account.own], ""),
                     earlier_costs=find_earlier_costs(lines, statement.days, account.partner, currency),
+                    entry_ids=sent.entry_ids,
                 )
                 periods.append(period)
     return periods

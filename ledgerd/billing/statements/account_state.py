@@ -43,6 +43,7 @@ from ledgerd.runtime.clock import now_ms
 
 NO_CURRENCY: Final = "XXX"
 """The code that ISO 4217 has for no currency."""
+EMPTY_PERIOD: Final = "there are no calls or adjustments in this period"
 
 
 def find_unfinished(calendar: Calendar, days: Days) -> Iterator[Obstacle]:
@@ -207,7 +208,7 @@ class AccountState(ABC):
             obstacles.append(Obstacle("terms", "the currency changes within this period", hint))
         has_calls = any(days[0] <= group.day <= days[1] for group in self.books.groups)
         if received is None and len(draft.entries) == len(SIDES) and not has_calls and not self._has_fees(days):
-            obstacles.append(Obstacle("empty", "there are no calls or adjustments in this period"))
+            obstacles.append(Obstacle("empty", EMPTY_PERIOD))
         obstacles += self._find_conflicts(days, draft, received)
         return sorted(obstacles, key=lambda obstacle: bool(obstacle.accept))
 

@@ -76,10 +76,10 @@ def render_balance_pdf(
     page.file.set_title(f"Statement between {' and '.join(sorted(names))}, {review.first_day} to {review.last_day}")
     _write_head(page, review, names, details.number)
     for payment in booked.review.payments:
-        _write_payment(page, booked.review, payment)
+        is_prepaid = Decimal(booked.amounts_due.get(payment.currency, payment.amount)) < Decimal(payment.amount)
+        _write_payment(page, booked.review, payment, is_prepaid=is_prepaid)
     if booked.due_date and any(Decimal(payment.amount) for payment in booked.review.payments):
-        reference = f", with the reference {details.number}" if details.number else ""
-        page.row([f"Payment is due by {booked.due_date}{reference}. Amounts exclude tax; this is not a tax invoice."])
+        page.row([f"{_describe_due(booked, details.number)}. Amounts exclude tax; this is not a tax invoice."])
     for text in comparison_texts(review):
         page.row([f"{text}."], colour=WARN)
     for currency, rows in booked.accounts.items():
@@ -100,6 +100,17 @@ def render_balance_pdf(
     for _, charges in groupby(details.charges, lambda charge: (charge.key.charged_by, charge.key.currency)):
         _write_charges(page, list(charges))
     return bytes(page.file.output())
+
+
+def _describe_due(booked: BookedStatement, number: str) -> str:
+    """Return what is still to be paid, and by when."""
+    terms = f"by {booked.due_date}, with the reference {number}" if number else f"by {booked.due_date}"
+    if all(Decimal(booked.amounts_due[each.currency]) == Decimal(each.amount) for each in booked.review.payments):
+        return f"Payment is due {terms}"
+    left = [f"{Decimal(amount):,} {currency}" for currency, amount in booked.amounts_due.items() if Decimal(amount)]
+    if not left:
+        return "No payment is due: this amount has been deducted from the credit on the account"
+    return f"After deducting the credit on the account, {' and '.join(left)} is due {terms}"
 
 
 def _write_head(page: Page, review: StatementReview, names: Mapping[str, str], number: str) -> None:
@@ -189,11 +200,11 @@ def _write_gaps(page: Page, review: StatementReview) -> None:
         page.row([text[:1].upper() + text[1:]], colour=WARN if left_out else INK)
 
 
-def _write_payment(page: Page, review: StatementReview, payment: Payment) -> None:
+def _write_payment(page: Page, review: StatementReview, payment: Payment, *, is_prepaid: bool) -> None:
     """Write the amount to pay in one currency, and the lines that add up to it."""
     amount = Decimal(payment.amount)
-    who = f"{payment.pays} pays {payment.to}" if amount else "Nothing to pay"
-    page.heading(who)
+    who = f"{payment.to} charges {payment.pays}" if is_prepaid else f"{payment.pays} pays {payment.to}"
+    page.heading(who if amount else "Nothing to pay")
     page.row([f"{amount:,} {payment.currency}"], size=20, is_bold=True)
     header = ["Line", "Charged by", "Calls", "Minutes", f"Amount, {payment.currency}"]
     page.row(header, _LINES, size=8, colour=SOFT, has_rule=True)

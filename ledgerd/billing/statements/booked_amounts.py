@@ -22,13 +22,20 @@ from ledgerd.billing.formats.balance import statement_places
 from ledgerd.billing.journal.logged_steps import home_of_account
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.statements.account_state import NO_CURRENCY
+from ledgerd.billing.statements.billed_entries import (
+    ClosedAt,
+    find_billed_entries,
+    list_closings,
+    list_entry_ids,
+    with_due_fees,
+)
+from ledgerd.bookkeeping.balances import compute_balances, usable_part
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.facts import BilledPeriod
 from ledgerd.bookkeeping.invoice_offsets import due_offsets
-from ledgerd.bookkeeping.monthly_fees import due_fees
-from ledgerd.bookkeeping.movements import Movement, list_movements
-from ledgerd.bookkeeping.records import PaymentTerm
+from ledgerd.bookkeeping.movements import REVERSAL_SUFFIX, Movement, format_periods, list_movements
+from ledgerd.bookkeeping.records import PaymentTerm, Record
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import Days, format_day, overlaps, parse_period_days
@@ -54,12 +61,8 @@ class BookedStatement(NamedTuple):
     due_date: str = ""
     accounts: Mapping[str, list[AccountRow]] = {}
     """By currency, from the balance before the period to that after it."""
-
-
-class _ClosedAt(NamedTuple):
-    digest: str
-    last_day: int
-    time_ms: int
+    amounts_due: Mapping[str, str] = {}
+    """By currency, what is left of the amount to pay after any prepayment or other money on account."""
 
 
 def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> BookedStatement:
@@ -67,52 +70,74 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
 
     A closed statement has what was entered before its closing. Raises StoreError.
     """
-    days, home = parse_period_days(review.period), None if journal is None else home_of_account(journal.path.parent)
-    if journal is None or home is None:
+    days, partner = parse_period_days(review.period), review.partner
+    if journal is None or home_of_account(journal.path.parent) is None:
         return BookedStatement(review)
-    present = _with_closings(BooksFile(home).read(), journal, review)
-    closings = [
-        _ClosedAt(step.closing.digest.hex(), step.closing.statement.period.last_day, step.time_ms)
-        for step in journal.entries()
-        if step.closing
-    ]
+    present, closings = _with_closings(read_books_of(journal), journal, review), list_closings(journal)
     if review.state == "draft":
-        if any(each.partner == review.partner and overlaps(each.days, days) for each in present.periods_in_force):
+        if any(each.partner == partner and overlaps(each.days, days) for each in present.periods_in_force):
             return BookedStatement(review)
-        present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, review.partner)))
+        present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, partner)))
     digests = [closing.digest for closing in closings]
     place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
     books = _books_at(present, closings[place:], days[1])
-    movements = _movements_until(books, review.partner, days[1])
-    previous = _find_previous(present, closings, place, review)
-    entries = [each for each in movements if _is_for_period(each, days) and each.id in books.entries]
+    is_of_earlier_release = place < len(closings) and closings[place].position is None
+    entries = find_billed_entries(books, partner, days, [] if is_of_earlier_release else closings[:place])
+    movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
     lines = [*review.lines, *(_line_of(each, review) for each in entries)]
     payments = {payment.currency: payment for payment in review.payments}
     payments |= {each.currency: _payment_of(lines, each.currency, review) for each in entries}
     currencies = sorted({each.currency for each in (*movements, *(previous or ()))})
+    unpaid = _find_unpaid(books, partner, days, entries)
     return BookedStatement(
         review=replace(review, lines=lines, payments=list(payments.values())),
-        due_date=format_day(books.due_day(review.partner, days)),
-        accounts={currency: list(_account_rows(movements, previous, currency, days)) for currency in currencies},
+        due_date=format_day(books.due_day(partner, days)),
+        accounts={name: list(_account_rows(movements, previous, entries, name, days)) for name in currencies},
+        amounts_due={name: _amount_due(payment, partner, unpaid[name]) for name, payment in payments.items()},
     )
 
 
-def _books_at(books: CarrierBooks, closings: Sequence[_ClosedAt], last_day: int) -> CarrierBooks:
+def _find_unpaid(books: CarrierBooks, partner: str, days: Days, entries: Sequence[Movement]) -> Counter[str]:
+    """Return by currency what the books leave to pay for a period, once its entries are due with it."""
+    entry_ids = tuple(list_entry_ids(books, entries))
+    periods = tuple(
+        replace(each, entry_ids=entry_ids) if each.days == days else each
+        for each in books.periods
+        if each.partner == partner
+    )
+    debts = compute_balances(replace(books, periods=periods), days[1]).debts
+    return Counter({debt.currency: debt.outstanding for debt in debts if (debt.partner, debt.days) == (partner, days)})
+
+
+def _amount_due(payment: Payment, partner: str, unpaid: int) -> str:
+    amount = to_call_units(Decimal(payment.amount))
+    return format_money(abs(usable_part(unpaid, amount if payment.pays == partner else -amount)), payment.currency)
+
+
+def _books_at(books: CarrierBooks, closings: Sequence[ClosedAt], last_day: int) -> CarrierBooks:
     """Return the books as they were at the first of some closings, or else now, with all entries that were due."""
     time_ms = closings[0].time_ms if closings else now_ms()
     if closings:
         later = {closing.digest for closing in closings[1:]}
-        periods = tuple(period for period in books.periods if period.digest not in later)
-        books = replace(books, periods=periods, log=tuple(each for each in books.log if each.time_ms <= time_ms))
-    return replace(books, log=(*books.log, *due_fees(books, last_day + 1), *due_offsets(books, time_ms)))
+        log = (each for index, each in enumerate(books.log) if closings[0].knows(index, each) or _is_first_term(each))
+        books = replace(
+            books, periods=tuple(each for each in books.periods if each.digest not in later), log=tuple(log)
+        )
+    books = with_due_fees(books, last_day)
+    return replace(books, log=(*books.log, *due_offsets(books, time_ms)))
+
+
+def _is_first_term(record: Record) -> bool:
+    """The terms with which a partner was added may be copied to the books after a closing."""
+    return isinstance(record, PaymentTerm) and record.is_initial
 
 
 def _find_previous(
-    books: CarrierBooks, closings: Sequence[_ClosedAt], place: int, review: StatementReview
+    books: CarrierBooks, closings: Sequence[ClosedAt], place: int, review: StatementReview
 ) -> list[Movement] | None:
     """Return the movements in the balance of the statement before the one at ``place``; None if it is the first."""
     first_day, _ = parse_period_days(review.period)
-    earlier = [(each.last_day, index) for index, each in enumerate(closings[:place]) if each.last_day < first_day]
+    earlier = [(each.days[1], index) for index, each in enumerate(closings[:place]) if each.days[1] < first_day]
     if not earlier:
         return None
     last_day, index = max(earlier)
@@ -129,10 +154,20 @@ def with_total(review: StatementReview, journal: OwnJournal | None) -> Statement
 
 
 def find_fee_days(books: CarrierBooks, partner: str) -> set[int]:
-    """Return the days on which the fees that we charge a partner count, up to yesterday."""
-    books = replace(books, log=(*books.log, *due_fees(books, now_ms() // DAY_MS)))
-    movements = _movements_until(books, partner, now_ms() // DAY_MS - 1)
-    return {each.effective_day for each in movements if each.type == "fee" and each.contra == "fee_revenue"}
+    """Return the days on which our fees and notes to a partner count, up to yesterday."""
+    yesterday = now_ms() // DAY_MS - 1
+    entries = find_billed_entries(with_due_fees(books, yesterday), partner, (0, yesterday), ())
+    return {each.effective_day for each in entries if is_ours(each)}
+
+
+def is_ours(movement: Movement) -> bool:
+    """Return whether we have issued a fee or note."""
+    return movement.contra in {"revenue", "fee_revenue"}
+
+
+def read_payment_days(journal: OwnJournal, partner: str, last_day: int) -> int:
+    """Return the number of days within which a period is to be paid. Raises StoreError."""
+    return _with_first_term(read_books_of(journal), journal, partner).term_days(partner, last_day)
 
 
 def read_books_of(journal: OwnJournal) -> CarrierBooks:
@@ -148,13 +183,19 @@ def _with_closings(books: CarrierBooks, journal: OwnJournal, review: StatementRe
     for closing in journal.closings:
         if closing.digest.hex() not in known:
             lines = make_lines(closing.details.entries, members, statement_places(closing.details))
-            periods += _periods_of(
-                lines, (closing.statement.period.first_day, closing.statement.period.last_day), partner
+            days = closing.statement.period.first_day, closing.statement.period.last_day
+            periods += (
+                replace(period, digest=closing.digest.hex(), entry_ids=tuple(closing.entry_ids))
+                for period in _periods_of(lines, days, partner)
             )
-    log = books.log
-    if journal.payment_days is not None:
-        log = (*log, PaymentTerm(partner=partner, days=journal.payment_days, first_day=0, actor="", time_ms=0))
-    return replace(books, periods=tuple(periods), log=log)
+    return _with_first_term(replace(books, periods=tuple(periods)), journal, partner)
+
+
+def _with_first_term(books: CarrierBooks, journal: OwnJournal, partner: str) -> CarrierBooks:
+    if journal.payment_days is None:
+        return books
+    term = PaymentTerm(partner=partner, days=journal.payment_days, first_day=0, actor="", time_ms=0)
+    return replace(books, log=(*books.log, term))
 
 
 def _periods_of(lines: Sequence[Line], days: Days, partner: str) -> Iterator[BilledPeriod]:
@@ -189,13 +230,8 @@ def _movements_until(books: CarrierBooks, partner: str, last_day: int) -> list[M
         for each in list_movements(books)
         if each.partner == partner and each.effective_day <= last_day and each.amount
     )
-    valid = (each for each in movements if each.id.removesuffix("-reversal") not in mistakes)
+    valid = (each for each in movements if each.id.removesuffix(REVERSAL_SUFFIX) not in mistakes)
     return sorted(valid, key=lambda each: each.effective_day)
-
-
-def _is_for_period(movement: Movement, days: Days) -> bool:
-    """Return whether a movement is a charge or a note that falls due with a statement."""
-    return movement.effective_day >= days[0] and movement.due_day is not None and movement.group != "opening"
 
 
 def _text_of(movement: Movement) -> str:
@@ -207,17 +243,19 @@ def _text_of(movement: Movement) -> str:
 
 
 def _line_of(movement: Movement, review: StatementReview) -> Line:
-    is_ours = movement.contra in {"revenue", "fee_revenue"}
+    text = _text_of(movement)
+    if movement.effective_day < parse_period_days(review.period)[0]:
+        text = f"{text}, for {format_periods(movement.periods)}"
     return Line(
         period=review.period,
         causes=[ENTRY],
         reference=movement.id,
-        text=_text_of(movement),
-        charged_by=review.made_by if is_ours else review.partner,
+        text=f"Cancelled: {text}" if movement.id.endswith(REVERSAL_SUFFIX) else text,
+        charged_by=review.made_by if is_ours(movement) else review.partner,
         currency=movement.currency,
         calls=0,
         seconds=0,
-        amount=format_money(movement.amount if is_ours else -movement.amount, movement.currency),
+        amount=format_money(movement.amount if is_ours(movement) else -movement.amount, movement.currency),
     )
 
 
@@ -228,9 +266,16 @@ def _payment_of(lines: Sequence[Line], currency: str, review: StatementReview) -
 
 
 def _account_rows(
-    movements: Sequence[Movement], previous: Sequence[Movement] | None, currency: str, days: Days
+    movements: Sequence[Movement],
+    previous: Sequence[Movement] | None,
+    entries: Sequence[Movement],
+    currency: str,
+    days: Days,
 ) -> Iterator[AccountRow]:
-    """Yield the rows that lead from the balance on the previous statement to the balance on this one."""
+    """Yield the rows that lead from the balance on the previous statement to the balance on this one.
+
+    entries: those in this statement's amount to pay.
+    """
 
     def row(day: int, text: str, amount: int) -> AccountRow:
         return AccountRow(format_day(day), text, format_money(amount, currency))
@@ -238,16 +283,20 @@ def _account_rows(
     own = [each for each in movements if each.currency == currency]
     before = [each for each in own if each.effective_day < days[0]]
     stated = before if previous is None else [each for each in previous if each.currency == currency]
+    carried = [each for each in entries if each.currency == currency and each.effective_day < days[0]]
     yield row(days[0], "Balance brought forward", sum(each.amount for each in stated))
-    amounts_now, amounts_stated = _sum_by_day_and_text(before), _sum_by_day_and_text(stated)
-    for day, text in sorted({*amounts_now, *amounts_stated}):
-        if change := amounts_now[day, text] - amounts_stated[day, text]:
-            title = "Not on the previous statement" if (day, text) in amounts_now else "Cancelled"
-            yield row(day, f"{title}: {text}", change)
-    for each in own:
-        if each.effective_day >= days[0] and not _is_for_period(each, days):
+    amounts_now, amounts_stated, amounts_carried = map(_sum_by_day_and_text, (before, stated, carried))
+    for key in sorted({*amounts_now, *amounts_stated, *amounts_carried}):
+        if change := amounts_now[key] - amounts_stated[key] - amounts_carried[key]:
+            title = "Not on the previous statement" if key in amounts_now else "Cancelled"
+            yield row(key[0], f"{'Moved to this statement' if key in amounts_carried else title}: {key[1]}", change)
+    total, entry_ids = sum(each.amount for each in carried), {each.id for each in entries}
+    for each in (each for each in own if each.effective_day >= days[0]):
+        if each.id in entry_ids or each.type in {"revenue", "cost"}:
+            total += each.amount
+        else:
             yield row(each.effective_day, _text_of(each), each.amount)
-    yield row(days[1], "This statement", sum(each.amount for each in own if _is_for_period(each, days)))
+    yield row(days[1], "This statement", total)
     yield row(days[1], "Balance", sum(each.amount for each in own))
 
 

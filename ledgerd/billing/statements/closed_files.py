@@ -24,6 +24,7 @@ from ledgerd.billing.formats.balance import statement_payments
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.journal.own_steps import Closing
 from ledgerd.billing.statements.account_state import AccountState
+from ledgerd.billing.statements.booked_amounts import read_payment_days
 from ledgerd.billing.statements.issuer_keys import issuer_chain_id
 from ledgerd.billing.statements.used_rates import UsedRates
 from ledgerd.billing.sums.account_calls import OwnCall, iter_own_calls
@@ -73,7 +74,7 @@ def store_closed_files(journal: OwnJournal, schedule: Schedule, account: Account
         last_day=_DAY_ZERO + timedelta(period.last_day),
         time_zone=details.zone,
         closed_utc=files.format_utc(details.time_ms),
-        payment_days=journal.payment_days,
+        payment_days=read_payment_days(journal, account.partner, period.last_day),
         payments=msgspec.convert(statement_payments(statement, details), list[files.AmountDue], from_attributes=True),
         calls_sha256=calls_sha256,
         rates_sha256=rates_sha256,

@@ -23,7 +23,8 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.member_client import MemberClient
 from ledgerd.billing.statements.account_doubts import find_assumed_directions, find_missing_lrns
 from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
-from ledgerd.billing.statements.booked_amounts import find_fee_days, read_books_of
+from ledgerd.billing.statements.billed_entries import find_billed_entries, list_closings, list_entry_ids, with_due_fees
+from ledgerd.billing.statements.booked_amounts import is_ours, read_books_of
 from ledgerd.billing.statements.chain_comparison import compare_with_chain
 from ledgerd.billing.statements.closed_files import store_closed_files
 from ledgerd.billing.statements.final_records import FinalRecords
@@ -82,7 +83,8 @@ class OwnAccountState(AccountState):
         return find_unshifted(self._journal, self.tables, self.partner, span_ms)
 
     def _has_fees(self, days: Days) -> bool:
-        return any(days[0] <= day <= days[1] for day in find_fee_days(read_books_of(self._journal), self.partner))
+        books = with_due_fees(read_books_of(self._journal), days[1])
+        return any(map(is_ours, find_billed_entries(books, self.partner, days, list_closings(self._journal))))
 
     def find_damage(self) -> Iterator[Obstacle]:
         """Yield an obstacle if the journal, the rates or the log of the books are damaged."""
@@ -116,6 +118,12 @@ class OwnAccountState(AccountState):
         self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]
     ) -> None:
         """Store the files of a statement, and then close its period in one step. Raises LedgerError."""
+        days, books = (
+            (stated.statement.period.first_day, stated.statement.period.last_day),
+            read_books_of(self._journal),
+        )
+        position, books = len(books.log), with_due_fees(books, days[1])
+        entries = find_billed_entries(books, self.partner, days, list_closings(self._journal))
         closing = Closing(
             digest=statement_digest(stated.statement),
             statement=stated.statement,
@@ -124,6 +132,8 @@ class OwnAccountState(AccountState):
             actor=clean_actor(actor),
             time_ms=now_ms(),
             overrides=list(map(normalize_comment, overrides)),
+            books_position=position,
+            entry_ids=list_entry_ids(books, entries),
         )
         with self._journal.changing():
             height = self._journal.next_height(self._client.read_final_height())

@@ -29,6 +29,8 @@ class SentStatement(NamedTuple):
     height: int = 0
     """With ``time_ms``, the block of its message or step."""
     time_ms: int = 0
+    entry_ids: tuple[str, ...] = ()
+    """As in ``Closing``."""
 
     @property
     def days(self) -> Days:
@@ -100,7 +102,12 @@ class ClosingHistory(StatementHistory):
             if (closing := entry.closing) is not None:
                 digest, overrides = closing.digest, list(map(comment_text, closing.overrides))
                 self._statements[digest] = SentStatement(
-                    digest, closing.statement, closing.details, height=entry.height, time_ms=closing.time_ms
+                    digest,
+                    closing.statement,
+                    closing.details,
+                    height=entry.height,
+                    time_ms=closing.time_ms,
+                    entry_ids=tuple(closing.entry_ids),
                 )
                 self._signatures[digest] = Signature(own, "close", closing.actor, closing.time_ms, overrides)
         self.agreed = [sent.billed for sent in self._statements.values()]

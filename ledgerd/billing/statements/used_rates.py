@@ -13,6 +13,7 @@ from functools import cache
 from ledger.util.time_units import HOUR_MS
 from ledgerd.audit.statements.files import format_utc
 from ledgerd.billing.sums.account_calls import OwnCall
+from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import RATE_PLACES
 from ledgerd.rating.rate_layers import FOREVER_MS
 from ledgerd.rating.schedule.met_conditions import PriceError
@@ -29,7 +30,7 @@ class UsedRates:
     def __init__(self, own: str, partner: str, schedule: Schedule) -> None:
         self._own, self._partner = own, partner
         self._rates_of = cache(schedule.rates)
-        self._ids: dict[tuple[Tariff, str, Rate], int] = {}
+        self._ids: dict[tuple[Tariff, str, Rate, CallRounding], int] = {}
 
     def identify(self, calls: Sequence[OwnCall]) -> dict[str, list[int]]:
         """Return the IDs of the rates of each priced call, by record. Raises StoreError."""
@@ -43,15 +44,14 @@ class UsedRates:
             by_prefix = rates.read({prefix for of_call in prefixes.values() for prefix in of_call})
             for call in priced:
                 candidates = [by_prefix[prefix] for prefix in prefixes[call.digits] if prefix in by_prefix]
-                keys = ((tariff, call.currency, rate) for rate in _find_rates(call, candidates, rates))
+                keys = ((tariff, call.currency, *match) for match in _find_rates(call, candidates, rates))
                 ids[call.record] = [self._ids.setdefault(key, len(self._ids) + 1) for key in keys]
         return ids
 
     def list_rows(self) -> Iterator[dict[str, object]]:
         """Yield the rows of the statement's table of rates."""
-        for (tariff, currency, rate), rate_id in self._ids.items():
+        for (tariff, currency, rate, rounding), rate_id in self._ids.items():
             assert rate.rate is not None
-            rounding = self._rates_of(tariff).uploads[rate.upload].terms.rounding
             yield {
                 "id": rate_id,
                 "charged_by": self._own if tariff.direction == INCOMING else self._partner,
@@ -79,27 +79,32 @@ def _prefixes_of(digits: str, rates: TariffRates) -> list[str]:
     return [digits[:length] for length in rates.lengths if length <= len(digits)]
 
 
-def _find_rates(call: OwnCall, candidates: Sequence[Sequence[Rate]], rates: TariffRates) -> list[Rate]:
+def _find_rates(
+    call: OwnCall, candidates: Sequence[Sequence[Rate]], rates: TariffRates
+) -> list[tuple[Rate, CallRounding]]:
     """Return the rates that give a call its price. candidates: those of each of its prefixes, the longest first.
 
     The database keeps neither the caller nor the answer time. So this returns every condition that has the call's
     price, and tries the changes that may have taken effect while it rang.
     """
     changes = {time_ms for of_prefix in candidates for rate in of_prefix for time_ms in (rate.from_ms, rate.until_ms)}
+    terms = (rates.uploads[rate.upload].terms for of_prefix in candidates for rate in of_prefix)
+    changes.update(time_ms for each in terms for time_ms, _ in each.later_roundings)
     while_ringing = sorted(time_ms for time_ms in changes if call.start_ms < time_ms <= call.start_ms + HOUR_MS)
     for time_ms in call.start_ms, *while_ringing:
         for of_prefix in candidates:
             in_force = [rate for rate in of_prefix if rate.from_ms <= time_ms < rate.until_ms]
-            if matches := [rate for rate in in_force if _gives_price(rate, call, rates)]:
+            rounded = ((rate, rates.uploads[rate.upload].terms.rounding_at(time_ms)) for rate in in_force)
+            if matches := [(rate, rounding) for rate, rounding in rounded if _gives_price(rate, rounding, call)]:
                 return matches
             if any(not rate.condition for rate in in_force):
                 break
     return []
 
 
-def _gives_price(rate: Rate, call: OwnCall, rates: TariffRates) -> bool:
+def _gives_price(rate: Rate, rounding: CallRounding, call: OwnCall) -> bool:
     try:
-        units = charge_for(rate, 1000 * call.seconds, rates.uploads[rate.upload].terms.rounding)
+        units = charge_for(rate, 1000 * call.seconds, rounding)
     except PriceError:
         return False
     return units == call.units and rate.destination in {"", call.destination}

@@ -12,6 +12,7 @@ from ledgerd.billing.journal.own_steps import TermsVersion, in_name_order
 from ledgerd.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.billing.terms.correction_history import CorrectionHistory, MadeCorrection, MadeShift
 from ledgerd.billing.terms.partner_terms import AppliedShift, Assignment, PartnerTerms, TermsChange, start_of_agreement
+from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.store import Schedule
 
 
@@ -121,10 +122,20 @@ def _make_partner_terms(account: OwnAccount, version: TermsVersion, height: int,
 
 
 def _schedule_changes(account: OwnAccount, schedule: Schedule) -> Iterator[TermsChange]:
-    for position, (height, upload) in enumerate(account.schedule.later_steps(schedule)):
+    later_steps = account.schedule.later_steps(schedule)
+    before = {step.number: step for step in schedule.steps[: len(schedule.steps) - len(later_steps)]}
+    for position, (height, upload) in enumerate(later_steps):
         key = f"upload {upload.number} at {upload.time_ms}, undone at {upload.undone_ms}"
-        if upload.answer is not None:
+        rounded_ms = _find_new_rounding(before.get(upload.number, upload), upload)
+        if upload.answer is not None or rounded_ms is not None:
             key += f", step {position}"
+        before[upload.number] = upload
         # A call that was set up shortly before may have been answered at the new rates.
-        first_day = (upload.from_ms - HOUR_MS) // DAY_MS
+        first_day = ((upload.from_ms if rounded_ms is None else rounded_ms) - HOUR_MS) // DAY_MS
         yield TermsChange(key, first_day, None, height, is_rate=True, is_in_block=False)
+
+
+def _find_new_rounding(before: Upload, after: Upload) -> int | None:
+    """Return from when a step rounds the prices of an upload differently; None if it never does."""
+    times = after.from_ms, *(time_ms for step in (before, after) for time_ms, _ in step.terms.later_roundings)
+    return min((at for at in times if before.terms.rounding_at(at) != after.terms.rounding_at(at)), default=None)

@@ -54,6 +54,12 @@ def find_next_period(journal: OwnJournal, time_ms: int) -> int:
     return min(days) if today < min(days) else period_of(today, read_terms_on(journal, today).cycle)[1] + 1
 
 
+def find_first_open_day(journal: OwnJournal) -> int:
+    """Return the day after the last closed period; the account's first day if there is none. Raises StoreError."""
+    following = (closing.statement.period.last_day + 1 for closing in journal.closings)
+    return max([read_present_terms(journal).first_day, *following])
+
+
 def store_terms(
     journal: OwnJournal,
     keys: LinkKeys,

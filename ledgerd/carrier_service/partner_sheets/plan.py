@@ -23,6 +23,7 @@ from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.own_chains import account_folders
 from ledgerd.carrier.trunks_file import declare_trunks, find_invalid_trunks, read_declared_trunks
 from ledgerd.carrier_service.own_partners import add_partner_without_rates, check_new_partner, default_first_day
+from ledgerd.carrier_service.partner_sheets.products import find_doubtful_products
 from ledgerd.carrier_service.partner_sheets.sheet_cells import (
     TRUNK_SETTINGS,
     parse_terms,
@@ -85,6 +86,8 @@ class SheetPlan(msgspec.Struct):
     unused: list[str] = []
     """The columns and sheets that have contents, but are not read."""
     is_applied: bool = False
+    warnings: list[SheetProblem] = []
+    """The products that may be misspelt. They have to be confirmed."""
 
 
 def plan_sheet(carrier: Carrier, sheet: Sheet) -> SheetPlan:
@@ -99,6 +102,9 @@ def plan_sheet(carrier: Carrier, sheet: Sheet) -> SheetPlan:
             with _noting_problem(plan, rows[0].number):
                 plan.partners.append(_plan_partner(carrier, partner, stated))
     _plan_trunks(carrier, plan, by_partner)
+    products = {each.row: each.trunk for each in plan.trunks if each.is_new}
+    column = COLUMNS["product"][0]
+    plan.warnings = [SheetProblem(row, column, text) for row, text in find_doubtful_products(carrier, products)]
     plan.problems.sort()
     return plan
 

@@ -30,6 +30,8 @@ class PartnerSheetRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
     """Only report what would be added, and the problems."""
     ignores_unused: bool = False
     """Add them even if the file has columns or sheets that are not read."""
+    is_confirmed: bool = False
+    """Add them even if the preview has warnings."""
 
 
 def _answer(carrier: Carrier, asked: PartnerSheetRequest, actor: str) -> SheetPlan:
@@ -44,6 +46,9 @@ def _answer(carrier: Carrier, asked: PartnerSheetRequest, actor: str) -> SheetPl
     if plan.unused and not asked.ignores_unused:
         hint = Text("Rename or delete them, or set ", Setting("ignores_unused"))
         raise ConfigError(f"parts of the file are not read: {', '.join(plan.unused)}", hint=hint)
+    if plan.warnings and not asked.is_confirmed:
+        hint = Text("Correct it, or set ", Setting("is_confirmed"))
+        raise ConfigError(plan.warnings[0].text, where=f"row {plan.warnings[0].row}", hint=hint)
     apply_plan(carrier, plan, actor)
     return plan
 

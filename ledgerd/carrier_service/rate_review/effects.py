@@ -51,13 +51,14 @@ class _RatesAt:
         for batch in in_batches({number[:length] for number in numbers for length in rates.lengths}):
             for prefix, valid in rates.read(batch, time_ms, time_ms + 1).items():
                 timeless[prefix] = [replace(rate, from_ms=0, until_ms=FOREVER_MS) for rate in valid]
-        self._terms = {number: upload.terms for number, upload in rates.uploads.items()}
-        self._pricer = Pricer(timeless.get, rates.lengths, self._terms)
+        terms = {number: upload.terms for number, upload in rates.uploads.items()}
+        self._roundings = {number: each.rounding_at(time_ms) for number, each in terms.items()}
+        self._pricer = Pricer(timeless.get, rates.lengths, terms)
 
     def price(self, digits: str, seconds: int, start_ms: int) -> _Priced:
         try:
             rate = self._pricer.find(digits, UNKNOWN_ORIGIN, start_ms)
-            units = None if rate is None else charge_for(rate, seconds * 1000, self._terms[rate.upload].rounding)
+            units = None if rate is None else charge_for(rate, seconds * 1000, self._roundings[rate.upload])
         except PriceError as error:
             raise ConfigError("calls cannot be priced at these rates", actual=str(error)) from None
         return _Priced(rate, units)

@@ -5,12 +5,13 @@ import { h } from "../lib/dom.js";
 import { select, textInput } from "../settlement/forms.js";
 
 const UNITS = ["minute", "second", "increment"];
+export const ROUNDINGS = [..."234"].flatMap((places) => [[places, `${places} decimals`], [`${places}-up`, `${places} decimals, rounded up`]]);
 /** The settings that are chosen from a list: name, label and values. @type {[string, string, string[][]][]} */
 const CHOICES = [
   ["rate_unit", "Rate unit", [...UNITS.map((unit) => [unit, `Per ${unit}`]), ...UNITS.map((unit) => [`cents/${unit}`, `Cents or pence per ${unit}`])]],
   ["dates", "Date order", [["day-first", "Day first"], ["month-first", "Month first"], ["year-first", "Year first"]]],
   ["rate_by", "Ported numbers", [["lrn", "Rate by LRN"], ["number", "Rate by dialled number"]]],
-  ["call_rounding", "Rounding per call", [..."234"].flatMap((places) => [[places, `${places} decimals`], [`${places}-up`, `${places} decimals, rounded up`]])],
+  ["call_rounding", "Rounding per call", ROUNDINGS],
 ];
 /** The settings that are typed: name, label and example. */
 const TEXTS = [

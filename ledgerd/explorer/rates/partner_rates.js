@@ -19,12 +19,12 @@ export async function mountPartnerRates(page, account, notes = []) {
   const { partner, mayEdit } = account;
   const path = `v1/partners/${encodeURIComponent(partner)}/rates`;
   const rateByPath = `v1/partners/${encodeURIComponent(partner)}/rate-by`;
-  const [{ uploads }, { rates }] = await Promise.all([fetchJson(path), fetchJson(rateByPath)]);
+  const [{ uploads, first_day: firstDay }, { rates }] = await Promise.all([fetchJson(path), fetchJson(rateByPath)]);
   const done = async (messages) => {
     await mountPartnerRates(page, account, messages);
     page.querySelector("h1")?.focus();
   };
-  const context = { ...account, path, uploads, done };
+  const context = { ...account, path, uploads, firstDay, done };
   setContent(page, pageHeading(`Rates with ${partner}`),
     notes.length ? h("div", { class: "banner done", role: "status" }, notes.map((note) => h("p", null, note))) : null,
     rates.length ? portedNumbers({ ...context, path: rateByPath }, rates) : null,
@@ -48,8 +48,15 @@ function portedNumbers({ partner, mayEdit, path, done }, rates) {
   return list;
 }
 
-function uploadForm({ partner, path, uploads, done }) {
+/** Return the usual effective day: today, or for the first deck of a direction and product, the day from which the account has calls. */
+export function usualStart({ uploads, firstDay }, direction, product) {
+  const hasRates = uploads.some((upload) => upload.undone_ms === null && upload.direction === direction && upload.product === product);
+  return hasRates ? f.utcDay(Date.now()) : firstDay;
+}
+
+function uploadForm({ partner, path, uploads, firstDay, done }) {
   const [warning, area] = [h("div"), h("div")];
+  const [day, dayNote] = [h("input", { type: "date", name: "first_day", required: true }), h("p", { class: "note" })];
   const preview = (values) => runForm(form, async () => {
     const shared = { first_day: values.first_day, product: values.product.trim(), notice_days: values.notice_days ? Number(values.notice_days) : null };
     const request = { ...shared, direction: values.direction, mode: values.mode || null, file: await readUpload(values.file) };
@@ -64,11 +71,22 @@ function uploadForm({ partner, path, uploads, done }) {
       field("Direction", select("direction", [["outgoing", `${partner} charges you`], ["incoming", `You charge ${partner}`]], uploads[0]?.direction)),
       field("Product", textInput("product", { list: "products", maxlength: 32, placeholder: "default" })),
       field("Type of deck", select("mode", MODES)),
-      field("Effective day (rows may have later dates)", h("input", { type: "date", name: "first_day", value: f.utcDay(Date.now()), required: true })),
+      field("Effective day (rows may have later dates)", day),
       field("Notice period for increases, days", h("input", { type: "number", name: "notice_days", min: 0, max: 366, placeholder: "as before, or 7" }))),
-    h("datalist", { id: "products" }, products.map((value) => h("option", { value }))),
+    dayNote, h("datalist", { id: "products" }, products.map((value) => h("option", { value }))),
     h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("For days in a closed period, the difference appears on the next statement.")));
-  form.addEventListener("input", () => [warning, area].forEach((part) => setContent(part)));
+  let isDayChosen = false;
+  const suggestDay = () => {
+    const values = new FormData(form);
+    if (!isDayChosen) day.value = usualStart({ uploads, firstDay }, values.get("direction"), String(values.get("product")).trim());
+    dayNote.textContent = !isDayChosen && day.value === firstDay ? "This is the first deck for these calls, so it starts on the account's first day and prices all of them." : "";
+  };
+  form.addEventListener("input", (event) => {
+    isDayChosen ||= event.target === day;
+    suggestDay();
+    [warning, area].forEach((part) => setContent(part));
+  });
+  suggestDay();
   return [form, warning, area];
 }
 

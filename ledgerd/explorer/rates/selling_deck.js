@@ -7,6 +7,7 @@ import * as f from "../lib/format.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { capitalised, listing, section } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
+import { usualStart } from "./partner_rates.js";
 
 const MODES = [["replace", "Full deck: close other codes"], ["amend", "Amendment: keep other codes"]];
 
@@ -26,16 +27,22 @@ export async function mountSellingDeck(page, { chains }, mayEdit) {
   const preview = (values) => runForm(form, async () => {
     const partners = boxes.filter(({ box }) => box.checked).map(({ box }) => box.value);
     await checkOneCurrency(partners);
-    const shared = { first_day: values.first_day, product: values.product.trim(), mode: values.mode };
+    const shared = { product: values.product.trim(), mode: values.mode };
+    const startOf = async (partner) => {
+      if (values.first_day) return values.first_day;
+      const { uploads, first_day: firstDay } = await fetchJson(`${partnerPath(partner)}/rates`);
+      return usualStart({ uploads, firstDay }, "incoming", shared.product);
+    };
     // Empty settings keep one customer's remembered answers from reaching the others.
-    const request = { ...shared, direction: "incoming", settings: {}, file: await readUpload(values.file) };
-    const save = (fields) => applyToAll(page, partners, { ...fields, ...shared });
+    const request = { ...shared, first_day: await startOf(partners[0]), direction: "incoming", settings: {}, file: await readUpload(values.file) };
+    const save = (fields) => applyToAll(page, partners, { ...fields, ...shared }, startOf);
     await reviewDecks(area, { partner: partners[0], requests: [request], label: `Apply to ${f.plural(partners.length, "customer")}`, save });
   });
   const form = signingForm("What you charge", preview,
     h("div", { class: "fields-grid wide" },
       field("Rate deck (CSV or Excel)", h("input", { type: "file", name: "file", required: true })), field("Product", product), field("Type of deck", select("mode", MODES)),
-      field("Effective day (rows may have later dates)", h("input", { type: "date", name: "first_day", value: f.utcDay(Date.now()), required: true }))),
+      field("Effective day (rows may have later dates)", h("input", { type: "date", name: "first_day" }))),
+    h("p", { class: "note" }, "Without an effective day, a customer's first deck prices all its calls, and a later deck takes effect today."),
     h("p", { class: "filter-end" }, h("button", { type: "button", onclick: selectCustomers }, "Select all customers"), muted("Those with a trunk for incoming calls of this product.")),
     h("div", { class: "fields-grid customers", role: "group", "aria-label": "Customers" }, boxes.map(({ title, box }) => h("label", { class: "accept" }, box, h("span", null, title)))),
     h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("The preview shows the changes for the first selected customer.")));
@@ -52,14 +59,14 @@ async function checkOneCurrency(partners) {
 }
 
 /** Store a deck for each partner. Only the first one's warnings were shown, so the others' are refusals. */
-async function applyToAll(page, partners, body) {
+async function applyToAll(page, partners, body, startOf) {
   const progress = h("p", { class: "note", role: "status" });
   /** @type {any[][]} */
   const refused = [];
   setContent(page, pageHeading("One deck for many customers"), progress);
   for (const [done, partner] of partners.entries()) {
     progress.textContent = `Applying the deck to customer ${done + 1} of ${partners.length}. Keep this page open.`;
-    await fetchJson(`${partnerPath(partner)}/rates`, { body: { ...body, is_confirmed: body.is_confirmed && done === 0 } })
+    await startOf(partner).then((day) => fetchJson(`${partnerPath(partner)}/rates`, { body: { ...body, first_day: day, is_confirmed: body.is_confirmed && done === 0 } }))
       .catch((error) => refused.push([h("a", { href: `#/rates?partner=${partner}` }, partner), capitalised(error.document?.summary ?? error.message)]));
   }
   setContent(page, pageHeading(`The deck was applied to ${f.count(partners.length - refused.length)} of ${f.plural(partners.length, "customer")}`),

@@ -62,7 +62,9 @@ function confirmation(plan, file, done) {
   const warning = plan.unused.length ? h("p", { class: "banner warn", role: "alert" }, `Not read: ${plan.unused.join(", ")}.`) : null;
   const details = plan.partners.filter((each) => each.has_new_details).length;
   if (!countNew(plan.partners) && !countNew(plan.trunks) && !details) return [warning, h("p", { class: "panel empty-note" }, "All these partners and trunks already exist.")];
-  return signingForm("Confirm", (_, form) => runForm(form, async () => done(await send({ file, ignores_unused: true }))), warning,
+  return signingForm("Confirm", (_, form) => runForm(form, async () => done(await send({ file, ignores_unused: true, is_confirmed: true }))),
+    plan.warnings.map(({ row, text }) => h("p", { class: "banner warn", role: "alert" }, `Row ${row}: ${text}.`)),
+    plan.warnings.length ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }), h("span", null, "These products are correct")) : null, warning,
     warning && h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }), h("span", null, "These are not needed")),
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, `Add ${describeNew(plan)}${details ? `, and the details of ${f.plural(details, "partner")}` : ""}`)));
 }

@@ -91,7 +91,7 @@ function amountsPanel({ partner, state, total, payments: ofCalls, our_payments: 
     const gain = sumAmounts([stated, negated(expected)]);
     return h("section", { class: `panel bill ${isCompared ? "" : "single"}`, "aria-label": `Amount to pay in ${currency}` },
       figure(state === "received" ? `${partner}'s statement` : "Amount to pay", stated, currency,
-        [payer(stated), total.length ? [". This includes the period's ", h("a", { href: serviceUrl() + viewUrl("account", { partner }) }, "fees and notes"), `. For the calls alone, ${paymentsText(ofCalls, own)}.`] : null]),
+        [payer(stated), total.length ? [". This includes ", h("a", { href: serviceUrl() + viewUrl("account", { partner }) }, "fees and notes"), `. For the calls alone, ${paymentsText(ofCalls, own)}.`] : null]),
       isCompared ? [figure("According to your records", expected, currency, payer(expected)),
         figure("Difference", gain, currency, isZero(gain) ? "The amounts agree" : gain.startsWith("-") ? `In ${partner}'s favour` : "In your favour", isZero(gain) ? "alike" : "apart")] : null);
   });
@@ -212,7 +212,7 @@ function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
       button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
     h("p", { class: "note" }, "The PDF, the workbook and the CSV file contain the lines above. The amount column in the CSV file adds " +
-      "up to the total." + (isAlone ? " The PDF and the workbook add the period's fees and notes from the statement of account." : "")),
+      "up to the total." + (isAlone ? " The PDF and the workbook add the fees and notes from the statement of account." : "")),
     roles.includes("private") ? [h("p", { class: "downloads" }, cdrButton(`CDRs from ${partner}, with numbers`, "incoming"), " · ", cdrButton(`CDRs to ${partner}, with numbers`, "outgoing")),
       h("p", { class: "note" }, "These CSV files contain personal data. Each download is logged with your name.")] : null,
     serviceUrl() ? h("p", null, h("a", { href: serviceUrl() + viewUrl("details", { partner }) }, "Names, addresses and bank details for the PDF"))

@@ -29,6 +29,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
   const [choices, ...records] = await Promise.all([loadChoices(signal), ...places.map((place) => place && fetchJson(`v1/records/${place}`, { signal }))]);
   const { rates } = isAlone ? await requestSettlement(`/calls/${tx}/${index}/rates`, { signal }) : { rates: [] };
   const attempts = serviceUrl() && places[0] ? await attemptsPanel(call, signal) : null;
+  const source = serviceUrl() && records[0] ? await sourceView(call, records[0], signal) : null;
   const known = records.filter(Boolean);
   const where = call.destination || call.prefix;
   setContent(main, pageHeading(`Call with ${call.partner}`),
@@ -38,6 +39,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
     panel("Numbers and Call-ID", await partiesView(places[0], session, signal)),
     ratePanel(rates), attempts,
     known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : [onlyRecordView(known[0], call), known[0].record.stream ? null : qualityAndEnergy(known[0].record, choices.rows)],
+    source && panel("Source", source),
     panel("Proof", factList(
       ["Records", places.map((place, side) => place && [side && places[0] ? " · " : null, link(`record/${place}`, side ? `${call.partner}'s` : "yours")])],
       ["Recorded", await recordingDay(records[0], signal)],
@@ -68,6 +70,17 @@ async function attemptsPanel({ start, record_ours: record }, signal) {
   const view = await fetchJson(`${serviceUrl()}v1/traffic/calls${queryString({ first_day: day, last_day: day, record })}`, { signal })
     .then(({ calls }) => attemptList(calls, "The call has not reached the traffic figures yet."), (error) => h("p", { class: "empty-note" }, errorText(error)));
   return panel("Attempts", view);
+}
+
+/** Return the file or platform that delivered the CDR of our record. */
+function sourceView({ partner }, { record_key: key, record }, signal) {
+  const note = (text) => h("p", { class: "empty-note" }, text);
+  const name = ({ source, file }) => (file ? [file, muted(` · ${source}`)] : source);
+  return fetchJson(`${serviceUrl()}v1/sources/records/${key}${queryString({ partner, setup_ms: record.setup_ms })}`, { signal }).then(
+    ({ origins }) => (origins.length ? factList([origins.length > 1 ? "One of" : origins[0].file ? "Imported file" : "Received from",
+      [origins.map((origin, at) => [at ? ", " : null, name(origin)]), " · ", h("a", { href: `${serviceUrl()}#/import` }, "All sources")]])
+      : note("The source of this call is no longer known.")),
+    (error) => note(errorText(error)));
 }
 
 /** Return the day of the block with our record, and a label if that was long after the call. */

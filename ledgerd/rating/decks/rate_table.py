@@ -34,6 +34,15 @@ class RateTerms(msgspec.Struct, frozen=True):
     conditions: PriceListConditions
     rate_by: str = ""
     """As in ``PriceList``."""
+    later_roundings: tuple[tuple[int, CallRounding], ...] = ()
+    """Each applies to the calls that are answered from its time on; the earliest first."""
+
+    def rounding_at(self, time_ms: int) -> CallRounding:
+        """Return the rounding of a call that is answered at an instant."""
+        for from_ms, rounding in reversed(self.later_roundings):
+            if from_ms <= time_ms:
+                return rounding
+        return self.rounding
 
 
 class RateTable(PosixPath):

@@ -67,7 +67,7 @@ class Pricer:
         rate = self.find(digits, origin, answer_ms, dialled=dialled) if digits else None
         if rate is None:
             return None, None
-        return charge_for(rate, talk_ms, self._terms[rate.upload].rounding), rate.destination
+        return charge_for(rate, talk_ms, self._terms[rate.upload].rounding_at(answer_ms)), rate.destination
 
     def digits_needed(self, digits: str) -> int:
         """Return how many digits of a number decide its price: those of the longest prefix that it has."""

@@ -40,7 +40,7 @@ def write_rate_table(
     if len(regions) > 1:
         hint = "Upload each product's full deck again, with the same effective day"
         raise ConfigError("the products' rate decks define the callers' region differently", hint=hint)
-    history, common = next(iter(regions), ()), _common_terms(terms)
+    history, common = next(iter(regions), ()), _common_terms(terms, span_ms)
     conditions = (
         common.conditions._replace(region=region_with_codes(history[-1][1]), codes=history[-1][1])
         if history
@@ -72,13 +72,14 @@ def _rows(lead: str, rates: TariffRates, uploads: Sequence[Upload]) -> Iterator[
     return ((lead + prefix, *rest) for prefix, *rest in map(attrgetter(*COLUMNS), selected))
 
 
-def _common_terms(terms: Sequence[RateTerms]) -> RateTerms:
+def _common_terms(terms: Sequence[RateTerms], span_ms: tuple[int, int]) -> RateTerms:
     conditions = [each.conditions for each in terms if each.conditions.names]
     rules = {
         (each._replace(names=(), region="", codes=()), *(each.names[0] in kind for kind in CONDITION_KINDS))
         for each in conditions
     }
-    money = {(each.currency, each.rounding) for each in terms}
+    changes = (time_ms for each in terms for time_ms, _ in each.later_roundings if span_ms[0] < time_ms <= span_ms[1])
+    money = {(each.currency, each.rounding_at(time_ms)) for time_ms in (span_ms[0], *changes) for each in terms}
     if len(money) > 1 or len(rules) > 1:
         what = "the currency, the rounding or the conditions of the rates change within these calls"
         raise ConfigError(what, Setting("period"), hint="Enter a period in which they do not change")

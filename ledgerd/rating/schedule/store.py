@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.rate_table import RateTerms
 from ledgerd.rating.schedule.database import KeptConnection, create_database, damaged, open_database
 from ledgerd.rating.schedule.deck_files import STAGED, DeckFile, Series, checksum_of
@@ -32,7 +33,7 @@ class Schedule:
 
     path: Path
     steps: Sequence[Upload] = ()
-    """Each upload when it was made, and again when it was undone, or given another currency or an answer."""
+    """Each upload when it was made, and again when it was undone, or given another currency, rounding or answer."""
 
     @cached_property
     def uploads(self) -> list[Upload]:
@@ -177,6 +178,16 @@ class ScheduleStore:
                     self._add_step(db, replace(upload, terms=replace(upload.terms, currency=currency)))
             db.execute("COMMIT")
 
+    def set_rounding(self, rounding: CallRounding, from_ms: int) -> None:
+        """Round the prices of all decks in one way from an instant on."""
+        with open_database(self.path) as db:
+            _begin(db)
+            for upload in self._read(db).uploads:
+                terms = _with_rounding(upload, rounding, from_ms)
+                if upload.undone_ms is None and terms != upload.terms:
+                    self._add_step(db, replace(upload, terms=terms))
+            db.execute("COMMIT")
+
     def set_answer(self, tariff: Tariff, answer: RatingAnswer) -> None:
         """Apply an answer to all decks of a tariff."""
         with open_database(self.path) as db:
@@ -191,6 +202,14 @@ class ScheduleStore:
         if any(checksum != checksum_of(str(text)) for text, checksum in rows):
             raise damaged(self.path)
         return Schedule(self.path, [msgspec.json.decode(text, type=Upload) for text, _ in rows])
+
+
+def _with_rounding(upload: Upload, rounding: CallRounding, from_ms: int) -> RateTerms:
+    if from_ms <= upload.from_ms:
+        return replace(upload.terms, rounding=rounding, later_roundings=())
+    kept = tuple(change for change in upload.terms.later_roundings if change[0] < from_ms)
+    is_new = upload.terms.rounding_at(from_ms - 1) != rounding
+    return replace(upload.terms, later_roundings=(*kept, (from_ms, rounding)) if is_new else kept)
 
 
 def _begin(db: sqlite3.Connection) -> None:

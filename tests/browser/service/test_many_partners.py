@@ -82,7 +82,6 @@ async def add_partners(page, analyst):
 async def sell_to_all(page, analyst):
     await page.get_by_role("link", name="One deck for many customers").click()
     await page.get_by_label("Rate deck").set_input_files(file_of("Prefix,Rate,Increment\n44,0.111,60/60\n"))
-    await page.get_by_label("Effective day").fill(str(DAY))
     await analyst.press("Select all customers")
     await page.get_by_label("Supply").check()
     await analyst.press("Preview")

@@ -1,4 +1,4 @@
-"""A new billing cycle or time zone applies from the next period, and every call stays on exactly one statement."""
+"""A new cycle, time zone or rounding leaves closed periods as they are, and every call stays on one statement."""
 
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -6,6 +6,8 @@ from decimal import Decimal
 import pytest
 
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, MIDNIGHT_S, Call, Carrier, amounts_of, deck
+from tests.integration.legs.kit import upload as upload_file
+from tests.integration.service.test_own_records import check
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -69,3 +71,34 @@ def test_a_wrong_zone_is_corrected_for_all_calls_before_the_first_closing(alpha)
     alpha.wait_until_idle()
     closed = [close(alpha, day) for day in (DAY, DAY + timedelta(1))]
     assert closed == [("Asia/Singapore", amounts_of([call])["beta"]) for call in calls]
+
+
+def test_a_new_rounding_and_cycle_apply_from_the_first_open_period_and_outlast_a_deck(alpha, tmp_path):
+    def upload(prefix, **more):
+        prices = upload_file(f"Prefix,Rate (EUR),Increment\n{prefix},0.0131,60/60\n")
+        body = {"prices": prices, "first_day": str(DAY), "is_confirmed": True}
+        alpha.request("POST", "/v1/partners/beta/rates", body | more)
+
+    upload(44, mode="replace", answers={"call_rounding": "3"})
+    alpha.deliver([call_at(0, MIDNIGHT_S + 600), call_at(1, MIDNIGHT_S + 86_400 + 600)], "live")
+    assert close(alpha, DAY) == ("UTC", Decimal("0.01"))
+    change = {"call_rounding": "1-up", "calendar_from": "first-open-period"}
+    with pytest.raises(RefusedError, match="only be changed from the next period"):
+        alpha.request("POST", SETTINGS, change | {"billing_timezone": "Asia/Singapore"})
+    saved = alpha.request("POST", SETTINGS, change | {"cycle": "week"})
+    first_open = str(DAY + timedelta(1))
+    assert (saved["call_rounding"], saved["calendar_from"], saved["first_open_day"]) == ("1-up", first_open, first_open)
+    alpha.advance(90)
+    alpha.wait_until_idle()
+    assert alpha.request("GET", f"{ACCOUNT}/statements/beta/{first_open}")["payments"][0]["amount"] == "0.10"
+
+    upload(4420, mode="amend")
+    alpha.deliver([call_at(2, MIDNIGHT_S + 1_200)], "live")
+    alpha.advance(90)
+    # The late call is still rounded to three decimals: 0.052.
+    assert close(alpha, first_open) == ("UTC", Decimal("0.15"))
+    alpha.command("partner", "statement", "beta", first_open, file := tmp_path / "statement.zip")
+    assert check(file).exit_code == 0
+    assert alpha.request("POST", SETTINGS, {"call_rounding": "4"})["call_rounding"] == "4"
+    alpha.wait_until_idle()
+    assert alpha.request("GET", f"{ACCOUNT}/accounts")["accounts"][0]["adjustments"] == []

@@ -10,7 +10,8 @@ from decimal import Decimal
 import pytest
 from python_calamine import CalamineWorkbook
 
-from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
+from ledgerd.carrier_service import money_routes
+from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.test_own_records import check
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.statements.kit import get
@@ -35,6 +36,10 @@ class Bookkeeper(Carrier):
     def balance(self, partner):
         (account,) = self.request("GET", f"/v1/books/accounts/{partner}")["currencies"]
         return Decimal(account["closing_balance"])
+
+    def due_dates(self, partner):
+        periods = self.request("GET", f"/v1/payments?partner={partner}")["periods"]
+        return {each["period"]: (each["amount"], each["due_date"]) for each in periods}
 
     def download(self, partner, path):
         return get(self, f"/{path}", partner=partner)
@@ -133,15 +138,18 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     assert alpha.balance("gamma") == -amounts_of(calls, cheaper)["gamma"]
 
 
-def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_next(alpha):
+def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_next(alpha, monkeypatch):
     calls = make_calls(12)
     alpha.deliver(calls[:6], "live")
     fee = alpha.enter("fee", "beta", 150, "Rental", creditor="us")
     alpha.close(DAY)
     first, pdf, sheets = amounts_of(calls[:6])["beta"] + 150, alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)
 
-    alpha.advance(1)
-    alpha.enter("credit_note", "beta", 5, "Outage", creditor="us")
+    # The clock has been set back.
+    with monkeypatch.context() as patch:
+        patch.setattr(money_routes, "now_ms", lambda: 1000 * int(MIDNIGHT_S + 2 * 86_400))
+        alpha.enter("credit_note", "beta", 5, "Outage", creditor="us")
+    alpha.enter("debit_note", "beta", 200, "Porting", creditor="us")
     alpha.request("POST", f"/v1/books/entries/{fee['id']}/reversal", {"reason": "internal remark"})
     payment = {"partner": "beta", "period": str(DAY), "date": str(DAY), "reference": "Bank 1", "amount": "1"}
     alpha.request("POST", "/v1/payments", payment)
@@ -150,17 +158,50 @@ def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_ne
     alpha.send_statement("beta", NEXT_DAY)
 
     assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
-    balance = amounts_of(calls)["beta"] - 5 - 1
+    second = amounts_of(calls[6:])["beta"] + 200 - 5 - 150
+    balance = first + second - 1
     account = {
         f"{NEXT_DAY} Balance brought forward {first}",
-        f"{DAY} Not on the previous statement: Credit note to beta: Outage -5.00",
+        f"Credit note to beta: Outage, for {DAY} alpha -5.00",
+        f"Debit note to beta: Porting, for {DAY} alpha 200.00",
+        f"Cancelled: Fee to beta: Rental, for {DAY} alpha -150.00",
+        f"Total {second:.2f}",
         f"{DAY} Not on the previous statement: Payment received: Bank 1 -1.00",
-        f"{DAY} Cancelled: Fee to beta: Rental -150.00",
-        f"{NEXT_DAY} This statement {amounts_of(calls[6:])['beta']:.2f}",
-        f"{NEXT_DAY} Balance {balance}",
+        f"{NEXT_DAY} This statement {second:.2f}",
+        f"{NEXT_DAY} Balance {balance:.2f}",
     }
     assert account <= set(draft) & set(alpha.pdf("beta", NEXT_DAY))
     assert alpha.balance("beta") == balance
+
+    # A period without calls is closed for a late fee, and bills nothing a second time.
+    alpha.enter("fee", "beta", 7, "Test call", creditor="us")
+    alpha.close(last_day := NEXT_DAY + timedelta(1))
+    assert {"Total 7.00", f"{last_day} Balance {balance + 7:.2f}"} <= set(alpha.pdf("beta", last_day))
+    assert alpha.due_dates("beta")[str(last_day)] == ("7.00", str(last_day + timedelta(30)))
+
+
+def test_a_weekly_statement_has_the_due_date_of_its_monthly_fee_and_deducts_a_prepayment(alpha):
+    month_end = (DAY - timedelta(14)).replace(day=1) - timedelta(1)
+    if month_end.weekday() == 6:
+        month_end = month_end.replace(day=1) - timedelta(1)
+    sunday = month_end + timedelta(6 - month_end.weekday())
+    week, month = f"{sunday:%G-W%V}", f"{month_end:%Y-%m}"
+    terms = {"first_day": f"{month}-01", "cycle": "week"}
+    for partner, prepaid in (("delta", "200"), ("epsilon", "100")):
+        alpha.request("POST", "/v1/partners", {"partner": partner, "prices": deck({"44": 1}), "terms": terms})
+        alpha.wait_until_idle()
+        alpha.request("GET", "/v1/money")
+        alpha.request("POST", f"/v1/payment-terms/{partner}", {"days": 10})
+        fee = {"partner": partner, "amount": "150", "reference": "Rental", "creditor": "us", "first_month": month}
+        alpha.request("POST", "/v1/books/monthly-fees", fee)
+        payment = {"partner": partner, "date": str(month_end), "reference": "Top-up", "direction": "received"}
+        alpha.request("POST", "/v1/payments", payment | {"amount": prepaid})
+    alpha.close(sunday)
+    due = sunday + timedelta(10)
+    assert alpha.due_dates("epsilon")[week] == ("150.00", str(due))
+    assert month not in alpha.due_dates("epsilon")
+    assert f"50.00 EUR is due by {due}" in " ".join(alpha.pdf("epsilon", week))
+    assert "No payment is due" in " ".join(alpha.pdf("delta", week))
 
 
 def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
@@ -177,5 +218,5 @@ def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
     alpha.command("partner", "statement", "beta", DAY, file := tmp_path / "statement.zip")
     assert check(file).exit_code == 0
     alpha.deliver(late := make_calls(3), "live")
-    alpha.send_statement("beta", NEXT_DAY)
+    alpha.close(NEXT_DAY)
     assert alpha.balance("beta") == 150 + amounts_of(late)["beta"]

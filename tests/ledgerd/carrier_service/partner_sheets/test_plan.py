@@ -150,3 +150,14 @@ def test_each_problem_is_listed_with_its_row_and_column(carrier):
 def test_an_unusable_file_is_refused_with_the_cause(carrier, text, cause):
     with pytest.raises(InputError, match=cause):
         plan_of(carrier, text)
+
+
+def test_a_product_that_resembles_a_more_common_or_known_one_is_a_warning(carrier):
+    declare_trunk(carrier, "old", replace(GAMMA, product="silver"))
+    products = ["premuim", "premium", "premium", "gold-1", "gold-2", "cli", "ncli", "silvr", ""]
+    rows = ([f"p{at}", "EUR", product, f"203.0.113.{at}"] for at, product in enumerate(products))
+    plan = plan_of(carrier, csv_of([["Partner", "Currency", "Product", "IP"], *rows]))
+    assert [(each.row, each.text) for each in plan.warnings] == [
+        (2, "the product “premuim” may be a misspelling of “premium”"),
+        (9, "the product “silvr” may be a misspelling of “silver”"),
+    ]

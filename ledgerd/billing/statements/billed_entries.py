@@ -1,0 +1,95 @@
+"""Decides on which statement of an own account each entry in the books is to be paid.
+
+An entry is on the statement of its own period. If that was closed before we issued or cancelled a fee or note, it is on
+the next one. The partner's documents, such as its invoice, are paid by themselves, and are not carried forward.
+
+Source: docs/settle/own-statements.md, "The PDF".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.monthly_fees import due_fees
+from ledgerd.bookkeeping.movements import REVERSAL_SUFFIX, Movement, entry_movement
+from ledgerd.bookkeeping.records import FEES_AND_NOTES, Entry, Record, Reversal
+from ledgerd.rating.periods import Days
+
+
+class ClosedAt(NamedTuple):
+    """A closing, with the state of the books that it was made from."""
+
+    digest: str
+    days: Days
+    time_ms: int
+    position: int | None
+    """As ``Closing.books_position``."""
+    entry_ids: frozenset[str]
+
+    def knows(self, index: int, record: Record) -> bool:
+        """Return whether a record of the log was entered before. Earlier releases noted only the closing's time."""
+        return record.time_ms <= self.time_ms if self.position is None else index < self.position
+
+    def covers(self, day: int) -> bool:
+        """Return whether it has the entries of a day. Earlier releases carried none forward, so none is owed again."""
+        return day <= self.days[1] and (self.position is None or day >= self.days[0])
+
+
+def list_closings(journal: OwnJournal) -> list[ClosedAt]:
+    """Return the closings of an account, in the order in which they were made. Raises StoreError."""
+    return [
+        ClosedAt(
+            digest=closing.digest.hex(),
+            days=(closing.statement.period.first_day, closing.statement.period.last_day),
+            time_ms=step.time_ms,
+            position=closing.books_position,
+            entry_ids=frozenset(closing.entry_ids),
+        )
+        for step in journal.entries()
+        if (closing := step.closing) is not None
+    ]
+
+
+def with_due_fees(books: CarrierBooks, last_day: int) -> CarrierBooks:
+    """Add the monthly fees up to a day that the service has not booked yet."""
+    return replace(books, log=(*books.log, *due_fees(books, last_day + 1)))
+
+
+def find_billed_entries(books: CarrierBooks, partner: str, days: Days, earlier: Sequence[ClosedAt]) -> list[Movement]:
+    """Return what the books add to a period's amount to pay, in order. earlier: the closings before its own."""
+    return sorted(_iter_billed(books, partner, days, earlier), key=lambda movement: movement.effective_day)
+
+
+def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequence[ClosedAt]) -> Iterator[Movement]:
+    billed = frozenset[str]().union(*(closing.entry_ids for closing in earlier))
+    closed_until = max((closing.days[1] for closing in earlier), default=-1)
+    reversals = {each.entry_id: (index, each) for index, each in enumerate(books.log) if isinstance(each, Reversal)}
+    for index, entry in enumerate(books.log):
+        if not isinstance(entry, Entry) or entry.partner != partner or entry.kind == "opening_balance":
+            continue
+        movement, reversal = entry_movement(books, entry), reversals.get(entry.id)
+        day = movement.effective_day
+        if not movement.amount or movement.due_day is None or day > days[1]:
+            continue
+        if day >= days[0]:
+            if reversal is None and entry.id not in billed:
+                yield movement
+        elif day <= closed_until and entry.kind in FEES_AND_NOTES and entry.creditor == "us":
+            covering = [closing for closing in earlier if closing.covers(day)]
+            was_billed = entry.id in billed or any(closing.knows(index, entry) for closing in covering)
+            if reversal is None and not was_billed:
+                yield movement
+            elif reversal is not None and was_billed and (cancelled := entry.id + REVERSAL_SUFFIX) not in billed:
+                is_in_balance = any(closing.knows(*reversal) for closing in covering)
+                if entry.id in billed or not is_in_balance:
+                    yield movement._replace(id=cancelled, amount=-movement.amount)
+
+
+def list_entry_ids(books: CarrierBooks, billed: Sequence[Movement]) -> list[str]:
+    """Return what a closing records of its entries: the IDs of the fees and notes, and of their cancellations."""
+    return [each.id for each in billed if books.entries[each.id.removesuffix(REVERSAL_SUFFIX)].kind in FEES_AND_NOTES]
