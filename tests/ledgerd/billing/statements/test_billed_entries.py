@@ -1,0 +1,59 @@
+"""All statements together bill each of our fees and notes once, whenever it is entered, reversed or closed."""
+
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from ledgerd.billing.statements.billed_entries import ClosedAt, find_billed_entries, list_entry_ids
+from ledgerd.bookkeeping.balances import compute_balances
+from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.facts import BilledPeriod
+from ledgerd.bookkeeping.records import Entry, Reversal, Share
+
+WEEKS = [(day, day + 6) for day in range(100, 142, 7)]
+
+
+def make_entry(number, kind, days, time_ms=0):
+    amount = -(2**number) if kind == "credit_note" else 2**number
+    return Entry(
+        id=str(number),
+        kind=kind,
+        partner="beta",
+        currency="EUR",
+        day=200,
+        shares=(Share(days, amount),),
+        face_amount=abs(amount),
+        reference="",
+        creditor="us",
+        actor="",
+        time_ms=time_ms,
+    )
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_statements_add_up_to_the_entries_in_force(seed):
+    random, books, closings, billed = Random(seed), CarrierBooks(), [], {}
+    # Some weeks are closed out of order, and one never is.
+    for days in [*random.sample(WEEKS[:4], 3), *WEEKS[4:]]:
+        for _ in range(4 * (days != WEEKS[-1])):
+            if books.entries_in_force and not random.randrange(3):
+                reversed_id = random.choice(books.entries_in_force).id
+                record = Reversal(entry_id=reversed_id, day=200, reason="", actor="", time_ms=0)
+            else:
+                day, kind = random.randint(100, WEEKS[4][1]), random.choice(["fee", "debit_note", "credit_note"])
+                record = make_entry(len(books.log), kind, random.choice([(day, day), (day - 30, day), WEEKS[1]]))
+            books = replace(books, log=(*books.log, record))
+        entries = find_billed_entries(books, "beta", days, closings)
+        billed[days], ids = sum(each.amount for each in entries), list_entry_ids(books, entries)
+        closings.append(ClosedAt(str(days), days, 0, len(books.log), frozenset(ids)))
+        period = BilledPeriod("beta", days, str(days), "EUR", 0, 0, booked_day=200, entry_ids=tuple(ids))
+        books = replace(books, periods=(*books.periods, period))
+    assert sum(billed.values()) == sum(entry.amount for entry in books.entries_in_force)
+    assert {debt.days for debt in compute_balances(books, 200).debts} <= billed.keys()
+
+
+def test_what_an_earlier_release_has_shown_in_a_balance_is_not_billed_again():
+    log = make_entry(0, "fee", WEEKS[0], time_ms=15), make_entry(1, "fee", WEEKS[0], time_ms=25)
+    closings = [ClosedAt(str(at), WEEKS[at], time_ms, None, frozenset()) for at, time_ms in enumerate((10, 20))]
+    assert [each.id for each in find_billed_entries(CarrierBooks(log=log), "beta", WEEKS[2], closings)] == ["1"]
