@@ -42,6 +42,7 @@ class _DeckTerms(msgspec.Struct, frozen=True):
     rounding: Rounding
     conditions: Conditions
     rate_by: str = ""
+    later_roundings: tuple[tuple[int, Rounding], ...] = ()
 
 
 class _Answer(msgspec.Struct, frozen=True):
@@ -250,15 +251,16 @@ class Tariff:
                 if condition in met and (best_rank is None or met.index(condition) < best_rank):
                     best, best_rank = found, met.index(condition)
             if best is not None:
-                return _quote_by(best, seconds)
+                return _quote_by(best, answer_ms, seconds)
         return NO_RATE
 
     def quote_code(self, prefix: str, condition: str, time_ms: int, seconds: int) -> Quote:
         """Price a call by exactly one prefix and condition."""
         found = self._in_force(self._code(prefix).get(condition, ()), time_ms)
-        return NO_RATE if found is None else _quote_by(found, seconds)
+        return NO_RATE if found is None else _quote_by(found, time_ms, seconds)
 
 
-def _quote_by(found: _Found, seconds: int) -> Quote:
+def _quote_by(found: _Found, time_ms: int, seconds: int) -> Quote:
     rate, deck = found
-    return Quote(rate.charge(seconds, deck.terms.rounding), rate.destination)
+    begun = [rounding for from_ms, rounding in deck.terms.later_roundings if from_ms <= time_ms]
+    return Quote(rate.charge(seconds, begun[-1] if begun else deck.terms.rounding), rate.destination)
