@@ -10,6 +10,7 @@ import itertools
 import os
 import selectors
 import socket
+import ssl
 import threading
 from collections import deque
 from functools import partial
@@ -19,6 +20,7 @@ _RealSocket = socket.socket
 FIRST_PORT = 40_000
 FIRST_DESCRIPTOR = 1 << 24
 """Above that of any real file."""
+TLS_READ_BYTES = 1 << 16
 
 
 class MemoryNetwork:
@@ -41,6 +43,7 @@ class MemoryNetwork:
                 return super().__new__(cls) if fileno is not None else MemorySocket(network, family, type, proto)
 
         patch.setattr(socket, "socket", Socket)
+        patch.setattr(ssl.SSLContext, "wrap_socket", _wrap_client)
         patch.setattr(asyncio.events, "new_event_loop", partial(_Loop, self))
         patch.setattr(asyncio, "new_event_loop", partial(_Loop, self))
 
@@ -194,6 +197,50 @@ class MemorySocket:
     def _wait_until_readable(self):
         if not self._changed.wait_for(lambda: self.is_readable, self._timeout_s):
             raise TimeoutError("timed out") if self._timeout_s else _error(errno.EAGAIN)
+
+
+def _wrap_client(context, plain, *, server_hostname):
+    return _TlsClient(context, plain, server_hostname)
+
+
+class _TlsClient:
+    """As much of an ``ssl.SSLSocket`` as ``http.client`` uses."""
+
+    def __init__(self, context, plain, server_hostname):
+        self._plain, self._incoming, self._outgoing = plain, ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=server_hostname)
+        self.getpeercert, self.close = self._tls.getpeercert, plain.close
+        self._decref_socketios = plain._decref_socketios  # noqa: SLF001 - a socket too
+        self._exchange(self._tls.do_handshake)
+
+    def _exchange(self, operation):
+        while True:
+            try:
+                result = operation()
+            except ssl.SSLWantReadError:
+                self._flush()
+                if not self._incoming.write(self._plain.recv(TLS_READ_BYTES)):
+                    self._incoming.write_eof()
+            else:
+                self._flush()
+                return result
+
+    def _flush(self):
+        if self._outgoing.pending:
+            self._plain.send(self._outgoing.read())
+
+    def sendall(self, data):
+        self._exchange(partial(self._tls.write, data))
+
+    def recv_into(self, buffer):
+        try:
+            return self._exchange(partial(self._tls.read, len(buffer), buffer))
+        except ssl.SSLEOFError:
+            return 0
+
+    def makefile(self, mode):
+        self._plain._users += 1  # noqa: SLF001 - a socket too
+        return io.BufferedReader(socket.SocketIO(self, mode))
 
 
 def _is_abstract(address):

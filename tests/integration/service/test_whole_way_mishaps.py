@@ -12,26 +12,22 @@ import io
 import os
 import random
 import shutil
-from datetime import UTC, datetime, time, timedelta
+import time
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from itertools import product
-from pathlib import Path
 
-import msgspec
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.carrier_service import own_partners
 from ledgerd.cli.agent.agent import app as agent_app
-from ledgerd.rating.schedule.staging import stage_here
 from tests.integration.service.billing_model import Call
 from tests.integration.service.books_model import CUSTOMERS, SPARE, SUPPLIERS, BookedCall, Books
 from tests.integration.service.whole_way_kit import (
     OWN_ADDRESS,
     RefusedError,
     cents_from_alpha,
-    speed_up,
     until,
     until_equal,
 )
@@ -44,14 +40,13 @@ FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-2").partition(
 SEEDS = range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1)
 HISTORIES_PER_SERVICE = 10
 DAILY_STEPS, MISHAPS = 6, 2
+SIGNING_WAIT_S = 130
 PARTNERS = (*CUSTOMERS, *SUPPLIERS)
 NUMBERS = ("+442079460100", "+442079460177", "+442079460999")
-INTERVALS = {
-    "ledgerd.agent.intake.watches.POLL_INTERVAL_S": 5,  # No calls arrive in files.
-    "ledgerd.agent.delivery.delivery.FIRST_POLL_DELAY_MS": 100,
-    "ledgerd.agent.delivery.delivery.POLL_INTERVAL_MS": 50,
-    "ledgerd.runtime.commit_pace.INTERVAL_S": 0.05,
-}
+
+
+def midnight_s(day):
+    return int(datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp())
 
 
 def upload(text):
@@ -101,7 +96,7 @@ class History:
                 next((self.address(name) for name in names if name in call.trunks), OWN_ADDRESS)
                 for names in ((*CUSTOMERS, SPARE), SUPPLIERS)
             )
-            start_s = datetime.combine(call.day, time(8), UTC).timestamp() + 70 * int(call.call_id.split("-")[1])
+            start_s = midnight_s(call.day) + 8 * 3_600 + 70 * int(call.call_id.split("-")[1])
             return self.alpha.cdr(Call(call.call_id, "", start_s, call.seconds, call.called[1:]), source, dst_ip=target)
 
         assert self.alpha.send(list(map(cdr_of, calls)))[0] == 202
@@ -227,7 +222,7 @@ class Company:
         until_equal(self.read_journal, sorted(journal))
 
     def count_legs(self):
-        from_ms = int(datetime.combine(FIRST_DAY, time(), UTC).timestamp()) * 1000
+        from_ms = 1000 * midnight_s(FIRST_DAY)
         outcomes = self.alpha.outcomes(f"?from_ms={from_ms}&until_ms={from_ms + 30 * 86_400_000}")
         withdrawn, _ = outcomes.pop("corrected", (0, 0))
         return {name: size for name, size in outcomes.items() if name != "duplicates"}, withdrawn
@@ -349,6 +344,7 @@ class Company:
         models, kept_ids = [copy.deepcopy(history.model) for history in self.histories], self.kept_ids
         self.run(["calls", "close", "pay"][: self.random.randint(1, 3)])
         recover()
+        time.sleep(SIGNING_WAIT_S)
         lost_calls, self.kept_ids = {}, kept_ids
         for history, kept in zip(self.histories, models, strict=True):
             lost_calls[history], history.model = history.model.calls[len(kept.calls) :], kept
@@ -367,29 +363,8 @@ MISHAP_WEIGHTS = {
 }  # fmt: skip
 
 
-@pytest.fixture(scope="module")
-def stage_once(tmp_path_factory):
-    """Reading a deck is most of the cost of a new partner, and all histories use the same nine."""
-    decks = {}
-
-    def stage(job):
-        key = job.path.read_bytes(), repr(job._replace(path=job.path.name, folder=None))
-        if key not in decks:
-            decks[key] = stage_here(job._replace(folder=tmp_path_factory.mktemp("deck")))
-        deck = decks[key]
-        return deck._replace(file=deck.file._replace(path=Path(shutil.copy(deck.file.path, job.folder))))
-
-    return stage
-
-
 @pytest.fixture
-def alpha(tmp_path, monkeypatch, stage_once):
-    monkeypatch.setattr("ledgerd.rating.schedule.deck_worker.stage_here", stage_once)
-    parameters = msgspec.structs.replace(own_partners.PARAMETERS, slot_ms=100, heartbeat_slots=5, epoch_slots=10)
-    speed_up(monkeypatch)
-    for name, value in INTERVALS.items():
-        monkeypatch.setattr(name, value)
-    monkeypatch.setattr(own_partners, "PARAMETERS", parameters)
+def alpha(tmp_path, virtual_machine):
     service = ServiceWithStandby(tmp_path)
     service.start()
     yield service
