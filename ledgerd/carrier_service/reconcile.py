@@ -48,6 +48,7 @@ from ledgerd.carrier_service.intake.source_questions import (
     find_unread,
 )
 from ledgerd.carrier_service.moves.completion import find_unexpected
+from ledgerd.carrier_service.moves.resumption import find_unfinished
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
 from ledgerd.carrier_service.rate_review.rated_numbers import as_open_item, find_calls_in_doubt
@@ -90,6 +91,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     read = await workers.check_topics() if scope.partner else workers.recent_check()
     is_period = bool(scope.partner) and scope.from_ms is not None
     unjoined = await service.read_router(partial(_find_unjoined, from_ms, until_ms)) if is_period else []
+    unfinished = await asyncio.to_thread(find_unfinished, service)
     moves = await _count_moves(service, scope.partner, days[0] * DAY_MS, until_ms)
     before = set(await service.read_router(lambda router: read_call_counts(router.vault, *days)))
     runners = [runner for name, runner in service.chains.items() if name not in service.closed]
@@ -105,7 +107,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     if router.recent.has_call_before(until_ms, time_ms):
         missing = [calls._replace(is_passing=False) for calls in missing]
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
-    doubts = [*find_moving(moves, missing, time_ms), *unjoined]
+    doubts = [*find_moving(moves, missing, time_ms), *unfinished, *unjoined]
     doubts += await _review_calls(service, until_ms) if is_period else []
     doubts += await service.read_router(_find_recorded_copies)
     # Calls that are too old to be recorded are no task, but still stop their own periods.

@@ -51,6 +51,8 @@ class OpenMove(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """Whether one partner has both sides of the call, and so needs a record for each."""
     shift_ms: int | None = None
     """The time shift that the call had in its former account."""
+    takes_back: bool = False
+    """Whether the move itself withdraws ``leaves``, which is in the account of another partner than ``partner``."""
 
     @property
     def key(self) -> MoveKey:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
@@ -233,10 +233,19 @@ def send_changed_records(
     actor: str,
 ) -> list[CorrectionView]:
     """Add a correction, in as many parts as it needs, and return them. Raises LedgerError."""
+    return send_changes(log, partner, {kind: records}, reason=reason, actor=actor)
+
+
+def send_changes(
+    log: AccountLog, partner: str, changes: Mapping[CorrectionKind, Sequence[ChangedRecord]], *, reason: str, actor: str
+) -> list[CorrectionView]:
+    """Add corrections of several kinds, which an own account gets in one step. Raises LedgerError."""
     words, corrections = normalize_reason(reason), []
     # A correction names the days of its records on the chain, from which shifted calls may have moved.
     margin = log.read_corrections(partner).margin_days
-    for part in _split(records, CORRECTION_DAYS_MAX - 2 * margin):
+    days_max = CORRECTION_DAYS_MAX - 2 * margin
+    parts = [(kind, part) for kind in sorted(changes) for part in _split(changes[kind], days_max)]
+    for kind, part in parts:
         named = [
             CorrectedRecord(bytes.fromhex(tx_id), int(index), record.value)
             for record in part

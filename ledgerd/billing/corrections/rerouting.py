@@ -21,7 +21,8 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.route_corrections import RecordedCall, RouteQuery, RouteState
 from ledgerd.agent.routing.withdrawn_calls import RELEASED_CALLS_MAX, Fate, Release, WithdrawnCall
 from ledgerd.billing.accounts.views import ReroutingView, StrandedCalls
-from ledgerd.billing.corrections.corrections import ChangedRecord, check_size, normalize_reason, send_changed_records
+from ledgerd.billing.corrections.corrections import ChangedRecord, check_size, normalize_reason, send_changes
+from ledgerd.billing.corrections.open_reroutings import OpenRerouting, OpenReroutings
 from ledgerd.billing.corrections.reassignment import number_key_of, read_own_records
 from ledgerd.billing.formats.account_parts import CorrectionKind
 from ledgerd.billing.legs.agent_queries import AgentQueries
@@ -29,11 +30,13 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.billing.legs.partner_records import RecordToMatch
 from ledgerd.billing.statements.account_log import AccountLog
+from ledgerd.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.billing.sums.account_calls import read_calendar
 from ledgerd.billing.terms.correction_history import DIRECTIONS
 from ledgerd.billing.terms.partner_terms import Amendment, PartnerTerms
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote import ApiFault, Client
+from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.call_destinations import CALLS_MAX
 
 _STRANDED: Final[dict[Fate, str]] = {
@@ -59,6 +62,7 @@ class Rerouting:
     """What the present trunks change about the calls of a period with a partner."""
 
     partner: str
+    days: Days
     changes: dict[CorrectionKind, list[ChangedRecord]] = field(default_factory=dict)
     withdrawn: list[WithdrawnCall] = field(default_factory=list)
     turned: list[WithdrawnCall] = field(default_factory=list)
@@ -135,7 +139,7 @@ def find_rerouting(
         and (record.partner == partner if names_partner else not record.partner)
         and secret_at(links, starts, partner, record.start_ms) is not None
     )
-    found, terms = Rerouting(partner), PartnerTerms(partner, 0)
+    found, terms = Rerouting(partner, days), PartnerTerms(partner, 0)
     as_routed, by_trunks = AgentQueries(agents), AgentQueries(agents, recognise=True)
     while batch := list(islice(records, CALLS_MAX)):
         for is_named, group in groupby(batch, lambda pair: bool(pair[0].partner)):
@@ -214,14 +218,36 @@ def preview_rerouting(log: AccountLog, found: Rerouting) -> ReroutingView:
 
 
 def send_rerouting(log: AccountLog, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
-    """Pass the withdrawn calls on to their new partners, and send the corrections. Raises LedgerError."""
+    """Pass the withdrawn calls on to their new partners, and send the corrections. Raises LedgerError.
+
+    If this is interrupted for an own account, the carrier's service completes it.
+    """
     normalize_reason(reason)
-    # First, so that repeating an interrupted command completes it.
+    calls = sum(map(len, found.changes.values())) + len(found.earlier)
+    if not (calls and isinstance(log, OwnAccountLog)):
+        return _take_steps(log, found, reason=reason, actor=actor)
+    decision = OpenRerouting(
+        partner=found.partner, days=found.days, reason=reason, actor=actor, began_ms=now_ms(), calls=calls
+    )
+    with OpenReroutings(log.folder).carrying_out(decision):
+        return _take_steps(log, found, reason=reason, actor=actor)
+
+
+def resume_rerouting(log: OwnAccountLog, tables: DatabaseReader, decision: OpenRerouting) -> ReroutingView:
+    """Take the steps that an interrupted command has left. Raises LedgerError."""
+    assert log.final_records.agents is not None
+    agents = log.final_records.agents.agents
+    found = find_rerouting(log, tables, agents, decision.partner, decision.days, may_be_empty=True)
+    return _take_steps(log, found, reason=decision.reason, actor=decision.actor)
+
+
+def _take_steps(log: AccountLog, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
+    # The corrections come last: until then, a repetition finds the same calls.
     view = _make_view(found, _release(log, found, is_preview=False, reason=reason, actor=actor))
     for first in range(0, len(found.outdated), CALLS_MAX):
         _query_routes(log, RouteQuery.of(found.partner, found.outdated[first : first + CALLS_MAX], store=True))
-    for kind, records in sorted(found.changes.items()):
-        view.corrections.extend(send_changed_records(log, found.partner, records, kind, reason, actor))
+    if found.changes:
+        view.corrections.extend(send_changes(log, found.partner, found.changes, reason=reason, actor=actor))
     return view
 
 

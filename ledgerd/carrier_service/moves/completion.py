@@ -1,7 +1,7 @@
 """Completes open moves: once the new account has a call's record, it gives that record the corrected times.
 
-Every step can be repeated, so a move continues after a crash. Until it is complete, it stops both signatures. If
-its command was interrupted, a call that has reached its new account is withdrawn here from its former own account.
+Every step can be repeated, so a move continues after a crash. Until it is complete, it stops both signatures. It
+stays open until the legs of own accounts have its corrections, so that readers also wait for these after a crash.
 
 Source: docs/settle/balances.md, "Correct your trunks".
 """
@@ -22,56 +22,57 @@ from ledger.errors import LedgerError
 from ledgerd.agent.routing.delivered_calls import WithdrawnSide
 from ledgerd.agent.routing.open_moves import MoveKey, OpenMove
 from ledgerd.agent.routing.router import Router
-from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.table import Cover, RoutingTable
 from ledgerd.billing.formats.account_parts import CorrectionKind
 from ledgerd.billing.legs.rereading import find_unapplied
 from ledgerd.billing.service.former_vaults import vaults_of
 from ledgerd.billing.terms.correction_history import DIRECTIONS
 from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.destinations import cover_of_agreements
 from ledgerd.carrier_service.moves.account_sides import AccountSide, AccountSides, read_call_id
+from ledgerd.carrier_service.moves.resumption import open_reroutings, resume_interrupted
 from ledgerd.carrier_service.service import CarrierService
-from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.vault.vault import Vault
 
 PAUSE_MIN_S: Final = 0.2
 PAUSE_MAX_S: Final = 60.0
 """The pause between two rounds doubles up to this, because a new partner may have no rates for weeks."""
-ABANDONED_MS: Final = 15_000
-"""How long a command gets to withdraw the calls that it has passed on. If both do so, the result is the same."""
 
 
 @asynccontextmanager
 async def completing_moves(service: CarrierService) -> AsyncIterator[None]:
     """Complete open moves in the background until the ``with`` block ends."""
-    task = run_in_background(_keep_completing(service))
+    in_round = asyncio.Lock()
+    task = run_in_background(_keep_completing(service, in_round))
     try:
         yield
     finally:
-        async with service.moves_lock:
+        async with in_round, service.moves_lock:
             task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def _keep_completing(service: CarrierService) -> None:
-    pause_s, started_ms, has_moved = 0.0, now_ms(), False
+async def _keep_completing(service: CarrierService, in_round: asyncio.Lock) -> None:
+    pause_s, gate = 0.0, service.move_gate
     while True:
         checked, service.moves_checked = service.moves_checked, asyncio.Event()
-        is_urgent = service.moves_due.is_set() or not service.move_gate.is_open
+        is_urgent = service.moves_due.is_set() or not gate.is_open
         pause_s = PAUSE_MIN_S if is_urgent else min(2 * pause_s + PAUSE_MIN_S, PAUSE_MAX_S)
         service.moves_due.clear()
-        closings, is_under_way, has_progressed = service.move_gate.closings, True, False
+        closings, is_under_way, has_progressed = gate.closings, True, False
         try:
-            rounds = await _complete_all(service, max(started_ms, now_ms() - ABANDONED_MS))
+            async with in_round:
+                await asyncio.to_thread(resume_interrupted, service)
+                # Before the moves are read, because a decision ends only after it has opened all of them.
+                decisions = await asyncio.to_thread(open_reroutings(service).read)
+                rounds = await _complete_all(service)
             has_progressed = any(each.finished or each.changed for each in rounds)
-            has_moved = not service.move_gate.is_open and (has_moved or bool(rounds))
-            is_under_way = any(each.is_under_way for each in rounds) or (
-                has_moved and await asyncio.to_thread(_has_unapplied_steps, service)
-            )
+            is_under_way = bool(decisions) or any(each.is_under_way for each in rounds)
         except LedgerError as error:
             get_log("service").warning("moving calls failed", error=error.sentence())
-        if closings == service.move_gate.closings:
-            service.move_gate.note_round(is_under_way=is_under_way, has_progressed=has_progressed)
+        if closings == gate.closings:
+            gate.note_round(is_under_way=is_under_way, has_progressed=has_progressed)
         checked.set()
         await asyncio.sleep(PAUSE_MIN_S)
         with suppress(TimeoutError):
@@ -79,22 +80,28 @@ async def _keep_completing(service: CarrierService) -> None:
                 await service.moves_due.wait()
 
 
-def _has_unapplied_steps(service: CarrierService) -> bool:
-    """Return whether the legs of own accounts lack a correction that their journals have. Blocks."""
+def _find_outdated(runner: ChainRunner | None) -> set[str]:
+    """Return the partners whose legs lack a step that their journals have. runner: of the carrier's chain."""
     import duckdb
 
-    runner = service.chains.get(service.carrier.own_chain.name)
     if runner is None or (follower := runner.settlement.follower) is None:
-        return runner is not None
+        return set()
     try:
-        return bool(find_unapplied(follower.tables, follower.settlement.list_terms()))
+        return {partner for partner, _ in find_unapplied(follower.tables, follower.settlement.list_terms())}
     except duckdb.Error:
         # The chain reports its own failure.
-        return False
+        return set(runner.partners)
 
 
-async def _complete_all(service: CarrierService, abandoned_ms: int) -> list[_Progress]:
-    """Take a step of each move. abandoned_ms: the commands that began moves before this have ended."""
+def _read_covers(runner: ChainRunner | None) -> dict[str, Cover] | None:
+    """Return the times that each own account takes calls of; None until its terms have been read."""
+    if runner is None or (follower := runner.settlement.follower) is None or not follower.caught_up.is_set():
+        return None
+    return cover_of_agreements(follower.settlement.key_store.read_reference_keys(), follower.starts)
+
+
+async def _complete_all(service: CarrierService) -> list[_Progress]:
+    """Take a step of each move."""
 
     def read(after: MoveKey, router: Router) -> list[OpenMove]:
         return router.moves.read_watched(after)
@@ -104,7 +111,7 @@ async def _complete_all(service: CarrierService, abandoned_ms: int) -> list[_Pro
         async with service.moves_lock:
             if not (moves := await service.read_router(partial(read, last))):
                 return rounds
-            progress = _Progress(service.router.table, abandoned_ms)
+            progress = _Progress(service.router.table)
             await asyncio.to_thread(_advance, dict(service.chains), moves, progress)
             await service.read_router(progress.save)
         last = moves[-1].key
@@ -116,38 +123,48 @@ class _Progress:
     """What one round has found."""
 
     table: RoutingTable
-    abandoned_ms: int
     changed: list[OpenMove] = field(default_factory=list)
     finished: list[MoveKey] = field(default_factory=list)
     arrived: list[WithdrawnSide] = field(default_factory=list)
-    withdrawn: list[WithdrawnSide] = field(default_factory=list)
     unshifted: set[MoveKey] = field(default_factory=set)
     """The moves that wait for a person's time shift, because no message on a chain shifts single records."""
+    partners: dict[MoveKey, set[str]] = field(default_factory=dict)
+    """For each move, the partners whose accounts it changes."""
     is_under_way: bool = False
 
     def save(self, router: Router) -> None:
-        if self.withdrawn:
-            router.earlier.delivered.withdraw(self.withdrawn)
         if self.arrived:
             router.earlier.delivered.restore(self.arrived)
         if self.changed or self.finished:
             router.moves.save(self.changed, self.finished)
             router.copies.save()
 
-    def is_imminent(self, move: OpenMove) -> bool:
-        """Return whether a move from an own account will change an account without a person's doing."""
+    def is_imminent(self, move: OpenMove, covers: Mapping[str, Cover] | None) -> bool:
+        """Return whether a move from an own account will change an account without a person's doing.
+
+        covers: as from ``_read_covers``.
+        """
         if move.chain != self.table.own_chain or (move.key in self.unshifted and move.leaves is None):
             return False
         if move.leaves is not None:
             # Otherwise, the trunks have yet to be applied to the partner at the call's other side.
             return move.partner in {move.leaves[1], move.new_partner}
         destination = self.table.destinations.get(move.new_partner)
-        return bool(move.new_partner) and (destination is None or destination.covers(move.call.setup_ms))
+        if destination is None or covers is None:
+            return bool(move.new_partner)
+        if destination.chain == self.table.own_chain:
+            # The router learns of an account's first day some time after the start.
+            destination = destination._replace(cover=covers.get(move.new_partner, ()))
+        return destination.covers(move.call.setup_ms)
 
-    def is_abandoned(self, move: OpenMove) -> bool:
-        """Return whether a move has yet to withdraw a call from an own account, although its command has ended."""
-        is_withdrawal = move.call.standing == "leaves" and move.leaves == (move.chain, move.partner, move.call.place)
-        return is_withdrawal and move.chain == self.table.own_chain and move.began_ms < self.abandoned_ms
+    def delay_for(self, outdated: set[str]) -> bool:
+        """Leave the moves as they are that change the accounts of some partners; return whether there were any."""
+        delayed = {
+            key for key in (*self.finished, *(move.key for move in self.changed)) if self.partners[key] & outdated
+        }
+        self.changed = [move for move in self.changed if move.key not in delayed]
+        self.finished = [key for key in self.finished if key not in delayed]
+        return bool(delayed)
 
 
 def _advance(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove], progress: _Progress) -> None:
@@ -163,8 +180,12 @@ def _advance(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove], prog
             _advance_alike(runner, sides, alike, progress)
         except LedgerError as error:
             get_log("service").warning("moving calls failed", partner=partner, error=error.sentence())
-    finished = set(progress.finished)
-    progress.is_under_way = any(progress.is_imminent(move) for move in moves if move.key not in finished)
+    # After the corrections were read, so that the legs have all on which a move's progress rests.
+    own = runners.get(progress.table.own_chain)
+    is_delayed = progress.delay_for(_find_outdated(own))
+    finished, covers = set(progress.finished), _read_covers(own)
+    unfinished = (move for move in moves if move.key not in finished)
+    progress.is_under_way = is_delayed or any(progress.is_imminent(move, covers) for move in unfinished)
 
 
 def _advance_alike(
@@ -177,10 +198,10 @@ def _advance_alike(
         for move in moves:
             has_left = _has_left(sides, move)
             target = _find_target(sides, move, read_call_id(vaults, move.call.record_key))
-            if not has_left and progress.is_abandoned(move) and (target is not None or not move.new_partner):
+            progress.partners[move.key] = {move.leaves[1] if move.leaves else "", target.partner if target else ""}
+            if not has_left and move.takes_back:
                 former = (side for side in sides.with_times_of(move.call) if side.record == move.leaves)
                 withdrawals += [(side, move.billed_ms) for side in former]
-                progress.withdrawn.append(WithdrawnSide.of(move.call, move.partner))
             shift_ms = 0 if target is None else sides.missing_shift_ms(target, move)
             if target is not None and shift_ms and target.chain == progress.table.own_chain:
                 shifts_ms.append((target, shift_ms))

@@ -173,6 +173,7 @@ class MovePlan:
             is_only_record = [side.partner for side in known.records].count(holder.partner) == 1
             # Such a record turns round once the trunks are applied to its own partner.
             if not (is_only_record and holder.partner in known.owners.values()):
+                move = replace(move, takes_back=True)
                 self.taken_back.append((holder, move.billed_ms))
                 self.withdrawn.append(WithdrawnSide.of(move.call, holder.partner))
         elif earlier is not None and earlier.new_partner == move.partner:

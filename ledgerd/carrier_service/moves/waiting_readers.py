@@ -17,7 +17,7 @@ from ledgerd.http.errors import ServiceDown
 
 _WITH_AMOUNTS: Final = re.compile(
     r"/v1/(overview|money|traffic|transit)\b"
-    r"|/chains/[^/]+-own/v1/settlement/(accounts|statements|balances|transit|workbook)\b"
+    r"|/chains/[^/]+-own/v1/settlement/(accounts|statements|balances|calls|transit|unpriced|workbook)\b"
 )
 
 

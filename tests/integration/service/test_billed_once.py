@@ -140,7 +140,7 @@ def test_old_calls_move_before_the_agent_has_the_new_trunks(alpha, monkeypatch):
 
 
 def test_no_route_or_command_shows_or_signs_a_move_that_is_half_done(alpha, monkeypatch):
-    def interrupt(*_):
+    def interrupt(*_, **__):
         raise LedgerError("interrupted")
 
     def read_accounts():
@@ -155,8 +155,7 @@ def test_no_route_or_command_shows_or_signs_a_move_that_is_half_done(alpha, monk
     give_trunk(alpha, "gamma")
     with monkeypatch.context() as patch, open_database(alpha.carrier.own_chain.settlement) as earlier_command:
         patch.setattr("ledgerd.carrier.move_gate.WAIT_S", 0.2)
-        patch.setattr("ledgerd.carrier_service.moves.completion.ABANDONED_MS", 3_600_000)
-        patch.setattr("ledgerd.billing.corrections.rerouting.send_changed_records", interrupt)
+        patch.setattr("ledgerd.billing.corrections.rerouting.send_changes", interrupt)
         with pytest.raises(RefusedError, match="interrupted"):
             apply_trunks(alpha, "beta")
         with pytest.raises(RefusedError, match="calls are being moved"):
@@ -169,10 +168,8 @@ def test_no_route_or_command_shows_or_signs_a_move_that_is_half_done(alpha, monk
         for partner in ("beta", "gamma"):
             with pytest.raises(RefusedError, match="not yet in the account"):
                 post(alpha, partner, "balances", step="send", missing=1)
-        alpha.stop()
-        alpha.start()
-        # The first response after the start has the complete move.
-        assert until(read_accounts) == {"beta": "0.00", "gamma": "0.30"}
+    # The service completes the command, and the first response has the whole move.
+    assert until(read_accounts) == {"beta": "0.00", "gamma": "0.30"}
     post(alpha, "gamma", "balances", step="send")
 
     give_trunk(alpha, "delta")

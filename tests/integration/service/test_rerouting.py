@@ -102,11 +102,11 @@ def test_withdrawn_calls_reach_their_new_partner_once(pairs, monkeypatch):
     ]
     assert alpha.outcomes() == routed
 
-    def interrupt(*_):
+    def interrupt(*_, **__):
         raise LedgerError("interrupted")
 
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.billing.corrections.rerouting.send_changed_records", interrupt)
+        patch.setattr("ledgerd.billing.corrections.rerouting.send_changes", interrupt)
         with pytest.raises(RefusedError, match="interrupted"):
             alpha.settlement("/corrections/reroute", request)
     alpha.stop()
