@@ -16,9 +16,11 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.agent.routing.fingerprints import digits_of
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.routing.missing_sides import unpaired_legs
-from ledgerd.agent.routing.missing_sides.unpaired_legs import OPPOSITE, SingleLeg
+from ledgerd.agent.routing.missing_sides.leg_matching import UNKNOWN, SingleLeg
+from ledgerd.agent.routing.missing_sides.unpaired_legs import OPPOSITE, LegCount
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, PROBLEM_AT, Problem
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED
@@ -53,18 +55,6 @@ _ADD: Final = """INSERT INTO single_leg VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT
     calls = calls + excluded.calls, seconds = seconds + excluded.seconds,
     first_setup_ms = min(first_setup_ms, excluded.first_setup_ms),
     last_setup_ms = max(last_setup_ms, excluded.last_setup_ms)"""
-
-
-class _Count(NamedTuple):
-    """A row of the table."""
-
-    day: int
-    direction: str
-    partner: str
-    calls: int
-    seconds: int
-    first_setup_ms: int
-    last_setup_ms: int
 
 
 class _Half(NamedTuple):
@@ -108,11 +98,37 @@ class SingleLegs:
                 counts = list(self._counts_of(db, routed, routed.call, table))
                 for direction, partner in counts:
                     groups[routed.call.end_ms // DAY_MS, direction, partner].append(routed)
-                if table.holds_one_sided:
-                    _pair(db, routed, routed.call.end_ms, counts)
+                if table.holds_one_sided and counts:
+                    self._pair(db, routed, routed.call, counts)
         for key, own in groups.items():
             setups_ms = [routed.setup_ms for routed in own]
             db.execute(_ADD, (*key, len(own), sum(routed.seconds for routed in own), min(setups_ms), max(setups_ms)))
+
+    def _pair(
+        self, db: sqlite3.Connection, routed: RoutedCall, call: SourceCall, counts: Sequence[tuple[str, str]]
+    ) -> None:
+        """Look for the counterpart of a call that has just been counted, by direction and partner."""
+        partners = {direction: partner for direction, partner in counts if partner not in _OFFERED}
+        offered = [direction for direction, partner in counts if partner == ANYONE]
+        called, caller = map(self._hash_number, ("", "") if call.is_sensitive else digits_of(call))
+        for direction in dict.fromkeys([*offered, *partners]):
+            leg = SingleLeg(
+                end_ms=call.end_ms,
+                direction=direction,
+                setup_ms=routed.setup_ms,
+                seconds=routed.seconds,
+                partner=partners.get(direction, ""),
+                called=called,
+                caller=caller,
+            )
+            if direction in offered:
+                unpaired_legs.add_leg(db, leg)
+            else:
+                unpaired_legs.name_partner(db, leg)
+
+    def _hash_number(self, digits: str) -> int:
+        """Return one byte, which is too little to identify a number."""
+        return (self._vault.content_hash(f"leg/{digits!a}".encode())[0] or 1) if digits else UNKNOWN
 
     def _counts_of(
         self, db: sqlite3.Connection, routed: RoutedCall, call: SourceCall, table: RoutingTable
@@ -153,12 +169,12 @@ class SingleLegs:
     def read(self, table: RoutingTable) -> list[LoneLegs]:
         """Return the calls that lack a side at which another partner may be."""
         with self._vault.read_connection() as db:
-            counts = list(map(_Count._make, db.execute("SELECT * FROM single_leg") if table.holds_one_sided else ()))
+            counts = list(map(LegCount._make, db.execute("SELECT * FROM single_leg") if table.holds_one_sided else ()))
         ends = {(each.partner, each.direction) for each in counts if each.partner not in _OFFERED}
         in_transit = {end for end in ends if table.side_for_others(*end)}
         lone = []
         for lacking, known in OPPOSITE.items():
-            by_day = defaultdict[int, list[_Count]](list)
+            by_day = defaultdict[int, list[LegCount]](list)
             for each in counts:
                 if each.direction == known and (each.partner, known) in in_transit:
                     by_day[each.day].append(each)
@@ -181,18 +197,26 @@ class SingleLegs:
         """Return further such calls of a span of time: those that ``read`` takes for each other's sides."""
         if not table.holds_one_sided:
             return []
-        with self._vault.read_connection() as db:
-            legs = unpaired_legs.select_unpaired(db, from_ms - DAY_MS, until_ms + DAY_MS)
-        by_day = defaultdict[tuple[int, str], list[SingleLeg]](list)
-        for leg in legs:
-            by_day[leg.end_ms // DAY_MS, leg.direction].append(leg)
-        in_transit = {end for end in {(leg.partner, leg.direction) for leg in legs} if table.side_for_others(*end)}
-        lone = []
-        for (day, direction), unpaired in by_day.items():
-            needing = [leg for leg in unpaired if leg.partner and (leg.partner, direction) in in_transit]
-            for leg in needing[: len(by_day.get((day, OPPOSITE[direction]), ()))]:
-                problem = PROBLEM_AT[OPPOSITE[direction]]
-                lone.append(LoneLegs(problem, [leg.partner], 1, leg.seconds, leg.setup_ms, leg.setup_ms + 1))
+        counts = unpaired_legs.count_unpaired(self._vault, from_ms - DAY_MS, until_ms + DAY_MS)
+        unpaired = Counter[tuple[int, str]]()
+        for each in counts:
+            unpaired[each.day, each.direction] += each.calls
+        ends = {(each.partner, each.direction) for each in counts if each.partner}
+        in_transit, lone = {end for end in ends if table.side_for_others(*end)}, []
+        for each in (each for each in counts if (each.partner, each.direction) in in_transit):
+            lacking = OPPOSITE[each.direction]
+            # Any further ones show in the counts.
+            if calls := min(each.calls, unpaired[each.day, lacking]):
+                unpaired[each.day, lacking] -= calls
+                legs = LoneLegs(
+                    problem=PROBLEM_AT[lacking],
+                    partners=[each.partner],
+                    calls=calls,
+                    seconds=each.seconds * calls // each.calls,
+                    from_ms=each.first_setup_ms,
+                    until_ms=each.last_setup_ms + 1,
+                )
+                lone.append(legs)
         return lone
 
     def prune(self, table: RoutingTable, now_ms: int) -> None:
@@ -203,18 +227,6 @@ class SingleLegs:
             if not table.holds_one_sided:
                 db.execute("DELETE FROM single_leg WHERE partner NOT IN (?, ?, ?)", _OFFERED)
                 db.execute("DELETE FROM unpaired_leg")
-
-
-def _pair(db: sqlite3.Connection, routed: RoutedCall, end_ms: int, counts: Sequence[tuple[str, str]]) -> None:
-    """Look for the counterpart of a call that has just been counted, by direction and partner."""
-    partners = {direction: partner for direction, partner in counts if partner not in _OFFERED}
-    offered = [direction for direction, partner in counts if partner == ANYONE]
-    for direction in dict.fromkeys([*offered, *partners]):
-        leg = SingleLeg(end_ms, direction, routed.setup_ms, routed.seconds, partners.get(direction, ""))
-        if direction in offered:
-            unpaired_legs.add_leg(db, leg)
-        else:
-            unpaired_legs.name_partner(db, leg)
 
 
 def _find_shortfalls(needed: Mapping[int, int], offered: Mapping[tuple[int, str], int]) -> Iterator[tuple[int, int]]:

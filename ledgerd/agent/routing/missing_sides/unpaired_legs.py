@@ -1,7 +1,8 @@
 """Keeps the single legs that have no counterpart yet, because lost legs of both directions cancel out in the counts.
 
-A leg is paired on arrival only with one that ends with it. The rest are compared more loosely when a period is closed.
-Doing that on arrival would let a leg take the counterpart of the next call, and that one the next.
+A leg is paired on arrival only with one that has its end, duration and called number. The rest are compared more
+loosely when a period is closed. Doing that on arrival would let a leg take the counterpart of the next call, and that
+one the next.
 
 Source: docs/operate/trunks.md, "Calls with only one side".
 """
@@ -9,54 +10,65 @@ Source: docs/operate/trunks.md, "Calls with only one side".
 from __future__ import annotations
 
 import sqlite3
-from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.missing_sides.leg_matching import DURATION_TOLERANCE_S, UNKNOWN, SingleLeg, find_unpaired
+from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.vault.vault import Vault
 
 LEGS_MAX: Final = 200_000
-"""A period with more unpaired legs has sources whose times differ, and only its counts are compared."""
+"""How many legs are compared at a time."""
 OPPOSITE: Final = {INCOMING: OUTGOING, OUTGOING: INCOMING}
-_TOLERANCE_S: Final = EXPORT_DURATION_TOLERANCE_MS // 1000
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS unpaired_leg (
-        end_ms INTEGER, direction TEXT, setup_ms INTEGER, seconds INTEGER,
-        partner TEXT    -- empty unless it needs another CDR
+        end_ms INTEGER, direction TEXT, setup_ms INTEGER, seconds INTEGER, partner TEXT
     )""",
     "CREATE INDEX IF NOT EXISTS unpaired_leg_end ON unpaired_leg (end_ms)",
 )
+_ADDED_COLUMNS: Final = ("called", "caller")
 _PAIR: Final = f"""DELETE FROM unpaired_leg WHERE rowid = (
     SELECT rowid FROM unpaired_leg
     WHERE end_ms BETWEEN :end_ms - {START_TOLERANCE_MS} AND :end_ms + {START_TOLERANCE_MS}
-        AND direction != :direction AND abs(seconds - :seconds) <= {_TOLERANCE_S}
+        AND direction != :direction AND abs(seconds - :seconds) <= {DURATION_TOLERANCE_S}
+        AND (called = :called OR {UNKNOWN} IN (called, :called))
     LIMIT 1)"""  # noqa: S608 - constants
+_INSERT: Final = """INSERT INTO unpaired_leg
+    VALUES (:end_ms, :direction, :setup_ms, :seconds, :partner, :called, :caller)"""
 _NAME_PARTNER: Final = """UPDATE unpaired_leg SET partner = :partner WHERE rowid = (
     SELECT rowid FROM unpaired_leg
     WHERE (end_ms, direction, setup_ms, seconds, partner) = (:end_ms, :direction, :setup_ms, :seconds, '') LIMIT 1)"""
+_SELECT: Final = "SELECT *, rowid FROM unpaired_leg WHERE end_ms BETWEEN ? AND ? ORDER BY end_ms LIMIT ?"
+_SUM: Final = f"""SELECT end_ms / {DAY_MS}, direction, partner, count(*), sum(seconds), min(setup_ms), max(setup_ms)
+    FROM unpaired_leg WHERE end_ms BETWEEN ? AND ? GROUP BY 1, 2, 3"""  # noqa: S608 - a constant
 
 
-class SingleLeg(NamedTuple):
-    """A row of the table."""
+class LegCount(NamedTuple):
+    """Some legs that ended on one day."""
 
-    end_ms: int
+    day: int
     direction: str
-    setup_ms: int
+    partner: str
+    calls: int
     seconds: int
-    partner: str = ""
+    first_setup_ms: int
+    last_setup_ms: int
 
 
 def create_table(db: sqlite3.Connection) -> None:
     """Create the table in the open transaction of ``db``."""
     for statement in _SCHEMA:
         db.execute(statement)
+    for column in _ADDED_COLUMNS:
+        if db.execute("SELECT 1 FROM pragma_table_info('unpaired_leg') WHERE name = ?", (column,)).fetchone() is None:
+            db.execute(f"ALTER TABLE unpaired_leg ADD COLUMN {column} INTEGER NOT NULL DEFAULT {UNKNOWN}")
 
 
 def add_leg(db: sqlite3.Connection, leg: SingleLeg) -> None:
     """Pair a leg, or keep it, in the open transaction of ``db``."""
-    if not db.execute(_PAIR, leg._asdict()).rowcount:
-        db.execute("INSERT INTO unpaired_leg VALUES (?, ?, ?, ?, ?)", leg)
+    if not db.execute(_PAIR, values := leg._asdict()).rowcount:
+        db.execute(_INSERT, values)
 
 
 def name_partner(db: sqlite3.Connection, leg: SingleLeg) -> None:
@@ -64,26 +76,26 @@ def name_partner(db: sqlite3.Connection, leg: SingleLeg) -> None:
     db.execute(_NAME_PARTNER, leg._asdict())
 
 
-def select_unpaired(db: sqlite3.Connection, from_ms: int, until_ms: int) -> list[SingleLeg]:
-    """Return the legs that ended within a span, and share neither their end nor their duration with an opposite one."""
-    query = "SELECT * FROM unpaired_leg WHERE end_ms BETWEEN ? AND ? LIMIT ?"
-    legs = list(map(SingleLeg._make, db.execute(query, (from_ms, until_ms, LEGS_MAX + 1))))
-    if len(legs) > LEGS_MAX:
-        return []
-    # An announcement lengthens one leg, and a wrong clock moves one.
-    by_end = list(_without_pairs(legs, lambda leg: leg.end_ms, NEAR_MS))
-    return list(_without_pairs(by_end, lambda leg: leg.seconds, _TOLERANCE_S))
+def count_unpaired(vault: Vault, from_ms: int, until_ms: int) -> list[LegCount]:
+    """Return the legs without a counterpart that ended within a span. Blocks; raises StoreError.
+
+    Too many legs are compared in parts, whose pairs are deleted. If a part has none, all remaining legs are returned.
+    """
+    while True:
+        with vault.read_connection() as db:
+            legs = list(map(SingleLeg._make, db.execute(_SELECT, (from_ms, until_ms, LEGS_MAX))))
+        unpaired = find_unpaired(legs)
+        if len(legs) < LEGS_MAX:
+            return [_count_of(leg) for leg in unpaired]
+        if len(unpaired) == len(legs):
+            with vault.read_connection() as db:
+                return list(map(LegCount._make, db.execute(_SUM, (from_ms, until_ms))))
+        paired = {leg.row for leg in legs}.difference(leg.row for leg in unpaired)
+        # The router may have paired a leg meanwhile, and given its number to another.
+        names = [(leg.row, leg.end_ms, leg.direction) for leg in legs if leg.row in paired]
+        with vault.transaction() as db:
+            db.executemany("DELETE FROM unpaired_leg WHERE (rowid, end_ms, direction) = (?, ?, ?)", names)
 
 
-def _without_pairs(legs: Sequence[SingleLeg], value: Callable[[SingleLeg], int], tolerance: int) -> Iterator[SingleLeg]:
-    """Pair as many opposite legs as possible whose values are within a tolerance, and yield the others."""
-    incoming, outgoing = (sorted((leg for leg in legs if leg.direction == side), key=value) for side in OPPOSITE)
-    first_free = 0
-    for leg in incoming:
-        first_near = bisect_left(outgoing, value(leg) - tolerance, lo=first_free, key=value)
-        yield from outgoing[first_free:first_near]
-        has_pair = first_near < len(outgoing) and value(outgoing[first_near]) <= value(leg) + tolerance
-        first_free = first_near + has_pair
-        if not has_pair:
-            yield leg
-    yield from outgoing[first_free:]
+def _count_of(leg: SingleLeg) -> LegCount:
+    return LegCount(leg.end_ms // DAY_MS, leg.direction, leg.partner, 1, leg.seconds, leg.setup_ms, leg.setup_ms)

@@ -23,10 +23,12 @@ from ledgerd.vault.vault import Vault
 
 COPIED_TABLES: Final = (
     *("recorded_copy", "source_overlap", "twin_slot", "look_back", "separate_call", "doubtful_side"),
-    *("open_move", "withdrawn_side", "unheld_side", "single_leg", "erased_cdr", "expired_call"),
+    *("open_move", "withdrawn_side", "unheld_side", "single_leg", "unpaired_leg", "erased_cdr", "expired_call"),
 )
 ROWS_MAX: Final = 1_000_000
 """A larger table is not copied, because each change writes all of it."""
+BUSY_TABLES: Final = {"unpaired_leg": 10_000}
+"""The lower limits of the tables that may change with every batch, and are large in ordinary use."""
 MANIFEST_FILE: Final = "last-manifest"
 _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS table_version (name TEXT PRIMARY KEY, version INTEGER) WITHOUT ROWID"
 
@@ -101,15 +103,16 @@ class TableCopies:
                     _warn(error)
 
     def _write(self, table: str) -> None:
+        rows_max = BUSY_TABLES.get(table, ROWS_MAX)
         with self._vault.read_connection() as db:
-            rows = db.execute(f"SELECT * FROM {table} LIMIT {ROWS_MAX + 1}").fetchall()  # noqa: S608 - constants
+            rows = db.execute(f"SELECT * FROM {table} LIMIT {rows_max + 1}").fetchall()  # noqa: S608 - constants
             copy = _Copy(_version_of(db, table), _columns_of(db, table), rows)
-        if len(rows) > ROWS_MAX:
-            _warn(f"the table {table} has over {ROWS_MAX:,} rows")
-        else:
+        if len(rows) <= rows_max:
             self._directory.mkdir(mode=0o700, exist_ok=True)
             sealed = self._vault.encrypt_with_member_secret(msgspec.msgpack.encode(copy), table.encode())
             replace_file(self._directory / table, sealed)
+        elif table not in BUSY_TABLES:
+            _warn(f"the table {table} has over {rows_max:,} rows")
         self._copied_versions[table] = copy.version
 
 

@@ -10,6 +10,7 @@ import pytest
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.routing.missing_sides.single_legs import SingleLegs
+from ledgerd.agent.routing.recovery.table_copies import TableCopies
 from ledgerd.agent.routing.table import ALWAYS, Destination, RoutingTable
 from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -28,8 +29,10 @@ TABLE = RoutingTable(
 NOON_MS = DAY_MS + 12 * HOUR_MS
 
 
-def leg(origin, owner, end_ms=NOON_MS, seconds=60):
+def leg(origin, owner, end_ms=NOON_MS, seconds=60, called="", caller=""):
     call = SourceCall(
+        callee=called,
+        caller=caller,
         call_id=origin,
         platform="radius",
         raw=json.dumps({"h323-call-origin": origin}),
@@ -108,3 +111,85 @@ def test_lost_legs_of_both_directions_are_all_found(tmp_path, seed):
         lone = counts.read(TABLE) + counts.read_unpaired(TABLE, DAY_MS, 2 * DAY_MS)
     found = sorted(each.problem for each in lone for _ in range(each.calls))
     assert found == ["no_customer"] * lost_in + ["no_supplier"] * lost_out
+
+
+def numbers(serial):
+    return f"+4420794{serial:05}", f"+3319900{serial:05}"
+
+
+def find_lone(tmp_path, legs):
+    with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        counts = SingleLegs(vault)
+        with vault.transaction() as db:
+            counts.save(db, legs, TABLE)
+        lone = counts.read(TABLE) + counts.read_unpaired(TABLE, DAY_MS, 2 * DAY_MS)
+    return sorted(each.problem for each in lone for _ in range(each.calls))
+
+
+def whole_calls(count, kind):
+    """Return both legs of some calls. kind: how the outgoing one differs."""
+    dice, legs = random.Random(count), []
+    for serial in range(count):
+        end_ms, seconds = NOON_MS - 4 * HOUR_MS + 900 * serial, dice.randint(30, 900)
+        later_ms = {"slow clock": -9_000, "time zone": HOUR_MS, "increments": -seconds % 60 * 1000}.get(kind, 0)
+        longer_s = {"announcement": -20, "increments": -seconds % 60}.get(kind, 0)
+        rewritten = numbers(serial + 5_000 * (kind == "rewritten"))
+        legs.append(leg("answer", "beta", end_ms, seconds, *numbers(serial)))
+        legs.append(
+            leg("originate", "gamma", end_ms + later_ms + dice.randint(-900, 900), seconds + longer_s, *rewritten)
+        )
+    return legs
+
+
+KINDS = ["equal", "slow clock", "time zone", "announcement", "increments", "rewritten"]
+TWO_LOST = {
+    "ending within three minutes": (NOON_MS + 40_000, 300, *numbers(9_002)),
+    "equally long": (NOON_MS + 2_345_678, 100, *numbers(9_002)),
+    "a redial": (NOON_MS + 170_000, 100, *numbers(9_001)),
+    "simultaneous": (NOON_MS, 100, *numbers(9_002)),
+}
+BOTH = ["no_customer", "no_supplier"]
+
+
+def two_lost(how):
+    return [leg("answer", "beta", NOON_MS, 100, *numbers(9_001)), leg("originate", "gamma", *TWO_LOST[how])]
+
+
+@pytest.mark.parametrize("count", [2, 300])
+@pytest.mark.parametrize("kind", KINDS)
+def test_two_lost_legs_are_found_among_calls_whose_legs_differ(tmp_path, kind, count):
+    legs = whole_calls(count, kind)
+    assert find_lone(tmp_path / "whole", legs) == []
+    for how in ("ending within three minutes", "equally long"):
+        assert find_lone(tmp_path / how, legs + two_lost(how)) == BOTH
+
+
+@pytest.mark.parametrize("kind", KINDS[:-1])
+def test_a_single_call_whose_legs_differ_asks_nothing(tmp_path, kind):
+    assert find_lone(tmp_path, whole_calls(1, kind)) == []
+
+
+@pytest.mark.parametrize("how", ["a redial", "simultaneous"])
+def test_lost_legs_with_the_same_numbers_or_times_are_found(tmp_path, how):
+    assert find_lone(tmp_path, whole_calls(20, "announcement") + two_lost(how)) == BOTH
+
+
+@pytest.mark.parametrize("kind", ["slow clock", "announcement"])
+def test_many_legs_are_compared_in_parts(tmp_path, monkeypatch, kind):
+    monkeypatch.setattr("ledgerd.agent.routing.missing_sides.unpaired_legs.LEGS_MAX", 50)
+    assert find_lone(tmp_path, whole_calls(200, kind) + two_lost("equally long")) == BOTH
+
+
+def test_legs_that_are_too_many_to_compare_are_all_reported(tmp_path, monkeypatch):
+    monkeypatch.setattr("ledgerd.agent.routing.missing_sides.unpaired_legs.LEGS_MAX", 50)
+    assert find_lone(tmp_path, whole_calls(60, "time zone")) == sorted(60 * BOTH)
+
+
+def test_unpaired_legs_outlast_the_routers_vault(tmp_path):
+    for name, legs in (("lost", two_lost("equally long")), ("new", [])):
+        with closing(Vault(tmp_path / name, bytes(32))) as vault:
+            counts, copies = SingleLegs(vault), TableCopies(vault, tmp_path / "copies")
+            with vault.transaction() as db:
+                counts.save(db, legs, TABLE)
+            copies.save()
+            assert sorted(each.problem for each in counts.read_unpaired(TABLE, DAY_MS, 2 * DAY_MS)) == BOTH
