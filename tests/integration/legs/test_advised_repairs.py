@@ -5,6 +5,7 @@ Without ``LEDGERD_REPAIRS=all``, only the repairs that could bill a call twice o
 
 import os
 import shutil
+from datetime import timedelta
 
 import pytest
 from typer.testing import CliRunner
@@ -95,6 +96,52 @@ def test_a_part_from_the_backup_catches_up(alpha, part):
     alpha.copy_from_backup(part)
     alpha.restart()
     alpha.fill_gap()
+    alpha.check_amounts()
+
+
+@wider
+@pytest.mark.parametrize(
+    "file",
+    [f"{OWN}/settlement/calls.duckdb", "traffic-sums.duckdb", "agent/cursor"],
+)
+def test_a_damaged_file_that_can_be_derived_is_rebuilt(alpha, file):
+    alpha.truncate(file)
+    alpha.restart()
+    alpha.fill_gap()
+    alpha.check_amounts()
+
+
+@wider
+@pytest.mark.parametrize("file", ["carrier.toml", "secret", f"{OWN}/secret", f"{OWN}/genesis.json"])
+def test_a_damaged_file_that_the_doctor_names_is_copied_from_the_backup(alpha, file):
+    (alpha.carrier.path / file).write_text("[")
+    assert file in alpha.advice()
+    alpha.copy_from_backup(file)
+    alpha.restart()
+    alpha.fill_gap()
+    alpha.check_amounts()
+
+
+@wider
+def test_link_keys_are_copied_from_a_backup_that_has_all_partners(alpha):
+    alpha.truncate(links := f"{OWN}/settlement/links")
+    assert links in alpha.advice()
+    shutil.copy(alpha.folder / "latest" / links, alpha.carrier.path / links)
+    alpha.restart()
+    alpha.fill_gap()
+    alpha.check_amounts()
+
+
+@wider
+def test_the_chains_vault_from_the_backup_gets_its_calls_and_erasures_again(alpha):
+    alpha.truncate(f"{OWN}/data/vault/vault.sqlite")
+    alpha.restart()
+    until(alpha.advice, lambda text: "vault.sqlite" in text)
+    alpha.copy_from_backup(f"{OWN}/data/vault")
+    alpha.restart()
+    alpha.fill_gap()
+    alpha.run("erase", ERASED.called, "--reason", "letter")
+    assert alpha.request("POST", "/chains/beta-own/v1/records/find", {"number": ERASED.called})["records"] == []
     alpha.check_amounts()
 
 
@@ -201,6 +248,23 @@ def test_the_copy_of_a_call_that_was_erased_after_the_backup_is_not_billed(alpha
         alpha.request("POST", "/v1/rejected-calls", decision)
     alpha.wait_until_idle()
     alpha.check_amounts()
+
+
+@pytest.mark.parametrize(
+    ("earlier_s", "is_confirmed"), [pytest.param(200_000, False, marks=wider), pytest.param(3 * 86_400, True)]
+)
+def test_the_copy_of_an_erased_call_on_another_date_stops_the_closing(alpha, earlier_s, is_confirmed):
+    alpha.copy_from_backup("agent/vault")
+    shutil.rmtree(alpha.carrier.path / "agent-copies")
+    alpha.restart()
+    if is_confirmed:
+        alpha.command("resent")
+    copy = ERASED._replace(setup_s=ERASED.setup_s - earlier_s)
+    alpha.deliver([copy, copy._replace(serial=300, setup_s=copy.setup_s - 77, talk_s=copy.talk_s + 7)], "export")
+    (group,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
+    assert [each["setup_ms"] for each in group["recorded"]] == 2 * [1000 * int(copy.setup_s)]
+    with pytest.raises(RefusedError, match="may have been recorded twice"):
+        alpha.close(DAY - timedelta(3), "beta")
 
 
 @pytest.mark.parametrize("is_from_backup", [True, pytest.param(False, marks=wider)])

@@ -5,6 +5,7 @@ This is for those that ``ErasedCdrs`` lacks: on a private chain, or erased by re
 Only the partner and the times of such a side are known, and these are public in its record. That does not prove that a
 CDR describes it, so a person decides. A CDR that begins with such sides is held as a possible duplicate. One with
 another clock may be an honest call, which discarding would lose, so it is recorded and listed as a possible copy.
+More than a day away, nearly every duration has such a side by chance, so there has to be a further reason.
 
 Source: docs/operate/troubleshooting.md, "A file is damaged".
 """
@@ -12,18 +13,26 @@ Source: docs/operate/troubleshooting.md, "A file is damaged".
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX
 from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, PLATFORM, Fingerprint
-from ledgerd.cdr.identity.same_call import NEAR_MS, Doubt, Verdict, are_simultaneous, may_be_same_duration
+from ledgerd.cdr.identity.same_call import (
+    EXPORT_DURATION_TOLERANCE_MS,
+    NEAR_MS,
+    Doubt,
+    Verdict,
+    are_simultaneous,
+    may_be_same_duration,
+)
+from ledgerd.runtime.spool_gap import read_gap
 from ledgerd.vault.vault import Vault
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS erased_side (
@@ -35,6 +44,16 @@ _SIMILAR: Final = f"""SELECT * FROM erased_side INDEXED BY erased_talk
     WHERE partner = :partner AND setup_ms / {DAY_MS} IN (SELECT value FROM json_each(:days))
         AND talk_ms BETWEEN :talk_ms - :excess_ms AND :talk_ms + :excess_ms
         AND direction = :direction AND abs(setup_ms - :setup_ms) <= {SHIFT_MS_MAX}"""  # noqa: S608 - constants
+_DURATION_INDEX: Final = "CREATE INDEX IF NOT EXISTS erased_duration ON erased_side (partner, direction, talk_ms)"
+_EQUALLY_LONG: Final = f"""SELECT * FROM erased_side INDEXED BY erased_duration
+    WHERE partner = :partner AND direction = :direction
+        AND talk_ms BETWEEN :talk_ms - {EXPORT_DURATION_TOLERANCE_MS} AND :talk_ms + {EXPORT_DURATION_TOLERANCE_MS}
+    LIMIT :limit"""  # noqa: S608 - a constant
+_AROUND: Final = f"""SELECT * FROM erased_side
+    WHERE setup_ms BETWEEN :setup_ms - {NEAR_MS} AND :setup_ms + {NEAR_MS}
+        AND +partner = :partner AND +direction = :direction"""  # noqa: S608 - constants
+_FAR_SHIFTS: Final = f"SELECT DISTINCT shift_ms FROM source_overlap WHERE writer = ? AND abs(shift_ms) > {SHIFT_MS_MAX}"  # noqa: S608 - a constant
+_SUMMER_TIME_MS: Final = (0, -HOUR_MS, HOUR_MS)
 _EXCESS_MS_MAX: Final = 2 * MINUTE_MS
 """The most that an increment or the ringing adds to a duration."""
 _CANDIDATES_MAX: Final = 10
@@ -56,6 +75,16 @@ class ErasedSide(NamedTuple):
         """Return a fingerprint that has the times of this side, and is otherwise like a CDR."""
         return replace(cdr.shifted(self.setup_ms - cdr.setup_ms), ring_s=self.ring_s, talk_ms=self.talk_ms)
 
+    def may_be(self, cdr: Fingerprint) -> bool:
+        """Return whether a CDR has the start and the duration of this side."""
+        own = self.compared_with(cdr)
+        return are_simultaneous(cdr, own) and may_be_same_duration(cdr, own)
+
+    def has_time_of_day_of(self, cdr: Fingerprint) -> bool:
+        """Return whether a CDR may be of this side, with a wrong date."""
+        days_ms = round((self.setup_ms - cdr.setup_ms) / DAY_MS) * DAY_MS
+        return any(self.may_be(cdr.shifted(days_ms + hour_ms)) for hour_ms in _SUMMER_TIME_MS)
+
 
 class ErasedSides:
     """The sides in the router's vault. Methods block, and raise StoreError."""
@@ -65,6 +94,7 @@ class ErasedSides:
         with vault.transaction() as db:
             db.execute(_SCHEMA)
             db.execute(_INDEX)
+            db.execute(_DURATION_INDEX)
             db.execute("DELETE FROM erased_side WHERE setup_ms < ?", (now_ms - KEEP_MS,))
             for slot, chain in db.execute("SELECT DISTINCT setup_ms >> ?, chain FROM erased_side", (NUMBER_SLOT_BITS,)):
                 self._add_slot(slot, chain)
@@ -99,17 +129,15 @@ class ErasedSides:
             return None
         own_ends, alike = set(ends), dict[tuple[str, str], Fingerprint]()
         for side in self.between(cdr.setup_ms - NEAR_MS, cdr.setup_ms + NEAR_MS):
-            earlier = side.compared_with(cdr)
-            if are_simultaneous(cdr, earlier) and may_be_same_duration(cdr, earlier):
-                alike.setdefault((side.partner, side.direction), earlier)
+            if side.may_be(cdr):
+                alike.setdefault((side.partner, side.direction), side.compared_with(cdr))
         # Discarding a CDR with a further side would lose that side.
         if not own_ends or not own_ends <= alike.keys():
             return None
         return Doubt(Verdict.MISSING_NUMBER, cdr, alike[min(own_ends)])
 
-    @staticmethod
     def find_copies(
-        db: sqlite3.Connection, cdr: Fingerprint, ends: Iterable[tuple[str, str]], arrived_ms: int
+        self, db: sqlite3.Connection, cdr: Fingerprint, ends: Iterable[tuple[str, str]], arrived_ms: int
     ) -> list[RecordedCopy]:
         """Return the newly recorded sides of a CDR that may repeat such a side, whatever its clock and increments."""
         has_just_ended = cdr.source == PLATFORM and abs(arrived_ms - cdr.answer_ms - cdr.talk_ms) <= _PROMPT_MS
@@ -119,9 +147,25 @@ class ErasedSides:
         values = {"days": str([*days]), "setup_ms": cdr.setup_ms, "talk_ms": cdr.talk_ms, "excess_ms": _EXCESS_MS_MAX}
         copies, seconds = [], -(-cdr.talk_ms // 1000)
         for partner, direction in ends:
-            sides = map(ErasedSide._make, db.execute(_SIMILAR, values | {"partner": partner, "direction": direction}))
+            of_end = values | {"partner": partner, "direction": direction}
+            sides = map(ErasedSide._make, db.execute(_SIMILAR, of_end))
             alike = (side for side in sides if may_be_same_duration(cdr, side.compared_with(cdr)))
-            if candidates := list(islice(alike, _CANDIDATES_MAX)):
+            if candidates := list(islice(alike, _CANDIDATES_MAX)) or self._find_far(db, cdr, of_end):
                 closest = min(candidates, key=lambda side: abs(side.setup_ms - cdr.setup_ms))
                 copies.append(RecordedCopy(cdr.key, cdr.content, partner, cdr.setup_ms, seconds, closest.setup_ms))
         return copies
+
+    def _find_far(self, db: sqlite3.Connection, cdr: Fingerprint, values: Mapping[str, object]) -> list[ErasedSide]:
+        """Return the sides on other dates that a CDR may repeat. values: the parameters of the queries."""
+        for (shift_ms,) in db.execute(_FAR_SHIFTS, (cdr.writer,)).fetchall():
+            # Its source repeats other calls with that offset.
+            shifted = cdr.shifted(shift_ms)
+            around = map(ErasedSide._make, db.execute(_AROUND, {**values, "setup_ms": shifted.setup_ms}))
+            if sides := [side for side in around if side.may_be(shifted)]:
+                return sides
+        sides = list(map(ErasedSide._make, db.execute(_EQUALLY_LONG, {**values, "limit": _CANDIDATES_MAX + 1})))
+        # While lost calls are being resent, any late CDR may be a copy.
+        if not sides or read_gap(self._vault.directory.parent) is not None:
+            return sides
+        is_rare_duration = len(sides) <= _CANDIDATES_MAX
+        return [side for side in sides if is_rare_duration and side.has_time_of_day_of(cdr)]
