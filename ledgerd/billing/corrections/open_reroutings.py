@@ -20,6 +20,7 @@ import msgspec
 
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
+from ledgerd.billing.corrections.corrections import ChangedRecord
 from ledgerd.rating.periods import Days
 
 DIRECTORY: Final = "open-reroutings"
@@ -37,6 +38,9 @@ class OpenRerouting(msgspec.Struct, frozen=True, kw_only=True):
     began_ms: int
     calls: int
     """How many calls it was expected to change."""
+    previous: str = ""
+    reassigned: list[ChangedRecord] = []
+    """If any, the decision is instead to give these records of ``previous`` to the partner."""
     name: str = msgspec.field(default_factory=lambda: secrets.token_hex(_NAME_BYTES))
 
 

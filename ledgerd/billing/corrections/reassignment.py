@@ -8,6 +8,7 @@ Source: docs/settle/balances.md, "Correct your records".
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from contextlib import nullcontext
 from itertools import islice
 from typing import NamedTuple
 
@@ -18,16 +19,19 @@ from ledger.partner_references import secret_at
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.billing.accounts.views import CorrectionView
-from ledgerd.billing.corrections.corrections import ChangedRecord, check_size, send_changed_records
+from ledgerd.billing.corrections.corrections import ChangedRecord, check_size, normalize_reason, send_changed_records
+from ledgerd.billing.corrections.open_reroutings import OpenRerouting, OpenReroutings
 from ledgerd.billing.formats.account_parts import CorrectionKind
 from ledgerd.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
 from ledgerd.billing.legs.moved_calls import read_moved_records
 from ledgerd.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.billing.legs.rereading import EARLY_MS
 from ledgerd.billing.statements.account_log import AccountLog
+from ledgerd.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote.exported_chain import height_since, open_export
+from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.call_destinations import CALLS_MAX
 
 
@@ -133,7 +137,30 @@ def send_reassignment(
     reason: str,
     actor: str,
 ) -> list[CorrectionView]:
-    """Reassign records to a partner with their corrected durations, after withdrawing them from any previous one."""
+    """Reassign records to a partner with their corrected durations, after withdrawing them from any previous one.
+
+    If this is interrupted for an own account, the carrier's service completes it.
+    """
+    normalize_reason(reason)
+    days = [record.start_ms // DAY_MS for record in records]
+    decision = OpenRerouting(
+        partner=partner,
+        days=(min(days), max(days)),
+        reason=reason,
+        actor=actor,
+        began_ms=now_ms(),
+        calls=len(records),
+        previous=previous,
+        reassigned=list(records),
+    )
+    with OpenReroutings(log.folder).carrying_out(decision) if isinstance(log, OwnAccountLog) else nullcontext():
+        return reassign_records(log, decision)
+
+
+def reassign_records(log: AccountLog, decision: OpenRerouting) -> list[CorrectionView]:
+    """Take the steps of a reassignment. Repeating them changes nothing. Raises LedgerError."""
+    partner, previous, records = decision.partner, decision.previous, decision.reassigned
+    reason, actor = decision.reason, decision.actor
     sent, durations_ms = [], {}
     if previous:
         durations_ms = log.read_corrections(previous).corrected_durations()

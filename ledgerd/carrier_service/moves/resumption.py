@@ -8,6 +8,7 @@ from __future__ import annotations
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.corrections.open_reroutings import OpenReroutings
+from ledgerd.billing.corrections.reassignment import reassign_records
 from ledgerd.billing.corrections.rerouting import resume_rerouting
 from ledgerd.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.reconciliation import Size
@@ -34,15 +35,17 @@ def resume_interrupted(service: CarrierService) -> None:
     for decision in decisions.read_interrupted():
         assert isinstance(own.settlement, OwnAccountLog)
         try:
-            view = resume_rerouting(own.settlement, own.tables, decision)
+            if decision.reassigned:
+                reassign_records(own.settlement, decision)
+            else:
+                for calls in resume_rerouting(own.settlement, own.tables, decision).stranded:
+                    log.warning("moving calls failed", partner=decision.partner, error=calls.text)
         except LedgerError as error:
             log.warning("moving calls failed", partner=decision.partner, error=error.sentence())
             # Retrying would not help, e.g. because the partner has been removed.
             if isinstance(error, ConfigError):
                 decisions.finish(decision)
         else:
-            for calls in view.stranded:
-                log.warning("moving calls failed", partner=decision.partner, error=calls.text)
             decisions.finish(decision)
 
 

@@ -12,7 +12,9 @@ import time
 from decimal import Decimal
 
 import pytest
+from typer.testing import CliRunner
 
+from ledger.errors import StoreError
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.held_calls import HeldCalls
 from ledgerd.agent.routing.open_moves import OpenMoves
@@ -20,6 +22,7 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.billing.corrections import open_reroutings
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.writer import LegWriter
+from ledgerd.cli.settle import settle
 from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, deck, make_calls, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import until
@@ -159,3 +162,19 @@ def test_a_customer_becomes_the_supplier(alpha):
     alpha.wait_until_idle()
     expected = {"beta": worth((6, 18), RECORDED_S), "oak": -worth((OAK_COSTS_CENTS,) * 2, RECORDED_S)}
     check_after_each_kill(alpha, copy_at_each_commit(alpha, "oak", expected), expected)
+
+
+def test_a_reassignment_that_fails_between_two_accounts_is_completed(alpha):
+    def append_only_to_beta(journal, entry, append=OwnJournal.append):
+        if journal.path.parent.name != "beta":
+            raise StoreError("interrupted")
+        append(journal, entry)
+
+    give_trunk(alpha, "beta", "oak")
+    words = f"correction reassign oak {DAY} --from beta --reason Trunk --chain oak-own --home {alpha.carrier.path}"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(OwnJournal, "append", append_only_to_beta)
+        assert "interrupted" in str(CliRunner().invoke(settle.app, words).exception)
+        assert [item["kind"] for item in alpha.request("GET", "/v1/reconciliation")["items"]] == ["waiting"]
+    expected = {"oak": worth((OAK_CENTS, OAK_CENTS), RECORDED_S)} | GAMMA
+    until(lambda: read_owed(alpha), lambda owed: owed == expected)
