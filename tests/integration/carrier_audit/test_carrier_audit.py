@@ -30,6 +30,7 @@ from tests.integration.carrier_audit import kit
 from tests.integration.carrier_audit.kit import CHANGES, CLOSED_DAY, DAYS, DROPPED_DAY, OPEN_DAY
 from tests.integration.legs.kit import amounts_of
 from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.service.whole_way_kit import RefusedError
 from tests.integration.statements.authority import running_authority
 from tests.integration.statements.forgeries import unzip
 
@@ -82,11 +83,11 @@ def test_an_honest_directory_passes_with_the_figures_of_the_model_and_stays_unch
     )
     (balance,) = report["balances"]
     assert Decimal(balance["balance"]) == alpha.revenue(DROPPED_DAY) + alpha.revenue(CLOSED_DAY) - kit.PAID
-    assert sum(report["rows"].values()) == len(calls)
+    assert sum(report["rows"].values()) == len(calls) + 2
     assert report["counts"]["Calls of dropped days, checked against their statements"] == 4
     assert report["not_checked"] == []
     changes = sorted((change["what"].split()[0], change["actor"]) for change in report["changes"])
-    assert changes == [(verb, "admin") for verb in "Applied Corrected Reversed Shifted Withdrew".split()]  # noqa: SIM905
+    assert changes == [(verb, "admin") for verb in "Applied Applied Corrected Reversed Shifted Withdrew".split()]  # noqa: SIM905
     assert "verified" not in output.lower()
 
 
@@ -102,7 +103,7 @@ def test_an_export_passes_without_keys_and_numbers_and_says_what_it_lacks(alpha,
     report = audit_carrier(export)
     assert report.ok, report.problems
     assert Decimal(report.accounts[0].revenue) == sum(map(alpha.revenue, DAYS))
-    assert ["vault" in each.what for each in report.not_checked] == [True]
+    assert ["vault" in each.what for each in report.not_checked] == [True, False]
     stored = b"".join(data for _, data in snapshot(export).values() if data)
     secrets = [path.read_bytes().strip() for path in alpha.carrier.path.rglob("secret")]
     numbers = [call.called[1:].encode() for calls in alpha.calls.values() for call in calls]
@@ -118,6 +119,33 @@ def test_a_changed_dropped_or_repeated_value_fails_the_audit_which_names_it(home
     report = audit_carrier(home)
     assert report.verdict == "failed"
     assert any(place in str(problem) for problem in report.problems), (place, report.problems)
+
+
+@pytest.mark.parametrize("change", kit.UNPROVABLE_CHANGES)
+def test_a_change_of_what_nothing_anchors_is_reported_with_its_count_and_amount(home, change):
+    what, count, amount = change(home)
+    (line,) = (line for line in audit(home)[1].splitlines() if what in line)
+    assert line.endswith(f": {count} ({amount:.2f} EUR)")
+
+
+def test_neither_an_erasure_nor_a_closing_accepts_what_was_changed_without_a_key(tmp_path):
+    with virtual_carrier(tmp_path, kind=kit.AuditedCarrier) as carrier:
+        home, calls = carrier.carrier.path, kit.calls_on(OPEN_DAY, 0)
+        carrier.add_partners()
+        carrier.add_premium_rates()
+        carrier.deliver(calls, "live")
+        carrier.stop()
+        kit.run_sql(home / kit.DATABASE, "UPDATE leg SET prefix = '44'")
+        carrier.command("erase", next(call.called for call in calls if "+447" in call.called), "--reason", "letter")
+        kit.change_route_and_legs(home, None)
+        kit.add_earlier_books(home)
+        carrier.rebuild_database()
+        assert "moved_to" in (home / "books.json").read_text()
+        with pytest.raises(RefusedError, match="another direction, product or LRN than the chain for 4 calls"):
+            carrier.close_day("gamma")
+        assert carrier.close_day("beta") == {"beta": amounts_of(calls)["beta"]}
+    unproven = {each.what.partition(" at ")[0]: each.amounts for each in audit_carrier(home).not_checked}
+    assert unproven["Earlier changes of the entries that were copied from books.json"] == {"EUR": "2.50"}
 
 
 def raise_price(rows):
@@ -196,9 +224,9 @@ def test_evidence_reveals_steps_that_were_given_up_and_books_that_were_started_a
 @pytest.mark.system("openssl")
 def test_time_stamps_are_evidence_of_checkpoints_and_statements(alpha, export, tmp_path, monkeypatch):
     seen, describe = [], Checkpoints.describe
-    monkeypatch.setattr(Checkpoints, "describe", lambda self: seen.append(self.digests) or describe(self))
-    audit_carrier(export)
-    digest, records = seen[0][-1], sha256(b"records").digest()
+    monkeypatch.setattr(Checkpoints, "describe", lambda self: seen.append(self) or describe(self))
+    number = audit_carrier(export).anchoring.checkpoints
+    digest, records = seen[0].digest_of(number), sha256(b"records").digest()
     with running_authority(tmp_path) as authority:
         stamp = TimestampAuthority(authority.url, "").stamp
         response = stamp(merkle.node_hash(*sorted((digest, records))))
@@ -206,7 +234,7 @@ def test_time_stamps_are_evidence_of_checkpoints_and_statements(alpha, export, t
             stamp(unzip((alpha.folder / "statement.zip").read_bytes())["statement.json"])
         )
     values = {"digest": digest, "records": records, "response": response}
-    day = {"checkpoint": len(seen[0])} | {name: base64.b64encode(value).decode() for name, value in values.items()}
+    day = {"checkpoint": number} | {name: base64.b64encode(value).decode() for name, value in values.items()}
     (tmp_path / "day.json").write_text(json.dumps(day))
     evidence = "--evidence", tmp_path / "day.json", "--evidence", tmp_path / "statement.tsr", "--timestamp-ca"
     status, output = audit(export, *evidence, tmp_path / "root.pem")
