@@ -1,6 +1,6 @@
 """The interface by which workers price the records that they build. The accounts of the carrier's chain implement it.
 
-Source: docs/adr/0071.
+Source: docs/adr/0069.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A command holds a shared lock on their directory. The files that exist while nothing holds one are therefore those of
 commands that have failed or were killed, and the carrier's service carries these out.
 
-Source: docs/adr/0070.
+Source: docs/adr/0068.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Each leg begins with the version of the terms that priced it. The service uses it only if these are still in force.
 
-Source: docs/adr/0071.
+Source: docs/adr/0069.
 """
 
 from __future__ import annotations

@@ -66,7 +66,9 @@ def find_billed_entries(books: CarrierBooks, partner: str, days: Days, earlier: 
 
 
 def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequence[ClosedAt]) -> Iterator[Movement]:
-    billed = frozenset[str]().union(*(closing.entry_ids for closing in earlier))
+    billed = frozenset[str]().union(
+        *(closing.entry_ids for closing in earlier), _find_entered_again(books, partner, earlier)
+    )
     closed_until = max((closing.days[1] for closing in earlier), default=-1)
     reversals = {each.entry_id: (index, each) for index, each in enumerate(books.log) if isinstance(each, Reversal)}
     for index, entry in enumerate(books.log):
@@ -88,6 +90,23 @@ def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequenc
                 is_in_balance = any(closing.knows(*reversal) for closing in covering)
                 if entry.id in billed or not is_in_balance:
                     yield movement._replace(id=cancelled, amount=-movement.amount)
+
+
+def _find_entered_again(books: CarrierBooks, partner: str, closings: Sequence[ClosedAt]) -> Iterator[str]:
+    """Yield the IDs of the fees and notes that replace those which a closing lists, but a restore has lost."""
+    listed = {name for closing in closings for name in closing.entry_ids}
+    for closing in closings:
+        if lost := [name for name in closing.entry_ids if name.removesuffix(REVERSAL_SUFFIX) not in books.entries]:
+            unlisted = [
+                entry.id
+                for entry in books.records(Entry)
+                if (entry.partner, entry.creditor) == (partner, "us") and entry.kind in FEES_AND_NOTES
+                if entry.id not in listed and entry.time_ms > closing.time_ms
+                if entry_movement(books, entry).effective_day <= closing.days[1]
+            ]
+            replacements = unlisted[: sum(not name.endswith(REVERSAL_SUFFIX) for name in lost)]
+            listed.update(replacements)
+            yield from replacements
 
 
 def list_entry_ids(books: CarrierBooks, billed: Sequence[Movement]) -> list[str]:

@@ -1,6 +1,6 @@
 """Carries out the decisions to apply the trunks whose commands have failed or were killed.
 
-Source: docs/adr/0070.
+Source: docs/adr/0068.
 """
 
 from __future__ import annotations

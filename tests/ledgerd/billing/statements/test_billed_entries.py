@@ -57,3 +57,10 @@ def test_what_an_earlier_release_has_shown_in_a_balance_is_not_billed_again():
     log = make_entry(0, "fee", WEEKS[0], time_ms=15), make_entry(1, "fee", WEEKS[0], time_ms=25)
     closings = [ClosedAt(str(at), WEEKS[at], time_ms, None, frozenset()) for at, time_ms in enumerate((10, 20))]
     assert [each.id for each in find_billed_entries(CarrierBooks(log=log), "beta", WEEKS[2], closings)] == ["1"]
+
+
+def test_a_fee_that_is_entered_again_after_a_restore_of_the_books_is_not_billed_again():
+    closings = [ClosedAt("0", WEEKS[0], 10, 1, frozenset(["lost"]))]
+    new, again, late = (make_entry(number, "fee", WEEKS[at], time_ms=20) for number, at in enumerate((1, 0, 0)))
+    billed = find_billed_entries(CarrierBooks(log=(new, again, late)), "beta", WEEKS[1], closings)
+    assert [each.id for each in billed] == [late.id, new.id]
