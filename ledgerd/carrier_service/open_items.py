@@ -107,8 +107,8 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "",
     ),
     "silent_days": (
-        "an estimated {size} from {days} (UTC), in hours for which a source sent none",
-        "Import the calls of these hours" + _OR_CONFIRM,
+        "an estimated {size} from {days} (UTC), at times for which a source sent none",
+        "Import the calls of these times" + _OR_CONFIRM,
         "ledgerctl sources list",
     ),
     "unread_files": (

@@ -34,11 +34,8 @@ WHOLE_DAY_SHARE: Final = 0.8
 """A gap with so much of a day's calls may be a holiday."""
 HOLIDAY_SHARE: Final = 0.5
 """A holiday has at least this share of the calls of the quietest day of the week."""
-SHORT_GAP_CALLS: Final = 500
-"""A source that rests at weekends, and has fewer calls than this, may well have none over a public holiday."""
-LONG_GAP_DAYS: Final = 5
-LONG_GAP_CALLS: Final = 50
-"""The limit for a gap with at least LONG_GAP_DAYS days that usually have calls."""
+DAY_OFF_CALLS: Final = 30
+"""A source that rests at weekends, and has fewer calls than this, may well have none on a day off."""
 STAND_IN_FACTOR: Final = 1.5
 STAND_IN_SHARE: Final = 0.5
 """Other sources stand in if they have that many times their usual calls, and so this share of the missing ones."""
@@ -167,7 +164,7 @@ class _Silence:
         if calls < WHOLE_DAY_SHARE * self.usual(_whole_day(busiest)):
             # A change to summer time moves a source's day by an hour.
             usual = [min(self.usual(each.hours, shift=shift) for shift in (-1, 0, 1)) for each in days]
-        elif self._level >= HOLIDAY_SHARE and _is_longer_than_holidays(days):
+        elif self._level >= HOLIDAY_SHARE and _is_too_busy_for_days_off(days):
             return has_pattern or self._hours.start != self._series.end
         else:
             usual = [int(HOLIDAY_SHARE * self._quietest(each.hours)) for each in days]
@@ -242,9 +239,9 @@ def find_gaps(
     return gaps
 
 
-def _is_longer_than_holidays(days: Iterable[EmptyHours]) -> bool:
+def _is_too_busy_for_days_off(days: Iterable[EmptyHours]) -> bool:
     usual = [each.calls for each in days if each.calls >= BUSY_CALLS and not _is_holiday(each.hours.start // DAY_HOURS)]
-    return sum(usual) >= (LONG_GAP_CALLS if len(usual) >= LONG_GAP_DAYS else SHORT_GAP_CALLS)
+    return sum(usual) >= DAY_OFF_CALLS
 
 
 def _is_holiday(day: int) -> bool:

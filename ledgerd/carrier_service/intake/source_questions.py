@@ -22,11 +22,12 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.sources.dropped_copies import DroppedGroup
 from ledgerd.agent.routing.sources.file_log import ImportRun, SkippedRows, without_numbers
 from ledgerd.agent.routing.sources.kept_files import kept_directory
-from ledgerd.agent.routing.sources.source_counts import HourCount, source_name
+from ledgerd.agent.routing.sources.source_counts import SLOT_MS, HourCount, source_name
 from ledgerd.carrier.reconciliation import ItemKind, Size
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, FOREVER, Gap, Hours, find_gaps
 from ledgerd.carrier_service.intake.import_progress import format_file_id
+from ledgerd.carrier_service.intake.short_gaps import find_short_gaps
 from ledgerd.carrier_service.intake.switches import SPAN_HOURS_MIN, split_by_files, split_by_sender
 from ledgerd.carrier_service.intake.unread_files import (
     ROW_BYTES,
@@ -54,6 +55,8 @@ _FILE_TEXTS: Final[dict[Problem, str]] = {
     "the cause and move it back, or import it.",
     "unmatched": "The watch {watch} does not read {files}, which may contain calls. Import each file, or give it a "
     "name and a place that the watch reads.",
+    "empty": "The watch {watch} found nothing in {files}, not even column names, so a transfer may have failed. Send "
+    "each file again, then remove the empty one from done/.",
     "stuck": "The watch {watch} should have read {files} by now. Check the permissions, and the service log.",
 }
 
@@ -231,7 +234,8 @@ class SourceQuestions:
 
     def _about_gaps(self, span_ms: tuple[int, int], settled_days: Collection[int]) -> list[Question]:
         span, hours = range(span_ms[0] // HOUR_MS, -(-span_ms[1] // HOUR_MS)), self._hours
-        find = partial(find_gaps, span=span, now_hour=self._now_ms // HOUR_MS, quiet=self._log.quiet_hours())
+        quiet = self._log.quiet_hours()
+        find = partial(find_gaps, span=span, now_hour=self._now_ms // HOUR_MS, quiet=quiet)
         gaps = find(hours)
         if span_ms[0] - COMPARED_DAYS * DAY_MS < (since_ms := self._sources.counts.hours_since_ms):
             received = read_received_by_day(self._router.vault).items()
@@ -243,11 +247,32 @@ class SourceQuestions:
             return is_settled_day and all(own.keys().isdisjoint(empty) for own in hours.values())
 
         questions = (self._about_gap(gap, span, is_recorded_elsewhere) for gap in gaps)
-        return [question for question in (*questions, *self._about_switches(span, find)) if question.missing]
+        reach = range(span.start - COMPARED_DAYS * DAY_HOURS, span.stop + COMPARED_DAYS * DAY_HOURS)
+        further = *self._about_switches(span, reach, find), *self._about_short_gaps(span, reach, quiet)
+        return [question for question in (*questions, *further) if question.missing]
 
-    def _about_switches(self, span: range, find: FindGaps) -> Iterator[Question]:
+    def _about_short_gaps(self, span: range, reach: range, quiet: Mapping[str, Sequence[range]]) -> Iterator[Question]:
+        """reach: the hours with which those of ``span`` are compared. quiet: as for ``find_gaps``."""
+        slots = self._sources.counts.read_slots(reach)
+        for source in sorted(slots.keys() & self._hours.keys()):
+            hours, others = self._hours[source], [own for name, own in slots.items() if name != source]
+            confirmed, totals = [own for own in quiet.get(source, ()) if own.stop != FOREVER], _sum_of(hours.values())
+            for gap in find_short_gaps(hours, slots[source], others, span):
+                if not all(any(hour in own for own in confirmed) for hour in gap.hours):
+                    from_ms, until_ms = gap.slots.start * SLOT_MS, gap.slots.stop * SLOT_MS
+                    size = Size(gap.calls, gap.calls * totals.seconds // totals.calls)
+                    yield Question(
+                        id=_id_of("short gap", source, gap.slots.start),
+                        source=source,
+                        text=_describe_gap(source, f"between {_minute(from_ms)} and {_minute(until_ms)}"),
+                        missing=[Missing("silent_days", "", from_ms, until_ms, size)],
+                        confirm=partial(self._log.accept_quiet_hours, source, gap.hours),
+                        is_task=False,
+                    )
+
+    def _about_switches(self, span: range, reach: range, find: FindGaps) -> Iterator[Question]:
         """Yield the questions about hours for which a source has calls, but none from one of its switches."""
-        reach, counts = range(span.start - COMPARED_DAYS * DAY_HOURS, self._now_ms // HOUR_MS + 1), self._sources.counts
+        counts, reach = self._sources.counts, range(reach.start, self._now_ms // HOUR_MS + 1)
         senders, files = counts.read_sender_hours(reach), counts.read_file_hours(reach, SPAN_HOURS_MIN)
         for source in sorted(self._hours.keys() & {*senders, *files}):
             own, others = self._hours[source], {name: hours for name, hours in self._hours.items() if name != source}
@@ -276,8 +301,7 @@ class SourceQuestions:
         return Question(
             id=_id_of("gap", gap.source, hours.start),
             source=gap.source,
-            text=f"No calls that began {when} UTC have arrived from {gap.source}, although it is usually busy then. "
-            "Import the calls of these hours, or send them again.",
+            text=_describe_gap(gap.source, when),
             missing=missing,
             confirm=partial(accept, hours),
             retire=partial(accept, range(hours.start, FOREVER)) if gap.is_open else None,
@@ -288,6 +312,13 @@ class SourceQuestions:
 def is_resumable(router: Router, run: ImportRun) -> bool:
     """Return whether an import is running, or will be once the service has started. Blocks."""
     return not run.problem and (kept_directory(router.directory) / run.id).exists()
+
+
+def _describe_gap(source: str, when: str) -> str:
+    return (
+        f"No calls that began {when} UTC have arrived from {source}, although it is usually busy then. "
+        "Import the calls of that time, or send them again."
+    )
 
 
 def _sum_of(counts: Iterable[HourCount]) -> HourCount:

@@ -35,6 +35,10 @@ STUCK_MS: Final = 10 * MINUTE_MS
 ABANDONED_MS: Final = HOUR_MS
 """A file with a temporary name that has not changed for so long is no longer being written."""
 SUBDIRECTORIES_MAX: Final = 400
+DONE_FILES_MAX: Final = 50_000
+USUAL_EMPTY_FILES: Final = 5
+"""A switch with so many empty files writes one whenever it has had no calls."""
+_CACHED_DIRECTORIES: Final = 64
 SAMPLE_BYTES: Final = 64 * 1024
 ROW_BYTES: Final = 150
 """Assumed for a file whose lines cannot be counted."""
@@ -44,7 +48,7 @@ _TEMPORARY: Final = re.compile(r"\.(part|partial|filepart|tmp|temp|crdownload)\Z
 _CALL_FILE_SUFFIXES: Final = (".csv", ".tsv", ".xls", ".xlsx", ".ods", ".cdr")
 _ARCHIVE_SUFFIXES: Final = (".zip", ".7z", ".tar", ".tgz", ".tar.gz")
 
-Problem = Literal["waiting", "stuck", "failed", "unmatched"]
+Problem = Literal["waiting", "stuck", "failed", "unmatched", "empty"]
 
 
 class UnreadFile(NamedTuple):
@@ -72,6 +76,11 @@ def find_unread_files(watches: Sequence[FolderSettings | FollowedFileSettings], 
         # In this order, because a file may move to ``failed`` meanwhile.
         files = [*_in_directory(directory, own, by_directory.keys(), now_ms), *_failed(directory / FAILED, own)]
         unread += [file for file in files if file.size and not file.path.startswith(tuple(map(str, followed)))]
+        with suppress(OSError):
+            exports = tuple(watch for watch in own if watch.profile is not None)
+            unread += (
+                _empty_exports(directory / DONE, exports, (directory / DONE).stat().st_mtime_ns) if exports else ()
+            )
     return unread
 
 
@@ -128,6 +137,18 @@ def _failed(directory: Path, watches: Sequence[FolderSettings]) -> Iterator[Unre
                 if not _has_only_dead_letters(path, status.st_ctime_ns):
                     watch = _watch_of(path.name, watches) or _watch_of(path.stem, watches) or watches[0]
                     yield _describe(watch, "failed", path, status)
+
+
+@lru_cache(_CACHED_DIRECTORIES)
+def _empty_exports(directory: Path, watches: tuple[FolderSettings, ...], _version: int) -> list[UnreadFile]:
+    """Return the exports without a single byte that a watch has read, unless its switch often writes such files."""
+    empty = list[UnreadFile]()
+    with os.scandir(directory) as entries:
+        for entry in islice(entries, DONE_FILES_MAX):
+            watch = _watch_of(entry.name, watches) or _watch_of(Path(entry.name).stem, watches)
+            if watch is not None and not (status := entry.stat()).st_size:
+                empty.append(_describe(watch, "empty", Path(entry.path), status))
+    return empty if len(empty) < USUAL_EMPTY_FILES else []
 
 
 @lru_cache(_CACHED_FILES)

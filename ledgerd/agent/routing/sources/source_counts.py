@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -21,6 +21,10 @@ from ledgerd.agent.routing.manifests import ManifestLog, RowCount, RowFate, RowS
 from ledgerd.cdr.identity.export_ids import FILE_BITS
 from ledgerd.vault.vault import Vault
 
+HOUR_SLOTS: Final = 12
+SLOT_MS: Final = HOUR_MS // HOUR_SLOTS
+Slots = Mapping[int, int]
+"""By hour, a bit for each five minutes in which any call was set up; the lowest is the first."""
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS source_rows (
         file INTEGER, source TEXT, fate TEXT, rows INTEGER, read_ms INTEGER,
@@ -36,6 +40,13 @@ _SENDERS_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS sender_hour (
     PRIMARY KEY (source, hour, file, sender)
 ) WITHOUT ROWID"""
 """The part of ``source_hour`` whose sender is known."""
+_SLOTS_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS source_slots (
+    source TEXT, hour INTEGER, file INTEGER, slots INTEGER, PRIMARY KEY (source, hour, file)
+) WITHOUT ROWID"""
+_ADD_SLOTS: Final = (
+    "INSERT INTO source_slots VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE SET slots = slots | excluded.slots"
+)
+_HOURLY_TABLES: Final = ("source_hour", "sender_hour", "source_slots")
 _ADD_ROWS: Final = """INSERT INTO source_rows VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
     SET rows = rows + excluded.rows, read_ms = max(read_ms, excluded.read_ms)"""
 _ADD_COUNT: Final = """ON CONFLICT DO UPDATE
@@ -84,6 +95,7 @@ class SourceCounts:
         """The last result of ``read_hours`` with its hour, because a closing asks once for each partner."""
         with vault.transaction() as db:
             db.execute(_SENDERS_SCHEMA)
+            db.execute(_SLOTS_SCHEMA)
             since = db.execute("SELECT value FROM routing WHERE name = 'hours since'").fetchone()
         self.hours_since_ms: int = since[0] if since else now_ms * bool(read_received_by_day(vault))
         if since is None:
@@ -112,6 +124,10 @@ class SourceCounts:
             for hour, seconds in seconds_by_hour.items()
         ]
         db.executemany(_ADD_HOUR, rows)
+        slots = defaultdict[int, int](int)
+        for slot in {call.setup_ms // SLOT_MS for call in calls}:
+            slots[slot // HOUR_SLOTS] |= 1 << slot % HOUR_SLOTS
+        db.executemany(_ADD_SLOTS, [(name, hour, source.export, bits) for hour, bits in slots.items()])
         if sender:
             db.executemany(_ADD_SENDER, [(*row[:3], sender, *row[3:]) for row in rows])
         self._cached = 0, {}
@@ -135,6 +151,17 @@ class SourceCounts:
                     hours.setdefault(source, {})[hour] = HourCount(*count)
                 self._cached = now_hour, hours
             return self._cached[1]
+
+    def read_slots(self, hours: range) -> dict[str, dict[int, int]]:
+        """Return the ``Slots`` of each source, in some hours."""
+        query = """SELECT json_group_array(json_array(source, hour, slots)) FROM source_slots
+            WHERE hour >= ? AND hour < ?"""
+        with self._vault.read_connection() as db:
+            (encoded,) = db.execute(query, (hours.start, hours.stop)).fetchone()
+        by_source = defaultdict[str, dict[int, int]](dict)
+        for source, hour, slots in msgspec.json.decode(encoded):
+            by_source[source][hour] = by_source[source].get(hour, 0) | slots
+        return dict(by_source)
 
     def read_sender_hours(self, hours: range) -> dict[str, dict[str, dict[int, HourCount]]]:
         """Return by source and sender those of some hours that have any call; only for sources with several senders."""
@@ -177,14 +204,13 @@ class SourceCounts:
     def forget(self, db: sqlite3.Connection, file: int) -> None:
         """Forget a file whose import was undone."""
         self._cached = 0, {}
-        db.execute("DELETE FROM source_rows WHERE file = ?", (file,))
-        db.execute("DELETE FROM source_hour WHERE file = ?", (file,))
-        db.execute("DELETE FROM sender_hour WHERE file = ?", (file,))
+        for table in ("source_rows", *_HOURLY_TABLES):
+            db.execute(f"DELETE FROM {table} WHERE file = ?", (file,))  # noqa: S608 - constants
 
     @staticmethod
     def prune(db: sqlite3.Connection, before_ms: int) -> None:
         """Forget old hours and files."""
-        db.execute("DELETE FROM source_hour WHERE hour < ?", (before_ms // HOUR_MS,))
-        db.execute("DELETE FROM sender_hour WHERE hour < ?", (before_ms // HOUR_MS,))
+        for table in _HOURLY_TABLES:
+            db.execute(f"DELETE FROM {table} WHERE hour < ?", (before_ms // HOUR_MS,))  # noqa: S608 - constants
         old_files = "SELECT file FROM source_rows WHERE file GROUP BY file HAVING max(read_ms) < ?"
         db.execute(f"DELETE FROM source_rows WHERE file IN ({old_files})", (before_ms,))  # noqa: S608 - a constant

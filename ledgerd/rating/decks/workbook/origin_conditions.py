@@ -160,6 +160,8 @@ class ConditionChooser:
         )
         key = "callers without a valid number pay the general rate"
         reading = f"{loader.file}: {key}, because no origin includes them ({sheets})"
+        if any(origin.is_invalid for origin in self._origins):
+            reading = f"{loader.file}: {key} of destinations without a rate for them, such as {code.example} ({sheets})"
         if notes:
             reading += f', although the deck says "{notes[0][:160]}"'
         other = "they pay the highest rate of their destination"

@@ -12,7 +12,7 @@ import pytest
 from ledgerd.agent.routing.sources.kept_files import kept_directory
 from ledgerd.carrier_service.intake import importing
 from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources, undo
-from tests.integration.legs.kit import MIDNIGHT_S, Call, amounts_of, make_calls
+from tests.integration.legs.kit import DAY, MIDNIGHT_S, Call, amounts_of, make_calls
 from tests.integration.service.whole_way_kit import RefusedError, until
 
 CALLS = make_calls(20)
@@ -67,6 +67,13 @@ def make_day(days_back, switch=0):
     ]
 
 
+def make_busy_hour(days_back):
+    """Return 72 calls for each quarter of an hour from 10:00 to 11:00."""
+    calls = (call for switch in range(4) for call in make_day(days_back, switch))
+    start_s = MIDNIGHT_S - 86_400 * days_back + 36_000
+    return [call._replace(setup_s=start_s + 12.5 * at) for at, call in enumerate(calls)]
+
+
 def test_the_missing_file_of_one_of_two_switches_stops_the_closing(tmp_path):
     with carrier(tmp_path) as alpha:
         for switch, days_back in [(0, (3, 2, 1, 0)), (1, (3, 2, 1))]:
@@ -95,6 +102,18 @@ def test_the_dead_feed_of_one_of_two_proxies_stops_the_closing_unless_the_other_
             assert "have arrived from kamailio at the watch second," in alpha.command("sources", "list")
             alpha.deliver(lost, "file")
         assert alpha.close_day() == amounts_of(make_day(0) + make_day(0, 1))
+
+
+def test_a_lost_quarter_of_an_hour_stops_the_closing_until_an_export_fills_it(tmp_path):
+    days = list(map(make_busy_hour, range(3)))
+    lost = days[0][72:144]
+    with carrier(tmp_path) as alpha:
+        alpha.deliver([*days[2], *days[1], *days[0][:72], *days[0][144:]], "live")
+        with pytest.raises(RefusedError, match=r"an estimated \d+ calls .* worth about"):
+            alpha.close_day()
+        assert f"between {DAY} 10:15 and {DAY} 10:30 UTC" in alpha.command("sources", "list")
+        alpha.deliver(lost, "file")
+        assert alpha.close_day() == amounts_of(days[0])
 
 
 def test_a_snapshot_of_the_disk_that_is_put_back_stops_the_closing(tmp_path):

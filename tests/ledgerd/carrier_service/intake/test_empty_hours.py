@@ -52,7 +52,8 @@ def gaps_in(*sources, quiet=()):
         pytest.param(office, [], [], id="nights and weekends"),
         pytest.param(office, range(252, 255), [(252, 255)], id="office hours"),
         pytest.param(office, range(336, 504), [(282, 512)], id="a working week"),
-        pytest.param(office, range(336, 360), [], id="a bank holiday"),
+        pytest.param(office, range(360, 384), [(354, 392)], id="a working day"),
+        pytest.param(lambda *time: office(*time) // 20, range(360, 384), [], id="a small office's day off"),
         pytest.param(lambda day, hour: office(day, hour + (day >= 28)), [], [], id="summer time"),
     ],
 )
@@ -89,3 +90,10 @@ def test_a_clean_month_of_the_reference_carrier_asks_nothing(seed):
     assert [gap.hours for gap in find_gaps({"switch": damaged}, span, now_hour=span.stop, quiet={})] == [
         range(peak, peak + 4)
     ]
+
+
+def test_an_office_may_close_for_easter():
+    weeks = (date(2027, 6, 7) - date(2027, 3, 15)).days * 24
+    hours = {hour - weeks: count for hour, count in hours_of(office, range(11 * 24, 15 * 24)).items()}
+    span = range(MONDAY - weeks, MONDAY - weeks + END)
+    assert find_gaps({"office": hours}, span, now_hour=span.stop, quiet={}) == []

@@ -1,6 +1,6 @@
-"""A file in a watched directory counts as unread if it may have calls that the watch has not stored."""
+"""An export without a byte is reported, unless its switch writes such files whenever it is idle."""
 
-import time
+from pathlib import Path
 
 import pytest
 
@@ -8,21 +8,11 @@ from ledgerd.agent.intake.watched_files import FolderSettings
 from ledgerd.carrier_service.intake.unread_files import find_unread_files
 
 
-@pytest.mark.parametrize(
-    ("name", "age_s", "problems"),
-    [
-        ("calls.csv", 0, []),
-        ("calls.csv", 120, ["waiting"]),
-        ("calls.csv", 900, ["stuck"]),
-        *((name, 0, ["unmatched"]) for name in ("a.csv.gz", "A.CSV", "a.csv.1", "a.xlsx", "a.zip", "2027/a.csv")),
-        ("calls.csv.part", 60, []),
-        ("calls.csv.part", 7_200, ["unmatched"]),
-        ("failed/calls.csv", 0, ["failed"]),
-        *((name, 7_200, []) for name in ("README.txt", ".calls.csv", "done/calls.csv")),
-    ],
-)
-def test_problems(tmp_path, name, age_s, problems):
-    (tmp_path / name).parent.mkdir(exist_ok=True)
-    (tmp_path / name).write_text("a,b\n1,2\n")
-    watches = [FolderSettings("switch", "kamailio", tmp_path, "*.csv")]
-    assert [file.problem for file in find_unread_files(watches, int(1000 * (time.time() + age_s)))] == problems
+@pytest.mark.parametrize(("empty", "profile", "reported"), [(1, "a.toml", 1), (5, "a.toml", 0), (1, None, 0)])
+def test_empty_files(tmp_path, empty, profile, reported):
+    (done := tmp_path / "done").mkdir()
+    (done / "full.csv").write_text("Called,Billsec\n")
+    for number in range(empty):
+        (done / f"{number}.csv").touch()
+    watch = FolderSettings("switch", "", tmp_path, "*.csv", profile=profile and Path(profile))
+    assert [file.problem for file in find_unread_files([watch], 0)] == ["empty"] * reported
