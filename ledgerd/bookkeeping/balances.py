@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 from typing import NamedTuple
 
 from ledgerd.bookkeeping.books import CarrierBooks
@@ -30,6 +31,8 @@ class Debt(NamedTuple):
     """Includes its notes, fees and write-offs."""
     outstanding: int
     is_overdue: bool
+    awaits_statement: bool = False
+    """It has only fees and notes that the partner has not been asked to pay yet."""
 
 
 class Balances(NamedTuple):
@@ -44,7 +47,11 @@ class Balances(NamedTuple):
 
     def outstanding(self, account: AccountKey) -> dict[Days, int]:
         """Return what is left to pay for each period of an account."""
-        return {debt.days: debt.outstanding for debt in self.debts if (debt.partner, debt.currency) == account}
+        left = Counter[Days]()
+        for debt in self.debts:
+            if (debt.partner, debt.currency) == account:
+                left[debt.days] += debt.outstanding
+        return dict(left)
 
 
 def usable_part(paid: int, owed: int) -> int:
@@ -53,9 +60,12 @@ def usable_part(paid: int, owed: int) -> int:
     return max(lowest, min(paid, highest))
 
 
-def compute_balances(books: CarrierBooks, today: int) -> Balances:
-    """Return the state of all accounts. Money on account settles the periods that are due first."""
-    billed, paid, held = Counter[PeriodKey](), Counter[PeriodKey](), Counter[PeriodKey]()
+def compute_balances(books: CarrierBooks, today: int, with_statements: Collection[str] = ()) -> Balances:
+    """Return the state of all accounts. Money on account settles the periods that are due first.
+
+    with_statements: the partners whose statements list our fees and notes. These are not overdue before that.
+    """
+    billed, paid, held, credited, unstated = (Counter[PeriodKey]() for _ in range(5))
     unused = Counter[AccountKey]()
     for period in books.periods:
         net_charge = period.revenue - period.cost if period.superseded_day is None else 0
@@ -68,8 +78,20 @@ def compute_balances(books: CarrierBooks, today: int) -> Balances:
             elif entry.kind == "payment":
                 paid[account, share.days] -= share.amount
             else:
-                billed[account, books.due_period(entry, share.days)] += share.amount
+                key = account, books.due_period(entry, share.days)
+                billed[key] += share.amount
+                if entry.kind == "credit_note" and entry.creditor == "us":
+                    credited[key] -= share.amount
+                elif entry.is_our_charge and entry.partner in with_statements and books.awaits_statement(entry):
+                    unstated[key] += share.amount
                 held[account, share.days] += entry.held
+
+    for (account, days), credit in credited.items():
+        # E.g. a credit note of 5 for a period of 2 clears that period, and leaves 3 on account.
+        charged = billed[account, days] + credit
+        if 0 < charged < credit:
+            billed[account, days] = 0
+            unused[account] += credit - charged
 
     unpaid = billed.copy()
     for (account, days), amount in paid.items():
@@ -91,6 +113,20 @@ def compute_balances(books: CarrierBooks, today: int) -> Balances:
             outstanding=outstanding,
             is_overdue=outstanding != 0 and due_day < today,
         )
-        debts.append(debt)
+        debts += _split(debt, unstated[account, days], today)
     on_account = {account: -amount for account, amount in unused.items() if amount}
     return Balances(sorted(debts), on_account, held=dict(+held))
+
+
+def _split(debt: Debt, unstated: int, today: int) -> list[Debt]:
+    """Separate the fees and notes that await a statement from the rest of a period, which is paid first."""
+    if not unstated:
+        return [debt]
+    stated = debt.billed - unstated
+    paid = debt.billed - debt.outstanding
+    stated_left = stated - usable_part(paid, stated)
+    later = debt._replace(
+        billed=unstated, outstanding=debt.outstanding - stated_left, is_overdue=False, awaits_statement=True
+    )
+    rest = debt._replace(billed=stated, outstanding=stated_left, is_overdue=stated_left != 0 and debt.due_day < today)
+    return [rest, later] if stated else [later]

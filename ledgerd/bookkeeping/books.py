@@ -8,6 +8,7 @@ from typing import Final, Literal, TypeVar
 
 import msgspec
 
+from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.facts import BilledPeriod
 from ledgerd.bookkeeping.records import Entry, PaymentTerm, Record, Reversal
 from ledgerd.rating.periods import Days
@@ -62,10 +63,6 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         return {entry_id: period for period in self.periods_in_force for entry_id in period.entry_ids}
 
     @cached_property
-    def _closed_periods(self) -> set[tuple[str, Days]]:
-        return {(period.partner, period.days) for period in self.periods_in_force}
-
-    @cached_property
     def _write_off_days(self) -> dict[tuple[str, Days], list[int]]:
         dates = defaultdict(list)
         for entry in self.entries_in_force:
@@ -76,16 +73,22 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
     def due_period(self, entry: Entry, days: Days) -> Days:
         """Return the period with which an entry for some days is paid: that of the statement which lists it, if any.
 
-        A credit note for a closed period keeps reducing that period, because the partner may have deducted it there. So
-        does an entry whose period was written off before it was listed.
+        An entry whose period was written off before it was listed stays with that period.
         """
         statement = self._statements_by_entry.get(entry.id)
         if statement is None or statement.days == days:
             return days
         key = entry.partner, days
         is_written_off = any(day <= statement.booked_day for day in self._write_off_days.get(key, ()))
-        is_credit_for_closed = entry.kind == "credit_note" and key in self._closed_periods
-        return days if is_written_off or is_credit_for_closed else statement.days
+        return days if is_written_off else statement.days
+
+    def awaits_statement(self, entry: Entry) -> bool:
+        """Return whether no statement lists an entry, and none that reaches its period was closed on a later day."""
+        if entry.id in self._statements_by_entry or not entry.periods:
+            return False
+        day = min(entry.day, entry.periods[0][1])
+        closed = (each for each in self.periods_in_force if each.partner == entry.partner and each.days[1] >= day)
+        return all(each.booked_day <= entry.time_ms // DAY_MS for each in closed)
 
     def currencies(self, partner: str) -> set[str]:
         """Return the currencies in which anything is booked with a partner."""

@@ -171,6 +171,7 @@ def describe_debt(debt: Debt) -> PeriodBalance:
         outstanding=format_money(abs(debt.outstanding), debt.currency),
         due_date=format_day(debt.due_day),
         state="overdue" if debt.is_overdue else "unpaid" if debt.outstanding else "paid",
+        awaits_statement=debt.awaits_statement,
     )
 
 

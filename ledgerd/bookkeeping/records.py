@@ -62,6 +62,11 @@ class Entry(_Record, frozen=True, kw_only=True, tag="entry"):
         return sum(share.amount for share in self.shares)
 
     @property
+    def is_our_charge(self) -> bool:
+        """Whether it is a fee or debit note that we have issued."""
+        return self.kind in {"fee", "debit_note"} and self.creditor == "us"
+
+    @property
     def periods(self) -> list[Days]:
         """The periods that it belongs to, the earliest first."""
         return sorted(share.days for share in self.shares if share.days is not None)

@@ -106,6 +106,8 @@ class PeriodBalance(msgspec.Struct, frozen=True):
     outstanding: str
     due_date: str
     state: Literal["paid", "unpaid", "overdue"]
+    awaits_statement: bool = False
+    """It has only fees and notes, which will be due with the statement that lists them."""
 
 
 class PaymentEntry(msgspec.Struct, frozen=True):

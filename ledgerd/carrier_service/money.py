@@ -17,7 +17,7 @@ import msgspec
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.billing.service.follower import AccountFollower
-from ledgerd.bookkeeping.balances import compute_balances
+from ledgerd.bookkeeping.balances import Balances, compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.facts import FINAL_PERIODS_FILE, AccountFacts, BilledPeriod, OpenAmount
@@ -67,6 +67,11 @@ class MoneyKeeper:
         running, problems = self._find_running()
         return self._make_overview(problems + self._keep_only(running), unread=running.keys() - self._readings.keys())
 
+    def balances(self, books: CarrierBooks, today: int) -> Balances:
+        """Return what is due by some books."""
+        own = self._service.chains.get(self._service.carrier.own_chain.name)
+        return compute_balances(books, today, () if own is None else own.partners.difference(own.handovers))
+
     def _make_overview(self, problems: list[MoneyProblem], unread: AbstractSet[str] = frozenset()) -> MoneyOverview:
         books, today = self.books.read(), now_ms() // DAY_MS
         accounts = defaultdict[str, list[AccountFacts]](list)
@@ -77,7 +82,7 @@ class MoneyKeeper:
             for account in self._with_disputes(name, reading.accounts, problems):
                 if account.partner not in removed:
                     accounts[chain.name_for(account.partner)].append(with_expected_offsets(books, account))
-        balances = compute_balances(books, today)
+        balances = self.balances(books, today)
         totals, partners = sum_positions(balances, accounts)
         unsynced = {name for name, facts in accounts.items() if not all(each.is_synced for each in facts)}
         return MoneyOverview(

@@ -13,7 +13,6 @@ from aiohttp import web
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.adjustments import make_reversal
-from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.books import TERM_DAYS_MAX, CarrierBooks
 from ledgerd.bookkeeping.payments import make_payment
 from ledgerd.bookkeeping.positions import describe_debt, describe_payment, list_on_account
@@ -92,7 +91,7 @@ async def get_payments(request: web.Request) -> PaymentList:
         check_partner(request, partner)
     problems, books = await keeper.refresh(), keeper.books.read()
     payments = sorted((each for each in books.entries.values() if each.kind == "payment"), key=lambda each: each.day)
-    balances = compute_balances(books, today)
+    balances = keeper.balances(books, today)
     return PaymentList(
         periods=[describe_debt(debt) for debt in reversed(balances.debts) if partner in {"", debt.partner}],
         payments=[

@@ -19,7 +19,6 @@ from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.billing.service.alert_texts import AlertDelivery
 from ledgerd.billing.service.alerts import AlertSender
 from ledgerd.bookkeeping import reminders
-from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.facts import OpenOffer
 from ledgerd.carrier_service.alarms.watch import AlarmWatch
 from ledgerd.carrier_service.chain_settings import read_carrier_webhook
@@ -93,7 +92,7 @@ class Notifier:
         file, today = self._service.carrier.books, time_ms // DAY_MS
         version = today, file.exists() and (file.stat().st_mtime_ns, file.stat().st_size)
         if version != self._books_version:
-            debts = compute_balances(self._money.book_due_entries(), today).debts
+            debts = self._money.balances(self._money.book_due_entries(), today).debts
             await self._send(reminders.payment_reminders(debts, today))
             self._books_version = version
 

@@ -217,6 +217,7 @@ ROUTES: Final = (
         "Download a statement based on your records alone, with its calls and proof",
         file_response("application/zip", "See docs/settle/own-statements.md."),
         *_STATEMENT,
+        *_ADDRESSES,
         allows_head=False,
     ),
     _get(

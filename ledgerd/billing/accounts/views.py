@@ -181,6 +181,8 @@ class StatementReview(msgspec.Struct, frozen=True):
     """Whether it is based on your records alone. Sending it then closes the period, and its state is ``agreed``."""
     total: list[Payment] = []
     """``payments`` with the period's fees and notes in the books, as on the PDF; empty if it has none."""
+    entry_lines: list[Line] = []
+    """Those fees and notes. Together with ``lines``, they add up to ``total``."""
 
 
 class AccountPeriod(msgspec.Struct, frozen=True):

@@ -98,7 +98,7 @@ class Closing(msgspec.Struct, frozen=True):
     books_position: int | None = None
     """How many records the books had. None in the closings of earlier releases."""
     entry_ids: list[str] = []
-    """The fees and notes in its amount to pay, and the reversals that cancel those of earlier statements."""
+    """The fees and notes in its amount to pay."""
 
 
 def in_name_order(own: str, partner: str, currencies: list[str]) -> list[str]:

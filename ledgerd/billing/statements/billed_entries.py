@@ -1,7 +1,8 @@
 """Decides on which statement of an own account each entry in the books is to be paid.
 
-An entry is on the statement of its own period. If that was closed before we issued or cancelled a fee or note, it is on
-the next one. The partner's documents, such as its invoice, are paid by themselves, and are not carried forward.
+An entry is on the statement of its own period. If that was closed before we issued a fee or debit note, it is on the
+next one. A late credit note or cancellation is a credit on the account at once, so listing it would deduct it twice.
+The partner's documents, such as its invoice, are paid by themselves, and are not carried forward.
 
 Source: docs/settle/own-statements.md, "The PDF".
 """
@@ -16,8 +17,8 @@ from msgspec.structs import replace
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.monthly_fees import due_fees
-from ledgerd.bookkeeping.movements import REVERSAL_SUFFIX, Movement, entry_movement
-from ledgerd.bookkeeping.records import FEES_AND_NOTES, Entry, Record, Reversal
+from ledgerd.bookkeeping.movements import Movement, entry_movement
+from ledgerd.bookkeeping.records import FEES_AND_NOTES, Entry, Record
 from ledgerd.rating.periods import Days
 
 
@@ -70,33 +71,23 @@ def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequenc
         *(closing.entry_ids for closing in earlier), _find_entered_again(books, partner, earlier)
     )
     closed_until = max((closing.days[1] for closing in earlier), default=-1)
-    reversals = {each.entry_id: (index, each) for index, each in enumerate(books.log) if isinstance(each, Reversal)}
     for index, entry in enumerate(books.log):
         if not isinstance(entry, Entry) or entry.partner != partner or entry.kind == "opening_balance":
             continue
-        movement, reversal = entry_movement(books, entry), reversals.get(entry.id)
-        day = movement.effective_day
-        if not movement.amount or movement.due_day is None or day > days[1]:
+        movement = entry_movement(books, entry)
+        day, is_open = movement.effective_day, entry.id not in billed and entry.id not in books.reversals
+        if not (is_open and movement.amount) or movement.due_day is None or day > days[1]:
             continue
-        if day >= days[0]:
-            if reversal is None and entry.id not in billed:
-                yield movement
-        elif day <= closed_until and entry.kind in FEES_AND_NOTES and entry.creditor == "us":
-            covering = [closing for closing in earlier if closing.covers(day)]
-            was_billed = entry.id in billed or any(closing.knows(index, entry) for closing in covering)
-            if reversal is None and not was_billed:
-                yield movement
-            elif reversal is not None and was_billed and (cancelled := entry.id + REVERSAL_SUFFIX) not in billed:
-                is_in_balance = any(closing.knows(*reversal) for closing in covering)
-                if entry.id in billed or not is_in_balance:
-                    yield movement._replace(id=cancelled, amount=-movement.amount)
+        is_late = day <= closed_until and not any(each.covers(day) and each.knows(index, entry) for each in earlier)
+        if day >= days[0] or (is_late and entry.is_our_charge):
+            yield movement
 
 
 def _find_entered_again(books: CarrierBooks, partner: str, closings: Sequence[ClosedAt]) -> Iterator[str]:
     """Yield the IDs of the fees and notes that replace those which a closing lists, but a restore has lost."""
     listed = {name for closing in closings for name in closing.entry_ids}
     for closing in closings:
-        if lost := [name for name in closing.entry_ids if name.removesuffix(REVERSAL_SUFFIX) not in books.entries]:
+        if lost := [name for name in closing.entry_ids if name not in books.entries]:
             unlisted = [
                 entry.id
                 for entry in books.records(Entry)
@@ -104,11 +95,11 @@ def _find_entered_again(books: CarrierBooks, partner: str, closings: Sequence[Cl
                 if entry.id not in listed and entry.time_ms > closing.time_ms
                 if entry_movement(books, entry).effective_day <= closing.days[1]
             ]
-            replacements = unlisted[: sum(not name.endswith(REVERSAL_SUFFIX) for name in lost)]
+            replacements = unlisted[: len(lost)]
             listed.update(replacements)
             yield from replacements
 
 
 def list_entry_ids(books: CarrierBooks, billed: Sequence[Movement]) -> list[str]:
-    """Return what a closing records of its entries: the IDs of the fees and notes, and of their cancellations."""
-    return [each.id for each in billed if books.entries[each.id.removesuffix(REVERSAL_SUFFIX)].kind in FEES_AND_NOTES]
+    """Return what a closing records of its entries: the IDs of the fees and notes."""
+    return [each.id for each in billed if books.entries[each.id].kind in FEES_AND_NOTES]

@@ -145,11 +145,11 @@ def _find_previous(
 
 
 def with_total(review: StatementReview, journal: OwnJournal | None) -> StatementReview:
-    """Return a statement with its field ``total``. Damaged books are among its obstacles."""
+    """Return a statement with its fields ``total`` and ``entry_lines``. Damaged books are among its obstacles."""
     with suppress(StoreError):
         booked = add_booked_amounts(review, journal).review
         if len(booked.lines) > len(review.lines):
-            return replace(review, total=booked.payments)
+            return replace(review, total=booked.payments, entry_lines=booked.lines[len(review.lines) :])
     return review
 
 
@@ -250,7 +250,7 @@ def _line_of(movement: Movement, review: StatementReview) -> Line:
         period=review.period,
         causes=[ENTRY],
         reference=movement.id,
-        text=f"Cancelled: {text}" if movement.id.endswith(REVERSAL_SUFFIX) else text,
+        text=text,
         charged_by=review.made_by if is_ours(movement) else review.partner,
         currency=movement.currency,
         calls=0,

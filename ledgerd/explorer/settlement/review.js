@@ -61,7 +61,7 @@ function reviewView(review, disputes, session, onSigned) {
     isSignable ? null : review.obstacles.map((obstacle) => h("p", { class: "banner warn" }, explanation(obstacle))),
     doubtBanners(review.gaps), amountsPanel(review, own),
     state === "agreed" && serviceUrl() ? h("p", { class: "lead" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due date and payments")) : null,
-    linesPanel(review, own), doubtsPanel(review),
+    linesPanel(withEntries(review), own), doubtsPanel(review),
     related.length ? section("Disputes", null, disputesTable(related)) : null,
     isSignable ? (session.maySign ? approvalForm(review, own, onSigned) : readOnlyNote()) : null,
     review.signatures.length ? section("Signatures", null, signatureList(review.signatures, review.payments.map(neutralText).join(" and ") || "nothing to pay"),
@@ -113,6 +113,9 @@ function pairLines({ lines, our_lines: ourLines }) {
   });
   return [...pairs, ...unpaired.map((line) => [undefined, line])];
 }
+
+/** Return a statement whose lines and amounts include its fees and notes. */
+const withEntries = (review) => (review.total.length ? { ...review, lines: [...review.lines, ...review.entry_lines], payments: review.total } : review);
 
 /** Return the lines with the signs of the PDF and the workbook: they add up to the amount to pay. */
 function linesPanel(review, own) {
@@ -212,7 +215,7 @@ function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
       button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
     h("p", { class: "note" }, "The PDF, the workbook and the CSV file contain the lines above. The amount column in the CSV file adds " +
-      "up to the total." + (isAlone ? " The PDF and the workbook add the fees and notes from the statement of account." : "")),
+      (isAlone ? "up to the total without fees and notes." : "up to the total.")),
     roles.includes("private") ? [h("p", { class: "downloads" }, cdrButton(`CDRs from ${partner}, with numbers`, "incoming"), " · ", cdrButton(`CDRs to ${partner}, with numbers`, "outgoing")),
       h("p", { class: "note" }, "These CSV files contain personal data. Each download is logged with your name.")] : null,
     serviceUrl() ? h("p", null, h("a", { href: serviceUrl() + viewUrl("details", { partner }) }, "Names, addresses and bank details for the PDF"))

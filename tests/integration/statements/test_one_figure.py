@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from datetime import timedelta
 from decimal import Decimal
+from zipfile import ZipFile
 
 import pytest
 from python_calamine import CalamineWorkbook
@@ -158,13 +159,13 @@ def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_ne
     alpha.send_statement("beta", NEXT_DAY)
 
     assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
-    second = amounts_of(calls[6:])["beta"] + 200 - 5 - 150
-    balance = first + second - 1
+    second = amounts_of(calls[6:])["beta"] + 200
+    balance = first + second - 5 - 150 - 1
     account = {
         f"{NEXT_DAY} Balance brought forward {first}",
-        f"Credit note to beta: Outage, for {DAY} alpha -5.00",
+        f"{DAY} Not on the previous statement: Credit note to beta: Outage -5.00",
         f"Debit note to beta: Porting, for {DAY} alpha 200.00",
-        f"Cancelled: Fee to beta: Rental, for {DAY} alpha -150.00",
+        f"{DAY} Cancelled: Fee to beta: Rental -150.00",
         f"Total {second:.2f}",
         f"{DAY} Not on the previous statement: Payment received: Bank 1 -1.00",
         f"{NEXT_DAY} This statement {second:.2f}",
@@ -178,6 +179,39 @@ def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_ne
     alpha.close(last_day := NEXT_DAY + timedelta(1))
     assert {"Total 7.00", f"{last_day} Balance {balance + 7:.2f}"} <= set(alpha.pdf("beta", last_day))
     assert alpha.due_dates("beta")[str(last_day)] == ("7.00", str(last_day + timedelta(30)))
+
+
+@pytest.mark.parametrize("credit", [1, 50])
+def test_the_payments_page_follows_the_statements_through_a_late_fee_and_credit_note(alpha, credit):
+    def rows():
+        periods = alpha.request("GET", "/v1/payments?partner=beta")["periods"]
+        return {(row["period"], Decimal(row["amount"]), Decimal(row["outstanding"]), row["state"]) for row in periods}
+
+    calls = make_calls(120)
+    first, second = amounts_of(calls[:96])["beta"], amounts_of(calls[96:])["beta"] + 100
+    alpha.request("POST", "/v1/payment-terms/beta", {"days": 0})
+    alpha.deliver(calls, "live")
+    alpha.close(DAY)
+    alpha.enter("fee", "beta", 100, "Porting", creditor="us")
+    assert rows() == {(str(DAY), first, first, "overdue"), (str(DAY), 100, 100, "unpaid")}
+    payment = {"partner": "beta", "period": str(DAY), "date": str(NEXT_DAY), "reference": "Bank", "amount": str(first)}
+    alpha.request("POST", "/v1/payments", payment)
+    assert rows() == {(str(DAY), first, 0, "paid"), (str(DAY), 100, 100, "unpaid")}
+    alpha.enter("credit_note", "beta", credit, "Outage", creditor="us")
+    alpha.close(NEXT_DAY)
+    assert rows() == {
+        (str(DAY), max(first - credit, 0), 0, "paid"),
+        (str(NEXT_DAY), second, second - credit, "overdue"),
+    }
+    pdf = alpha.pdf("beta", NEXT_DAY)
+    assert f"Total {second:.2f}" in pdf
+    assert f"{second - credit:.2f} EUR is due by" in " ".join(pdf)
+    review = alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{NEXT_DAY}")
+    assert sum(Decimal(line["amount"]) for line in review["lines"] + review["entry_lines"]) == second
+
+    alpha.request("PUT", "/v1/contacts/alpha", {"postal_address": "Alpha Carrier GmbH"})
+    with ZipFile(io.BytesIO(alpha.download("beta", f"statements/beta/{NEXT_DAY}/proof"))) as archive:
+        assert "Alpha Carrier GmbH" in text_of(archive.read("statement.pdf"))
 
 
 def test_a_weekly_statement_has_the_due_date_of_its_monthly_fee_and_deducts_a_prepayment(alpha):

@@ -1,5 +1,6 @@
-"""All statements together bill each of our fees and notes once, whenever it is entered, reversed or closed."""
+"""One statement lists each of our fees and debit notes, whenever it is entered, reversed or closed."""
 
+from collections import Counter
 from random import Random
 
 import pytest
@@ -32,7 +33,7 @@ def make_entry(number, kind, days, time_ms=0):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_statements_add_up_to_the_entries_in_force(seed):
+def test_each_charge_is_listed_once_and_a_credit_only_in_its_own_period(seed):
     random, books, closings, billed = Random(seed), CarrierBooks(), [], {}
     # Some weeks are closed out of order, and one never is.
     for days in [*random.sample(WEEKS[:4], 3), *WEEKS[4:]]:
@@ -45,12 +46,16 @@ def test_statements_add_up_to_the_entries_in_force(seed):
                 record = make_entry(len(books.log), kind, random.choice([(day, day), (day - 30, day), WEEKS[1]]))
             books = replace(books, log=(*books.log, record))
         entries = find_billed_entries(books, "beta", days, closings)
-        billed[days], ids = sum(each.amount for each in entries), list_entry_ids(books, entries)
+        billed[days] = ids = list_entry_ids(books, entries)
+        assert not books.reversals.keys() & ids
+        assert all(each.effective_day >= days[0] for each in entries if each.amount < 0)
         closings.append(ClosedAt(str(days), days, 0, len(books.log), frozenset(ids)))
         period = BilledPeriod("beta", days, str(days), "EUR", 0, 0, booked_day=200, entry_ids=tuple(ids))
         books = replace(books, periods=(*books.periods, period))
-    assert sum(billed.values()) == sum(entry.amount for entry in books.entries_in_force)
-    assert {debt.days for debt in compute_balances(books, 200).debts} <= billed.keys()
+    listed = Counter(name for ids in billed.values() for name in ids)
+    assert set(listed.values()) <= {1}
+    assert {entry.id for entry in books.entries_in_force if entry.amount > 0} <= listed.keys()
+    assert {debt.days for debt in compute_balances(books, 200).debts if debt.billed > 0} <= billed.keys()
 
 
 def test_what_an_earlier_release_has_shown_in_a_balance_is_not_billed_again():
