@@ -11,7 +11,7 @@ import sqlite3
 import struct
 from array import array
 from bisect import bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from itertools import pairwise
@@ -157,6 +157,10 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
     if (anchoring := checkpoints.describe()) is None:
         reason = "the carrier's chain is not anchored" if files.own_chain else "no chain anchors them"
         findings.skip(f"That the books, the rates and the manifests are unchanged: {reason}")
+        findings.skip("The payments, notes and fees in those books", *_sum_postings(books, after_line=0))
+        # Only what earlier releases wrote has no seal.
+        unsealed = next((index for index, line in enumerate(books.lines) if _SEAL.match(line)), len(books.lines))
+        _check_seals(books, unsealed, files, findings)
         return
     if anchoring.is_adopted:
         findings.skip(f"Changes of the books, rates and manifests before they were anchored at {anchoring.first_utc}")
@@ -175,7 +179,24 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
             findings.fail("checkpoints", f"{BOOKS_LOG_FILE}, {lines}", f"changed since checkpoint {number}")
             return
         anchored_lines = span.last
+    count, amounts = _sum_postings(books, after_line=anchored_lines)
+    what = f"That the last lines of {BOOKS_LOG_FILE} are unchanged; no checkpoint covers them yet"
+    findings.skip(what, len(books.lines) - anchored_lines, amounts)
+    has_reversal = any(entry.line > anchored_lines for entry, _ in books.reversals())
+    if files.kind == "export" and (count or has_reversal):
+        findings.withhold_verdict(
+            f"{BOOKS_LOG_FILE} has entries after line {anchored_lines} that change a balance, and that no "
+            "checkpoint covers. Ask for an export from after the service has run for a minute"
+        )
     _check_seals(books, anchored_lines, files, findings)
+
+
+def _sum_postings(books: Books, *, after_line: int) -> tuple[int, Counter[str]]:
+    """Return the number of the later entries that change a balance, and their amounts by currency."""
+    postings, amounts = [posting for entry, posting in books.postings() if entry.line > after_line], Counter[str]()
+    for posting in postings:
+        amounts[posting.currency] += abs(posting.amount)
+    return len(postings), amounts
 
 
 def _report_short_books(files: CarrierFiles, number: int, span: LogRange, lines: int, findings: Findings) -> None:
@@ -207,10 +228,6 @@ def _check_restarts(ranges: Sequence[Anchored], books: Books, findings: Findings
 
 def _check_seals(books: Books, anchored_lines: int, files: CarrierFiles, findings: Findings) -> None:
     """Check the lines after the last checkpoint, which anyone could otherwise have added."""
-    findings.skip(
-        f"That the last lines of {BOOKS_LOG_FILE} are unchanged; no checkpoint covers them yet",
-        len(books.lines) - anchored_lines,
-    )
     if files.kind == "export" or anchored_lines == len(books.lines):
         return
     try:
@@ -223,7 +240,9 @@ def _check_seals(books: Books, anchored_lines: int, files: CarrierFiles, finding
             not seal
             or seal[1].decode() != hmac.digest(key, previous.encode() + b"[{" + line[seal.end() :], "sha256").hex()
         ):
-            findings.fail("checkpoints", f"{BOOKS_LOG_FILE}, line {index + 1}", "the line was added without the key")
+            findings.fail(
+                "checkpoints", f"{BOOKS_LOG_FILE}, line {index + 1}", "the line was added or changed without the key"
+            )
             return
 
 

@@ -183,6 +183,9 @@ _COUNTED: Final = {
     "Records that repeat another, and are not billed": "is_duplicate AND is_answered",
 }
 _IS_BILLABLE: Final = "has_leg AND is_answered AND NOT is_duplicate"
+_IS_OPEN_AND_LOST: Final = (
+    f"{_IS_BILLABLE} AND in_vault = '{ABSENT}' AND units IS NOT NULL AND NOT (is_listed OR is_kept)"
+)
 _SKIPPED: Final = {
     "The destinations, routes and Call-IDs of calls that were not compared with the vault": (
         f"{_IS_BILLABLE} AND in_vault IS NULL"
@@ -223,6 +226,11 @@ def check_legs(work: Workspace, accounts: Sequence[Account], states: Sequence[Ac
         work.findings.count(text, number)
     for text, condition in _SKIPPED.items():
         work.skip_calls(text, f"{in_period} AND {condition}")
+    if lost := work.rows(f"SELECT count(*) {in_period} AND {_IS_OPEN_AND_LOST}")[0][0]:
+        work.findings.withhold_verdict(
+            f"the vault lacks the numbers of {lost:,} unbilled call{'s' * (lost != 1)}, but has not erased them. "
+            "Restore it, send their CDRs again, or audit with --no-vault"
+        )
 
 
 def _list_days(work: Workspace, accounts: Mapping[str, Account]) -> Iterator[_Day]:

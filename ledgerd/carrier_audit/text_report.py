@@ -63,6 +63,7 @@ def _describe_figures(report: Report) -> Iterator[str]:
     heads = ["partner", "currency", "calls", "minutes", "revenue", "cost", "open calls", "unpriced"]
     yield from _section("Answered calls", _table(heads, accounts))
     yield from _section("Records", (line for each in report.records for line in _describe_records(each)))
+    yield from _section("Chain IDs", (f"{each.name}: {each.chain_id}" for each in report.chains))
     balances = [
         [each.partner, each.currency]
         + [f"{Decimal(amount):,}" for amount in (each.statements, each.other_entries, each.payments, each.balance)]
@@ -70,7 +71,7 @@ def _describe_figures(report: Report) -> Iterator[str]:
     ]
     heads = ["partner", "currency", "statements", "other entries", "payments", "balance"]
     yield from _section("Balances (positive if the partner owes)", _table(heads, balances))
-    counts = {f"Rows received: {fate.replace('_', ' ')}": rows for fate, rows in report.rows.items()}
+    counts = {f"Rows by their fate on arrival: {fate.replace('_', ' ')}": rows for fate, rows in report.rows.items()}
     counts |= {"Statements of own accounts": report.statements, **report.counts}
     if report.anchoring is not None:
         counts[f"Checkpoints, the last at {report.anchoring.last_utc} UTC"] = report.anchoring.checkpoints

@@ -62,6 +62,8 @@ CHECKS: Final = {
     "agent": "backlog, oldest waiting CDR, dead letters, free space, watched files",
     "mail": "whether the mail server accepts connections and messages",
     "routing": "partners without trunks, and calls waiting for a chain or an agreement",
+    "token": "which access tokens expire soon",
+    "books": "whether the books match their checkpoints, and time stamps succeed",
     "billing": "whether every received call is in an account, and trunks that match no call",
 }
 """All checks, in the order of the report. Causes of many faults, such as a full disk, come first."""

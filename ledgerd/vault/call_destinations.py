@@ -122,6 +122,8 @@ class CallDestination(msgspec.Struct, frozen=True, gc=False):
     """In a carrier's service: a number that the records of this call have in common on all chains."""
     mos_gain_milli: int | None = None
     """By how much the MOS x 1000 on the partner's side exceeds the record's; null if the CDR does not show that."""
+    is_lost: bool = False
+    """Whether the vault lacks the called number, although it has not erased it."""
 
 
 class CallDestinations(msgspec.Struct, frozen=True):
@@ -214,6 +216,9 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
         if route is None and key not in callees:
             found.append(None)
             continue
+        if key not in callees:
+            view = vault.private_view(key)
+            called = replace(called, is_lost=view is None or view.is_lost("callee"))
         if route is None or query.with_call or query.recognise:
             view = vault.private_view(key)
             fields = {} if view is None else {name: field.value for name, field in view.fields.items()}

@@ -86,6 +86,10 @@ class PrivateView:
         """Return the complete private part, None if a field was erased."""
         return None if self.erased else PrivatePart([self.fields[name] for name in PRIVATE_FIELDS])
 
+    def is_lost(self, name: str) -> bool:
+        """Return whether a field is gone without an erasure that the vault knows."""
+        return name in self.erased and self.erased[name] is None
+
     def prove(self, name: str) -> tuple[PrivateField, list[bytes]]:
         """Return a field, and the Merkle path that proves it by the record's commitment without revealing other fields.
 

@@ -187,4 +187,5 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
         lrn=called.lrn,
         call_id=called.call_id,
         mos_gain_milli=called.mos_gain_milli,
+        is_lost=called.is_lost,
     )

@@ -65,6 +65,8 @@ class HashedCalledNumber(msgspec.Struct, frozen=True, gc=False):
     """As in ``CallDestination``."""
     call_id: int | None = None
     mos_gain_milli: int | None = None
+    is_lost: bool = False
+    """As in ``CallDestination``."""
 
     def direction(self, leg: int) -> tuple[str, bool]:
         """Return the direction of a call whose record has this leg, and whether the trunks fail to confirm it."""

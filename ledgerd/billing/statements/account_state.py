@@ -237,8 +237,11 @@ class AccountState(ABC):
         """Return why the amount of an open period is in doubt; with None, why any amount of the account is."""
 
     @abstractmethod
-    def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> None:
-        """Raise LedgerError if a draft cannot be signed, even with gaps. is_overridden: a user accepted obstacles."""
+    def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> list[Obstacle]:
+        """Raise LedgerError if a draft cannot be signed, even with gaps. is_overridden: a user accepted obstacles.
+
+        Returns the further obstacles that take too long to find for a preview.
+        """
 
     @abstractmethod
     def sign(

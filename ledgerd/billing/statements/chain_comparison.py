@@ -22,7 +22,7 @@ from ledgerd.billing.accounts.lines import count_calls
 from ledgerd.billing.accounts.views import Obstacle
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import FILE_NAME
-from ledgerd.billing.legs.called_numbers import HashedCalledNumber
+from ledgerd.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.billing.legs.duplicates import find_repeats_among
 from ledgerd.billing.legs.erased_calls import KeptNumber, read_kept_numbers
 from ledgerd.billing.legs.leg import Leg, PortedNumber
@@ -99,10 +99,13 @@ _STORED_LEGS: Final = f"""SELECT coalesce({PLACE}, ''), start_ms, start_ms + rec
         AND (recorded_ring_ms IS NOT NULL OR recorded_talk_ms > 0))"""
 
 
-def compare_with_chain(account: AccountState, journal: OwnJournal, source: FinalRecords, periods: list[Days]) -> None:
+def compare_with_chain(
+    account: AccountState, journal: OwnJournal, source: FinalRecords, periods: list[Days]
+) -> list[Obstacle]:
     """Raise Obstructed unless the calls of some periods, and of any closed day that has changed, follow from the chain.
 
-    Raises another LedgerError if that cannot be checked.
+    Returns an obstacle that a user may accept if the vault has lost numbers. Raises another LedgerError if the calls
+    cannot be checked.
     """
     with source.reading(account.partner) as records, ExitStack() as stack:
         comparison = _Comparison(account, journal, source, records=records, stack=stack)
@@ -118,6 +121,17 @@ def compare_with_chain(account: AccountState, journal: OwnJournal, source: Final
         more = comparison.count - len(comparison.differences)
         named = "; ".join([*comparison.differences, *[f"and {more:,} more"] * bool(more)])
         raise Obstructed([Obstacle("damaged", f"the settlement database differs from the chain: {named}", _REPAIR)])
+    if not (lost := comparison.lost):
+        return []
+    text = (
+        f"the vault has lost the numbers of {count_calls(len(lost))}, so their prices cannot be checked, "
+        f"e.g. {min(lost.values())}"
+    )
+    hint = (
+        "Ask your operator to restore the vault of your own chain, or to send the CDRs of these calls again. "
+        f"To bill them at their stored prices instead, close the period with --accept-missing {len(lost)}"
+    )
+    return [Obstacle("damaged", text, hint, "missing", str(len(lost)))]
 
 
 class _Comparison:
@@ -127,6 +141,7 @@ class _Comparison:
         differences: the first of ``count``, in words.
         without_number: how many calls only the database has the digits of.
         rerouted: by place, the names of the calls whose route is not the one that their record commits to.
+        lost: likewise, those of ``without_number`` whose number was not erased.
     """
 
     def __init__(
@@ -151,7 +166,7 @@ class _Comparison:
         self._moved: dict[tuple[str, str], KnownNumber] = {}
         self._totals = Counter[tuple[int, bool, str, str]]()
         self.differences, self.count, self.without_number = list[str](), 0, 0
-        self.rerouted = dict[str, str]()
+        self.rerouted, self.lost = dict[str, str](), dict[str, str]()
 
     def compare(self, days: set[int]) -> None:
         account = self._account
@@ -293,6 +308,13 @@ class _Comparison:
             ]
             for index, leg in zip(doubtful, self._make([record for record, _, _ in chosen], numbers), strict=True):
                 legs[index] = leg
+                is_gone = answers[index].is_lost or answers[index] == UNKNOWN_NUMBER
+                if (
+                    is_gone
+                    and leg.units is not None
+                    and not (stored[leg.place].is_duplicate or self._has_file(leg.place))
+                ):
+                    self.lost[leg.place] = _name_call(leg.place, leg.start_ms)
             self.without_number += len(doubtful)
         for record, called, leg in zip(records, answers, legs, strict=True):
             if record.place not in self._amended and not _has_marked_route(record, called, leg):
@@ -303,6 +325,9 @@ class _Comparison:
         if (made := self._maker.make(records, numbers)).unreadable:
             raise damaged(self._journal.rates.path)
         return made.legs
+
+    def _has_file(self, place: str) -> bool:
+        return place in self._kept or (self._partner, place) in self._moved
 
     def _agrees_with_files(self, place: str, row: _Stored) -> bool:
         """Return whether a stored leg has the digits that an erasure or the move of the account has kept, if any."""

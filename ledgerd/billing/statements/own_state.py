@@ -106,13 +106,13 @@ class OwnAccountState(AccountState):
         open_days = max(self.books.closed_by, default=0) + 1, self.calendar.day_of(now_ms())
         yield from find_missing_lrns(self, self._schedule, days or open_days)
 
-    def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> None:  # noqa: ARG002
+    def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> list[Obstacle]:  # noqa: ARG002
         """Raise LedgerError if the partner was removed, the books are damaged, or the calls differ from the chain."""
         if self._journal.listing.standing == "removed":
             raise ConfigError("this partner has been removed", actual=self.partner, hint="Add it again")
         self._journal.check_for_closing()
         self._check_anchored_books()
-        compare_with_chain(self, self._journal, self._records, [days, *(entry.days for entry in draft.entries)])
+        return compare_with_chain(self, self._journal, self._records, [days, *(entry.days for entry in draft.entries)])
 
     def sign(
         self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]

@@ -17,6 +17,7 @@ from ledgerd.billing.accounts.entries import SIDES
 from ledgerd.billing.accounts.posting import Draft
 from ledgerd.billing.accounts.views import Approval
 from ledgerd.billing.formats.account_parts import (
+    OVERRIDES_MAX,
     IsoStatementDetails,
     StatementDetails,
     statement_salt,
@@ -54,16 +55,17 @@ def send_statement(
         overrides = apply_approval(account.find_obstacles(days, draft), approval)
         if approval.digest not in {"", draft_digest(draft)}:
             raise StatementMismatch("the figures have changed since you reviewed them", hint="Review them again")
-        return send_draft(log, account, days, approval.actor, overrides)
+        return send_draft(log, account, days, approval, overrides)
 
 
 def send_draft(
-    log: AccountLog, account: AccountState, days: Days, actor: str, overrides: Sequence[str]
+    log: AccountLog, account: AccountState, days: Days, approval: Approval, overrides: Sequence[str]
 ) -> SentStatement:
     """Sign our statement of a period, even if it has gaps: they are stated on it. Raises LedgerError."""
     draft, partner = account.draft(days, Basis(account.own)), account.partner
     raise_first(each for each in account.find_obstacles(days, draft) if each.code in {"overlap", "terms"})
-    account.check_signable(days, draft, is_overridden=bool(overrides))
+    further = account.check_signable(days, draft, is_overridden=bool(overrides))
+    overrides = [*apply_approval(further, approval), *overrides][:OVERRIDES_MAX]
     is_iso = account.has_iso_totals and has_unusual_places(entry.currency for entry in draft.entries)
     details = (IsoStatementDetails if is_iso else StatementDetails)(
         height=account.height,
@@ -83,5 +85,5 @@ def send_draft(
         raise StatementMismatch(
             "the calls in the statement do not add up to its line totals", hint="Report this as a bug"
         )
-    account.sign(StatementWithSecret(statement, secret), details, actor, overrides)
+    account.sign(StatementWithSecret(statement, secret), details, approval.actor, overrides)
     return SentStatement(statement_digest(statement), statement, details)

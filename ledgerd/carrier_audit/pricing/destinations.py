@@ -66,7 +66,7 @@ class VaultReader:
 
 
 def _add_number(row: RecordRow, record: ChainRecord, view: PrivateView | None, route: CallRoute | None) -> None:
-    if view is None:
+    if view is None or view.is_lost("callee"):
         row.in_vault = ABSENT
         return
     if route is not None and route.lrn_at is not None:

@@ -432,6 +432,11 @@ def anchor(
     if not carrier.own_chain.path.exists():
         print_line("There is nothing to anchor until you add a partner without ledgerd.")
         return
+    if key is None and not carrier.govern_key.exists():
+        hint = "Pass its file with --governance-key"
+        raise ConfigError(
+            "the governance key is not in the carrier's directory", where=str(carrier.govern_key), hint=hint
+        )
     latest = adopt_anchors(carrier, read_key(key or carrier.govern_key, is_dev=False))
     print_line(f"The books, rates and batches are anchored on {carrier.own_chain.name} (checkpoint {latest.number}).")
 

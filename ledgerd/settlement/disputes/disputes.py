@@ -22,6 +22,7 @@ from ledgerd.billing.accounts.books import Basis
 from ledgerd.billing.accounts.entries import Side, member_index
 from ledgerd.billing.accounts.lines import count_calls
 from ledgerd.billing.accounts.posting import Difference, sum_differences
+from ledgerd.billing.accounts.views import Approval
 from ledgerd.billing.formats.comments import normalize_comment
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_state import find_unfinished
@@ -200,7 +201,10 @@ def open_dispute(
         claimed = parse_amount(amount) if amount else whole
         _check_claimed_amount(claimed, whole, currency)
         _check_threshold(account, days, currency, 0 if calls else whole)
-        statement = account.history.find_disputable(days) or send_draft(settlement, account, days, actor, []).digest
+        statement = (
+            account.history.find_disputable(days)
+            or send_draft(settlement, account, days, Approval(actor=actor), []).digest
+        )
     claim = Claim(None, why, statement, whole, claimed, len(calls), [], [], words)
     letter = _send_claim(settlement, partner, claim, calls)
     settlement.send_messages(partner, [signed_step(letter, "open", actor)])

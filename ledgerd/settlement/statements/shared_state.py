@@ -194,12 +194,13 @@ class SharedAccountState(AccountState):
         yield from find_assumed_directions(self, days)
         yield from find_shared_doubts(self, self.mail, days)
 
-    def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> None:
+    def check_signable(self, days: Days, draft: Draft, *, is_overridden: bool) -> list[Obstacle]:
         """Raise LedgerError if a draft rests on the partner's figures alone, or is too old for the chain."""
         if not is_overridden:
             # The partner could agree at once to a statement that is sent only for a dispute.
             raise_first(find_unconfirmed(draft, self.threshold_on(days[1])))
         _check_age(days)
+        return []
 
     def sign(
         self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]

@@ -8,6 +8,8 @@ import json
 import os
 import random
 import shutil
+import sqlite3
+from contextlib import closing
 from decimal import Decimal
 from hashlib import sha256
 
@@ -19,7 +21,7 @@ from ledger.errors import LedgerError
 from ledgerd.billing.service.timestamping import TimestampAuthority
 from ledgerd.carrier_audit.audit import audit_carrier
 from ledgerd.carrier_audit.books import Books
-from ledgerd.carrier_audit.checkpoints import Checkpoints
+from ledgerd.carrier_audit.checkpoints import Checkpoints, check_books
 from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.sources import open_source
 from ledgerd.carrier_audit.units import parse_period
@@ -126,6 +128,22 @@ def test_a_change_of_what_nothing_anchors_is_reported_with_its_count_and_amount(
     what, count, amount = change(home)
     (line,) = (line for line in audit(home)[1].splitlines() if what in line)
     assert line.endswith(f": {count} ({amount:.2f} EUR)")
+
+
+def test_an_emptied_vault_is_not_taken_for_erasures(home):
+    with closing(sqlite3.connect(home / "chains/alpha-own/data/vault/vault.sqlite")) as db, db:
+        db.execute("DELETE FROM piece")
+    report = audit_carrier(home)
+    assert (report.verdict, ["has not erased them" in reason for reason in report.undecided]) == ("undecided", [True])
+
+
+def test_without_checkpoints_the_seals_of_the_books_are_checked(home):
+    with open_source(home) as files:
+        books, honest, changed = Books(files, Findings()), Findings(), Findings()
+        check_books(Checkpoints(), books, files, honest)
+        books.lines[1] = books.lines[1].replace(b'"time_ms":1', b'"time_ms":2')
+        check_books(Checkpoints(), books, files, changed)
+    assert (honest.problems, [problem.where for problem in changed.problems]) == ([], ["books.log, line 2"])
 
 
 def test_neither_an_erasure_nor_a_closing_accepts_what_was_changed_without_a_key(tmp_path):

@@ -25,11 +25,13 @@ class Account(Carriers):
         self.chain.heartbeat()
         super().sync()
 
-    def bill(self, first, last=0):
+    def bill(self, first, last=0, **accepted):
         """Sign the statement of some days of January, and return in cents what alpha pays."""
         self.chain.now_ms = max(self.chain.now_ms, at((last or first) + 2))
         self.sync()
-        sent = send_statement(self.alpha.client, self.alpha.tables, "beta", days_of(first, last), Approval(actor="ann"))
+        sent = send_statement(
+            self.alpha.client, self.alpha.tables, "beta", days_of(first, last), Approval(actor="ann", **accepted)
+        )
         self.sync()
         for partner in self.both[1:]:
             agree_to_statement(partner.client, partner.tables, "alpha", days_of(first, last))

@@ -96,13 +96,15 @@ def test_a_closed_period_is_compared_if_it_has_changed_or_should_have(account, k
         assert account.bill(2) == cents
 
 
-def test_calls_whose_numbers_are_gone_are_priced_by_their_stored_digits(account):
+def test_calls_whose_numbers_are_gone_are_priced_by_their_stored_digits_only_if_a_user_accepts_that(account):
     account.alpha.vault.clear()
     change(account, f"UPDATE book.leg SET price = 9 {ONE}")
     with pytest.raises(Obstructed, match="another price"):
         account.bill(1)
     change(account, f"UPDATE book.leg SET price = 1 {ONE}")
-    assert account.bill(1) == 150
+    with pytest.raises(Obstructed, match="the vault has lost the numbers of 2 calls"):
+        account.bill(1)
+    assert account.bill(1, missing=2) == 150
 
 
 @pytest.mark.parametrize(
