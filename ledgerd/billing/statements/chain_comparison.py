@@ -129,7 +129,7 @@ def compare_with_chain(
     )
     hint = (
         "Ask your operator to restore the vault of your own chain, or to send the CDRs of these calls again. "
-        f"To bill them at their stored prices instead, close the period with --accept-missing {len(lost)}"
+        f"The operator can also bill them at their stored prices, by accepting {len(lost)} as missing"
     )
     return [Obstacle("damaged", text, hint, "missing", str(len(lost)))]
 
