@@ -179,21 +179,18 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
             findings.fail("checkpoints", f"{BOOKS_LOG_FILE}, {lines}", f"changed since checkpoint {number}")
             return
         anchored_lines = span.last
-    count, amounts = _sum_postings(books, after_line=anchored_lines)
     what = f"That the last lines of {BOOKS_LOG_FILE} are unchanged; no checkpoint covers them yet"
-    findings.skip(what, len(books.lines) - anchored_lines, amounts)
-    has_reversal = any(entry.line > anchored_lines for entry, _ in books.reversals())
-    if files.kind == "export" and (count or has_reversal):
-        findings.withhold_verdict(
-            f"{BOOKS_LOG_FILE} has entries after line {anchored_lines} that change a balance, and that no "
-            "checkpoint covers. Ask for an export from after the service has run for a minute"
-        )
+    findings.skip(what, len(books.lines) - anchored_lines)
+    what = "The payments, notes, fees and reversals in those lines, which the balances include"
+    findings.skip(what, *_sum_postings(books, after_line=anchored_lines))
     _check_seals(books, anchored_lines, files, findings)
 
 
 def _sum_postings(books: Books, *, after_line: int) -> tuple[int, Counter[str]]:
     """Return the number of the later entries that change a balance, and their amounts by currency."""
-    postings, amounts = [posting for entry, posting in books.postings() if entry.line > after_line], Counter[str]()
+    reversed_ids = {reversal.entry_id for entry, reversal in books.reversals() if entry.line > after_line}
+    postings = [each for entry, each in books.postings() if entry.line > after_line or each.id in reversed_ids]
+    amounts = Counter[str]()
     for posting in postings:
         amounts[posting.currency] += abs(posting.amount)
     return len(postings), amounts
