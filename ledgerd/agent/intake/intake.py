@@ -380,7 +380,7 @@ class Intake:
             if good:
                 await self._writer.append([(kind, one.document) for one in good], _encode_parsed_documents(good))
             if bad:
-                await self._reject(kind, bad)
+                await self._add_dead_letters(kind, bad)
         except StoreError:
             self.counters.refused += len(found)
             raise

@@ -173,10 +173,12 @@ def test_four_healthy_nodes_produce_only_ok_findings() -> None:
         "allowance",
         "archive",
         "billing",
+        "books",
         "calls",
         "files",
         "routing",
         "scrub",
+        "token",
         "topic",
     }
     assert [each.check for each in findings] == sorted((each.check for each in findings), key=list(CHECKS).index)
