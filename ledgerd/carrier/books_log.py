@@ -33,6 +33,7 @@ from ledgerd.vault.key_files import derive_key
 EntryKind = Literal["record", "period", "conversion", "step", "loss", "activity"]
 T = TypeVar("T")
 _RESTORE_HINT: Final = f"Restore {BOOKS_LOG_FILE} and {BOOKS_HEAD_FILE} from the same backup"
+RESENT_ACTIVITY: Final = "Confirmed that the CDRs which the vault had lost were resent"
 _SEALED: Final = b'[{"seal":"'
 _SEALED_BYTES: Final = len(_SEALED) + 64 + len('",')
 
@@ -96,6 +97,14 @@ class LogContents:
                 kept_count = entry.decode(int)
                 del steps[entry.partner][kept_count:]
         return {partner: entries for partner, entries in steps.items() if entries}
+
+    @property
+    def resent_ms(self) -> int:
+        """When a person last accepted that the vault lacks the numbers of earlier calls; 0 if that never happened."""
+        activities = (entry for entry in self.entries if entry.kind == "activity")
+        return max(
+            (each.time_ms for each in activities if each.decode(tuple[str, str])[1] == RESENT_ACTIVITY), default=0
+        )
 
     def continues(self, earlier: LogContents) -> bool:
         """Return whether lines have only been added since an earlier moment."""

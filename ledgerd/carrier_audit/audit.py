@@ -135,7 +135,7 @@ class _CarrierAudit:
     def _audit_own_chain(self, own: OwnAccounts, work: Workspace, former: dict[str, ChainFiles]) -> None:
         chain, is_carriers = own.chain, own.chain is self._files.own_chain
         users = [self._checkpoints.add] if is_carriers else []
-        audit = OwnChainAudit(self._context, own, work, self._books.lost_accounts() if self._books else ())
+        audit = OwnChainAudit(self._context, own, work, self._books)
         if not own.is_complete:
             self._findings.skip(f"The calls on chain {chain.name}, because the files of an account are damaged")
             summary = self._context.read_chain(chain, *users)

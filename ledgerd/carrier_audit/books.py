@@ -21,6 +21,7 @@ from ledgerd.carrier_audit.steps import Closing
 from ledgerd.carrier_audit.units import Days, format_amount, format_days, format_time
 
 EARLIER_BOOKS_FILE: Final = "books.json"
+_RESENT: Final = "Confirmed that the CDRs which the vault had lost were resent"
 _NO_CURRENCY: Final = "XXX"
 T = TypeVar("T")
 
@@ -219,6 +220,11 @@ class Books:
                 counts[entry.partner] = count
             elif entry.kind == "loss" and count < counts.get(entry.partner, 0):
                 raise LedgerError(f"step {count + 1} of the account with {entry.partner} was given up since")
+
+    def resent_ms(self) -> int:
+        """Return when a person last accepted that the vault lacks the numbers of earlier calls; 0 if none did."""
+        activities = self.of_kind("activity")
+        return max((each.time_ms for each in activities if each.decode(tuple[str, str])[1] == _RESENT), default=0)
 
     def lost_accounts(self) -> set[str]:
         """Return the partners whose whole account a person has confirmed as lost."""

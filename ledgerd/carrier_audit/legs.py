@@ -226,7 +226,12 @@ def check_legs(work: Workspace, accounts: Sequence[Account], states: Sequence[Ac
         work.findings.count(text, number)
     for text, condition in _SKIPPED.items():
         work.skip_calls(text, f"{in_period} AND {condition}")
-    if lost := work.rows(f"SELECT count(*) {in_period} AND {_IS_OPEN_AND_LOST}")[0][0]:
+
+
+def check_lost_numbers(work: Workspace, scope: Scope, resent_ms: int) -> None:
+    """Withhold the verdict if only the database has the digits of open calls, unless a person accepted that later."""
+    is_unaccepted = f"{within_sql('start_ms', scope.period)} AND start_ms > {resent_ms}"
+    if lost := work.value(f"SELECT count(*) FROM call WHERE {is_unaccepted} AND {_IS_OPEN_AND_LOST}"):
         work.findings.withhold_verdict(
             f"the vault lacks the numbers of {lost:,} unbilled call{'s' * (lost != 1)}, but has not erased them. "
             "Restore it, send their CDRs again, or audit with --no-vault"

@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from itertools import pairwise
@@ -17,13 +17,14 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.billed_calls import check_billed_calls
 from ledgerd.carrier_audit.billed_rows import load_billed
+from ledgerd.carrier_audit.books import Books
 from ledgerd.carrier_audit.chains import ChainSummary, FinalTransaction
 from ledgerd.carrier_audit.checkpoints import check_named_data
 from ledgerd.carrier_audit.context import AuditContext
 from ledgerd.carrier_audit.corrections import load_changes
 from ledgerd.carrier_audit.duplicates import DUPLICATE_MS
 from ledgerd.carrier_audit.figures import list_account_changes, sum_accounts, sum_records
-from ledgerd.carrier_audit.legs import LEG_PLACES, AccountState, check_legs
+from ledgerd.carrier_audit.legs import LEG_PLACES, AccountState, check_legs, check_lost_numbers
 from ledgerd.carrier_audit.period_totals import check_period_totals
 from ledgerd.carrier_audit.pricing.destinations import VaultReader
 from ledgerd.carrier_audit.pricing.prices import check_prices
@@ -84,9 +85,10 @@ def read_accounts(context: AuditContext, chain: ChainFiles) -> OwnAccounts:
 class OwnChainAudit:
     """Compares the records of one chain with the legs, prices and statements of its accounts."""
 
-    def __init__(self, context: AuditContext, own: OwnAccounts, work: Workspace, lost: Collection[str]) -> None:
-        """lost: the partners whose whole account was once lost."""
-        self._context, self._own, self._work, self._lost = context, own, work, lost
+    def __init__(self, context: AuditContext, own: OwnAccounts, work: Workspace, books: Books | None) -> None:
+        """books: None if they are damaged."""
+        self._context, self._own, self._work = context, own, work
+        self._lost, self._resent_ms = (books.lost_accounts(), books.resent_ms()) if books else (set(), 0)
         self._chain, self._findings, self._accounts = own.chain, context.findings, list(own.accounts.values())
         self._scope = Scope.of(context.period, self._accounts)
         self._references = References(own.chain)
@@ -172,6 +174,7 @@ class OwnChainAudit:
         work.named_in += ["FROM record", "FROM billed", LEG_PLACES]
         context.show("legs", 0, 0)
         check_legs(work, accounts, [self._state_of(account, read_height) for account in accounts], scope)
+        check_lost_numbers(work, scope, self._resent_ms)
         check_prices(work, self._own.accounts, context.show)
         context.show("billing", 0, 0)
         check_sums(work, accounts, scope, has_views=not self._chain.is_export)

@@ -20,6 +20,7 @@ from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.billing.accounts.books import Basis
 from ledgerd.billing.accounts.lines import count_calls
 from ledgerd.billing.accounts.views import Obstacle
+from ledgerd.billing.journal.logged_steps import log_of_account
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
@@ -308,7 +309,9 @@ class _Comparison:
             ]
             for index, leg in zip(doubtful, self._make([record for record, _, _ in chosen], numbers), strict=True):
                 legs[index] = leg
-                is_gone = answers[index].is_lost or answers[index] == UNKNOWN_NUMBER
+                is_gone = (
+                    answers[index].is_lost or answers[index] == UNKNOWN_NUMBER
+                ) and leg.start_ms > self._resent_ms
                 if (
                     is_gone
                     and leg.units is not None
@@ -325,6 +328,12 @@ class _Comparison:
         if (made := self._maker.make(records, numbers)).unreadable:
             raise damaged(self._journal.rates.path)
         return made.legs
+
+    @cached_property
+    def _resent_ms(self) -> int:
+        """A CDR that was resent through another source is a duplicate, and does not bring its number back."""
+        log = log_of_account(self._journal.path.parent)
+        return 0 if log is None else log.read().resent_ms
 
     def _has_file(self, place: str) -> bool:
         return place in self._kept or (self._partner, place) in self._moved

@@ -201,11 +201,15 @@ def resent(
 
     Example: ledgerctl resent
     """
+    from ledgerd.carrier.activity import record_activity
+    from ledgerd.carrier.books_log import RESENT_ACTIVITY
     from ledgerd.carrier.directory import Carrier
 
     if spool is None:
         carrier = Carrier.open(home)
         spools = [carrier.spool, *(chain.spool for chain in carrier.chains())]
+        if read_gap(carrier.own_chain.spool) is not None:
+            record_activity(carrier, "books", RESENT_ACTIVITY)
     elif kind_of(spool) == "agent":
         spools = [spool]
     else:
