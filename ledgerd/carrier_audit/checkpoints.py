@@ -158,9 +158,8 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
         reason = "the carrier's chain is not anchored" if files.own_chain else "no chain anchors them"
         findings.skip(f"That the books, the rates and the manifests are unchanged: {reason}")
         findings.skip("The payments, notes and fees in those books", *_sum_postings(books, after_line=0))
-        # Only what earlier releases wrote has no seal.
-        unsealed = next((index for index, line in enumerate(books.lines) if _SEAL.match(line)), len(books.lines))
-        _check_seals(books, unsealed, files, findings)
+        # Until a chain anchors them, an earlier release may add lines, which have no seal.
+        _check_seals(books, [index for index, line in enumerate(books.lines) if _SEAL.match(line)], files, findings)
         return
     if anchoring.is_adopted:
         findings.skip(f"Changes of the books, rates and manifests before they were anchored at {anchoring.first_utc}")
@@ -183,7 +182,7 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
     findings.skip(what, len(books.lines) - anchored_lines)
     what = "The payments, notes, fees and reversals in those lines, which the balances include"
     findings.skip(what, *_sum_postings(books, after_line=anchored_lines))
-    _check_seals(books, anchored_lines, files, findings)
+    _check_seals(books, range(anchored_lines, len(books.lines)), files, findings)
 
 
 def _sum_postings(books: Books, *, after_line: int) -> tuple[int, Counter[str]]:
@@ -223,15 +222,16 @@ def _check_restarts(ranges: Sequence[Anchored], books: Books, findings: Findings
         findings.skip(f"Lines of the books that were lost and confirmed before {format_time(after.range.time_ms)}")
 
 
-def _check_seals(books: Books, anchored_lines: int, files: CarrierFiles, findings: Findings) -> None:
-    """Check the lines after the last checkpoint, which anyone could otherwise have added."""
-    if files.kind == "export" or anchored_lines == len(books.lines):
+def _check_seals(books: Books, indexes: Sequence[int], files: CarrierFiles, findings: Findings) -> None:
+    """Check lines that no checkpoint covers, which anyone could otherwise have added or changed."""
+    if files.kind == "export" or not indexes:
         return
     try:
         key = derive_key(bytes.fromhex((files.root / "secret").read_text()), "books")
     except (OSError, ValueError):
         raise StoreDamaged("the file is missing or damaged", where=str(files.root / "secret")) from None
-    for index, line in enumerate(books.lines[anchored_lines:], anchored_lines):
+    for index in indexes:
+        line = books.lines[index]
         seal, previous = _SEAL.match(line), books.hashes[index - 1] if index else ""
         if (
             not seal

@@ -215,6 +215,8 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
                 "mail",
                 "archive",
                 "billing",
+                "books",
+                "token",
                 "calls",
                 "files",
                 "routing",
