@@ -124,13 +124,12 @@ def compare_with_chain(
         raise Obstructed([Obstacle("damaged", f"the settlement database differs from the chain: {named}", _REPAIR)])
     if not (lost := comparison.lost):
         return []
-    text = (
-        f"the vault has lost the numbers of {count_calls(len(lost))}, so their prices cannot be checked, "
-        f"e.g. {min(lost.values())}"
-    )
+    # If it is accepted, the text is stored as a comment. A record's ID could pass for a telephone number there.
+    text = f"the vault has lost the numbers of {count_calls(len(lost))}, so their prices cannot be checked"
     hint = (
-        "Ask your operator to restore the vault of your own chain, or to send the CDRs of these calls again. "
-        f"The operator can also bill them at their stored prices, by accepting {len(lost)} as missing"
+        f"The first is {min(lost.values())}. Ask your operator to restore the vault of your own chain, or to send the "
+        "CDRs of these calls again. The operator can also bill them at their stored prices, by accepting "
+        f"{len(lost)} as missing"
     )
     return [Obstacle("damaged", text, hint, "missing", str(len(lost)))]
 
