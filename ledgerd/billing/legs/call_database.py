@@ -254,23 +254,29 @@ class LocalReader(DatabaseReader):
 
         with self._copying, self.cursor() as cursor:
             try:
-                cursor.execute(f"ATTACH '{_quote(str(path))}' AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
-                path.chmod(0o600)
-                # That storage version lacks the compression of record references.
-                for (definition,) in cursor.execute(_DEFINITIONS_SQL).fetchall():
-                    cursor.execute(f"USE copied; {definition.replace(COMPRESSION, '')}")
-                legs = leg_table.VIEWS if self.has_legs else ""
-                if "shift_ms" not in self._leg_columns:
-                    legs = legs.replace("leg.shift_ms", "NULL::BIGINT AS shift_ms")
-                cursor.execute(
-                    (legs.replace(leg_table.PLACE, "place") if "place" in self._leg_columns else legs) + VIEWS
-                )
-                cursor.execute("COPY FROM DATABASE book TO copied (DATA)")
+                self._create_empty_copy(path)
+                cursor.execute(f"ATTACH '{_quote(str(path))}' AS copied")
+                # DETACH leaves the rows in the write-ahead log while any transaction has listed the copy's tables.
+                cursor.execute("COPY FROM DATABASE book TO copied (DATA); CHECKPOINT copied")
             except duckdb.Error as error:
                 raise StoreError(f"cannot write the database copy: {_first_line(error)}", where=str(path)) from None
             finally:
                 with suppress(duckdb.Error):
-                    cursor.execute("USE memory; DETACH copied")
+                    cursor.execute("DETACH copied")
+
+    def _create_empty_copy(self, path: Path) -> None:
+        """Create the tables in a separate instance, because readers prevent a checkpoint after a schema change."""
+        legs = leg_table.VIEWS if self.has_legs else ""
+        if "shift_ms" not in self._leg_columns:
+            legs = legs.replace("leg.shift_ms", "NULL::BIGINT AS shift_ms")
+        if "place" in self._leg_columns:
+            legs = legs.replace(leg_table.PLACE, "place")
+        # The copy's storage version lacks the compression of record references.
+        tables = "".join(definition.replace(COMPRESSION, "") for (definition,) in self.fetch_rows(_DEFINITIONS_SQL))
+        with _connect(f"{path}.spill") as db:
+            db.execute(f"ATTACH '{_quote(str(path))}' AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
+            path.chmod(0o600)
+            db.execute(f"USE copied; BEGIN; {tables} {legs} {VIEWS}; COMMIT; CHECKPOINT")
 
     def close(self) -> None:
         """Close the database."""
