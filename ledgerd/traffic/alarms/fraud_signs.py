@@ -61,6 +61,7 @@ class Evidence(NamedTuple):
 
 class _Range(NamedTuple):
     block: int | None
+    """None for unknown ranges, and for all that have too few calls to be busy."""
     attempts: int
     units: int
     answered: Sequence[tuple[int, int]]
@@ -114,10 +115,15 @@ def _read_evidence(calls: Calls, scopes: Sequence[Scope], window_ms: int) -> lis
             SELECT customer, destination, block, seconds, {AMOUNT} AS units, {CURRENCY} AS charged_in,
                 {END} // {MINUTE_MS} AS end_minute
             FROM call WHERE {calls.ended_within(window_ms)} AND NOT is_failover
-        ) SELECT index, block, count(*), sum(units), list(seconds), list(end_minute) FROM ({joined})
-        WHERE seconds = 0 OR charged_in = currency GROUP BY ALL"""
+        ), scoped AS MATERIALIZED (
+            SELECT index, block, units, seconds, end_minute FROM ({joined}) WHERE seconds = 0 OR charged_in = currency
+        ), frequent AS (
+            SELECT index, block FROM scoped WHERE seconds > 0 GROUP BY ALL HAVING count(*) >= {RANGE_CALLS_MIN}
+        ) SELECT index, frequent.block, count(*), sum(units),
+            list(seconds) FILTER (seconds > 0), list(end_minute) FILTER (seconds > 0)
+        FROM scoped LEFT JOIN frequent USING (index, block) GROUP BY ALL"""
     ):
-        answered = [call for call in zip(end_minutes, seconds, strict=True) if call[1]]
+        answered = list(zip(end_minutes or (), seconds or (), strict=True))
         ranges[index].append(_Range(block, attempts, units, answered))
     return [_weigh(ranges[index], has_failed_calls=has_failed_calls) for index in range(len(scopes))]
 
