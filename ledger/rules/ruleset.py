@@ -169,9 +169,7 @@ def run_vectors(module: RuleModule) -> int:
     """
     where = f"ledger/rules/vectors/{module.name}-{module.version}.json"
     try:
-        vectors = msgspec.json.decode(read_vectors(module.name, module.version), type=_Vectors)
-        documents = [_with_values_at(vectors.base, case.set) for case in vectors.cases]
-        records = [from_readable(document, record_type_of_json(document)) for document in documents]
+        vectors, records = _parse_vectors(read_vectors(module.name, module.version))
     except (msgspec.DecodeError, EncodingError, KeyError, TypeError) as error:
         raise ConfigError(
             "the rule module's test cases are damaged", where=where, actual=error, hint=_INSTALL_HINT
@@ -194,6 +192,14 @@ def run_vectors(module: RuleModule) -> int:
                 hint=_INSTALL_HINT,
             )
     return len(vectors.cases)
+
+
+@cache
+def _parse_vectors(data: bytes) -> tuple[_Vectors, Sequence[CallRecord]]:
+    """Return the cases and their records. This takes longer than running them, which each chain of a service does."""
+    vectors = msgspec.json.decode(data, type=_Vectors)
+    documents = [_with_values_at(vectors.base, case.set) for case in vectors.cases]
+    return vectors, [from_readable(document, record_type_of_json(document)) for document in documents]
 
 
 def _with_values_at(base: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:

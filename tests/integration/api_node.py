@@ -6,13 +6,10 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, cast
-from unittest.mock import patch
 
 from ledger.crypto import PrivateKey
 from ledger.genesis import Candidate, Genesis, GenesisMember, MemberKey, Parameters, chain_id_of
-from ledger.rules import ruleset
-from ledger.rules.base import RuleModule
-from ledger.rules.ruleset import default_rule_set_pin, run_vectors
+from ledger.rules.ruleset import default_rule_set_pin
 from ledger.storage.store import MemoryStore
 from ledger.transaction import make_transaction
 from ledgerd.calls.messages import CallMessage, NumberQuestion
@@ -50,18 +47,6 @@ def make_genesis(version: int = 1) -> Genesis:
         delegations=[],
         rules=default_rule_set_pin("lifecycle"),
     )
-
-
-VECTORS_PASSED: dict[tuple[str, int], int] = {}
-"""The number of conformance vectors of each rule module that has passed them, by its name and version."""
-
-
-def run_vectors_once(module: RuleModule) -> int:
-    """Stand in for ``run_vectors``, which takes most of the time of a node's start and always has the same result."""
-    key = module.name, module.version
-    if key not in VECTORS_PASSED:
-        VECTORS_PASSED[key] = run_vectors(module)
-    return VECTORS_PASSED[key]
 
 
 class Unconnected:
@@ -122,15 +107,14 @@ class ApiNode(Node):
         self.submissions = 0
         self.gate: asyncio.Event | None = None
         self.failure: Exception | None = None
-        with patch.object(ruleset, "run_vectors", run_vectors_once):
-            super().__init__(
-                genesis or make_genesis(version),
-                MemoryStore(),
-                key=KEY,
-                submit_key=KEY,
-                member_secret=SECRET,
-                clock=self.clock,
-            )
+        super().__init__(
+            genesis or make_genesis(version),
+            MemoryStore(),
+            key=KEY,
+            submit_key=KEY,
+            member_secret=SECRET,
+            clock=self.clock,
+        )
         self.driver.attach(cast("Any", OnePeer()))
         self._turn, self._turns, self._turned = self.driver._run_turn, 0, asyncio.Event()
         self.driver._run_turn = self._count_turn  # type: ignore[method-assign]
