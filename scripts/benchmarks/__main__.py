@@ -36,6 +36,7 @@ PARTS = {
     "wholesale": {"wholesale": 1_800},
     "wholesale_partners": {"wholesale_partners": 3_600},
     "wholesale_file": {"wholesale_file": 7_200},
+    "wholesale_cgrates": {"wholesale_cgrates": 1_800},
     "carrier_audit": {"carrier_audit": 10_800},
     "workers": {"workers": 2_400},
     "partners": {"partners": 1_200, "start_page": 1_800},

@@ -8,7 +8,7 @@ import json
 import statistics
 import tempfile
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
@@ -58,16 +58,17 @@ def measure() -> Measured:
     program = built("github.com/cgrates/cgrates", "cmd/cgr-engine", VERSION)
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         home = Path(directory)
-        port = _configure(home)
+        port = write_configuration(home, {})
         with running([program, "-config_path", home, "-logger", "*stdout"], home / "log") as process:
             until_listening(port)
             return asyncio.run(_play(port, process.pid))
 
 
-def _configure(home: Path) -> int:
-    """Write its configuration; return the port that takes JSON over TCP."""
+def write_configuration(home: Path, sections: Mapping[str, object]) -> int:
+    """Write its configuration, with some sections added or replaced; return the port that takes JSON over TCP."""
     names = ("http", "rpc_json", "rpc_gob", "rpc_json_tls", "rpc_gob_tls", "http_tls")
     ports = free_ports(len(names))
+    json_port = ports[names.index("rpc_json")]
     internal = {"db_type": "*internal"}
     configuration = {
         "general": {"node_id": "bench"},
@@ -79,9 +80,12 @@ def _configure(home: Path) -> int:
         # Without these two it never serves CDRs.
         "schedulers": {"enabled": True},
         "apiers": {"enabled": True},
+        # By default, it would reach its own services at a fixed port.
+        "rpc_conns": {"*localhost": {"conns": [{"address": f"127.0.0.1:{json_port}", "transport": "*json"}]}},
+        **sections,
     }
     (home / "cgrates.json").write_text(json.dumps(configuration))
-    return ports[names.index("rpc_json")]
+    return json_port
 
 
 async def _play(port: int, pid: int) -> Measured:

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import json
 import time
 from operator import sub
 from typing import Final
 
 from harness.reference_carrier.partners import make_partners
 
-from benchmarks import way
 from benchmarks.processes import rss_bytes
 from benchmarks.report import Figure
 from benchmarks.scale import sized
-from benchmarks.wholesale_service import CALLS, CALLS_PER_S, SHAPE, WholesaleService, installed
+from benchmarks.wholesale_service import CALLS, CALLS_PER_S, SHAPE, installed
 
 STEADY_S: Final = sized(60, 1)
 
 
 def run() -> list[Figure]:
-    """Post calls in a burst and at a steady rate, import others, and then post some to a standalone agent and node."""
+    """Post calls in a burst and at a steady rate, and import others."""
     with installed(SHAPE, make_partners(SHAPE)) as service:
         empty_bytes, calls = service.stored_bytes(), service.recent_calls(CALLS)
         empty_vaults = service.vault_bytes()
@@ -34,14 +32,11 @@ def run() -> list[Figure]:
         vault_bytes, router_bytes = (growth / count for growth in map(sub, service.vault_bytes(), empty_vaults))
         with service.running():
             import_us = service.measure_import_us(CALLS // 2)
-    standalone_us = _standalone_us(service)
-    label, ratio = f"the reference carrier with {SHAPE.partners} partners", "over that of a standalone agent and node"
+    label = f"the reference carrier with {SHAPE.partners} partners"
     return [
         Figure("wholesale_calls_per_s", f"{label}, from a transit call to its accounts", CALLS / took_s, "/s"),
         Figure("wholesale_call_us", "its CPU time for a call in a burst", burst_us, "us"),
-        Figure("wholesale_cpu_ratio", ratio, burst_us / standalone_us, "", target=2, at_most=True),
         Figure("wholesale_steady_us", f"its CPU time for a call at {CALLS_PER_S} a second", steady_us, "us"),
-        Figure("wholesale_steady_ratio", ratio, steady_us / standalone_us, "", target=3, at_most=True),
         Figure("wholesale_import_us", "its CPU time for a call of an imported export", import_us, "us"),
         Figure("wholesale_call_bytes", "what it stores for a call", call_bytes, "bytes", target=700, at_most=True),
         Figure("wholesale_vault_bytes", "of which in the vault", vault_bytes, "bytes", target=220, at_most=True),
@@ -50,13 +45,3 @@ def run() -> list[Figure]:
         Figure("wholesale_threads", "its threads", threads, ""),
         Figure("wholesale_start_s", "its CPU time to start", service.start_s, "s", target=5.4, at_most=True),
     ]
-
-
-def _standalone_us(service: WholesaleService) -> float:
-    """Return the CPU time of a standalone agent and its node for such a call. They record no failed attempts."""
-    count = way.WARM_RECORDS + max(1, CALLS // way.PER_POST) * way.PER_POST
-    cdrs = [call.cdrs()[-1] for call in service.recent_calls(count)]
-    bodies = [json.dumps(cdrs[first : first + way.PER_POST]).encode() for first in range(0, count, way.PER_POST)]
-    with way.beside_a_node() as served:
-        measured = way.measure(served, way.PLATFORMS[0], bodies)
-    return max(measured.agent_us + measured.node_us, 1.0)

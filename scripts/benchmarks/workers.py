@@ -101,7 +101,7 @@ def _measure_with_kafka(service: WholesaleService) -> list[Figure]:
         Figure("workers_worker_us", "that of the workers", sum(each_us), "us"),
         Figure("workers_broker_us", "that of the broker", broker_us, "us"),
         Figure(
-            "workers_central_share", "the service's share", 100 * central_us / total_us, "%", target=15, at_most=True
+            "workers_central_share", "the service's share", 100 * central_us / total_us, "%", target=30, at_most=True
         ),
         Figure(
             "workers_overhead_ratio", "both, over the service alone", total_us / alone_us, "", target=1.3, at_most=True

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from importlib import import_module
@@ -63,6 +64,8 @@ def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
 
 @pytest.mark.parametrize("module", BENCHMARKS)
 def test_a_benchmark_runs(environment, module):
+    if module == "wholesale_cgrates" and shutil.which("cgr-engine") is None:
+        pytest.skip("cgr-engine is not installed")
     output = run_warm(environment, "-m", "benchmarks", "--child", module)
     assert msgspec.json.decode(output, type=list[Figure])
 

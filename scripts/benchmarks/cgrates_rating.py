@@ -1,0 +1,143 @@
+"""CGRateS 0.10 as a rating engine: it prices each call for its customer and its supplier, and keeps both in memory."""
+
+from __future__ import annotations
+
+import csv
+import json
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from decimal import Decimal
+from io import BufferedRWPair
+from math import ceil
+from pathlib import Path
+from typing import Any, Final
+
+from harness.reference_carrier.partners import INCOMING, OUTGOING
+from harness.reference_carrier.rates import Rate, Tariff
+from harness.reference_carrier.traffic import CARRIER_ADDRESS, Call
+
+from benchmarks.carrier_pair import until
+from benchmarks.peer_cgrates import write_configuration
+from benchmarks.peer_programs import running, until_listening
+from benchmarks.processes import cpu_s
+
+TENANT: Final = "cgrates.org"
+PIPELINED_REQUESTS: Final = 50
+TIMEOUT_S: Final = 600
+_INTERNAL: Final = ["*internal"]
+_SERVICES: Final = {
+    # With the default of five decimals, it rounds the price of each second.
+    "general": {"rounding_decimals": 10, "reply_timeout": f"{TIMEOUT_S}s", "log_level": 3},
+    "rals": {"enabled": True},
+    "attributes": {"enabled": True},
+    "chargers": {"enabled": True, "attributes_conns": _INTERNAL},
+    "cdrs": {"enabled": True, "chargers_conns": _INTERNAL, "rals_conns": _INTERNAL},
+}
+
+
+class RatingEngine:
+    """A connection to a running ``cgr-engine``. Methods raise RuntimeError if it refuses a request."""
+
+    def __init__(self, stream: BufferedRWPair, pid: int) -> None:
+        self._stream, self._pid = stream, pid
+
+    def request(self, method: str, arguments: Sequence[object]) -> list[Any]:
+        """Call a method with each argument; return the results in any order."""
+        responses = []
+        for first in range(0, len(arguments), PIPELINED_REQUESTS):
+            pipelined = arguments[first : first + PIPELINED_REQUESTS]
+            for number, argument in enumerate(pipelined):
+                self._stream.write(json.dumps({"method": method, "params": [argument], "id": number}).encode())
+            self._stream.flush()
+            responses += [json.loads(self._stream.readline()) for _ in pipelined]
+        if errors := [response["error"] for response in responses if response["error"]]:
+            raise RuntimeError(f"CGRateS refused {method}: {errors[0]}")
+        return [response["result"] for response in responses]
+
+    def is_ready(self) -> bool:
+        """Return whether its services have started, which they do after the port is open."""
+        try:
+            return all(self.request(f"{service}.Ping", [{}]) for service in ("APIerSv1", "CDRsV1"))
+        except RuntimeError:
+            return False
+
+    def measure_call_us(self, calls: Sequence[Call]) -> float:
+        """Rate and store calls; return the engine's CPU time for each."""
+        before_s = cpu_s(self._pid)
+        self.request("CDRsV1.ProcessEvent", list(map(_event_of, calls)))
+        return max(1e6 * (cpu_s(self._pid) - before_s) / len(calls), 1.0)
+
+    def read_prices(self, direction: str) -> dict[str, Decimal]:
+        """Return the stored prices of one side, by Call-ID."""
+        (cdrs,) = self.request("CDRsV1.GetCDRs", [{"RunIDs": [direction]}])
+        return {cdr["OriginID"]: Decimal(str(cdr["Cost"])) for cdr in cdrs}
+
+
+@contextmanager
+def rating_engine(program: str, folder: Path, tariffs: Sequence[Tariff]) -> Iterator[RatingEngine]:
+    """Run the engine in a new directory, with the first deck of each tariff."""
+    folder.mkdir()
+    port = write_configuration(folder, _SERVICES)
+    for table, rows in _tariff_plan(tariffs).items():
+        with (folder / f"{table}.csv").open("w", newline="") as file:
+            csv.writer(file).writerows(rows)
+    with running([program, "-config_path", folder, "-logger", "*stdout"], folder / "log") as process:
+        until_listening(port)
+        with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as link, link.makefile("rwb") as stream:
+            engine = RatingEngine(stream, process.pid)
+            until(engine.is_ready)
+            engine.request("APIerSv1.LoadTariffPlanFromFolder", [{"FolderPath": str(folder)}])
+            yield engine
+
+
+def _tariff_plan(tariffs: Sequence[Tariff]) -> dict[str, Sequence[Sequence[object]]]:
+    """Return its tables, with a destination for each prefix and a rating plan for each trunk."""
+    trunks = [tariff.trunk.name for tariff in tariffs]
+    rate_ids, destination_rates = dict[Rate, int](), []
+    for tariff in tariffs:
+        for prefix in tariff.codes:
+            if tariff.has_code(prefix, week=0):
+                rate_id = rate_ids.setdefault(tariff.rate(prefix, week=0), len(rate_ids))
+                destination_rates.append((tariff.trunk.name, prefix, rate_id, "*middle", 4, 0, ""))
+    rates = []
+    for rate, rate_id in rate_ids.items():
+        rates.append((rate_id, 0, rate.per_minute, "60s", f"{rate.first_s}s", "0s"))
+        if rate.further_s != rate.first_s:
+            rates.append((rate_id, 0, rate.per_minute, "60s", f"{rate.further_s}s", f"{rate.first_s}s"))
+    return {
+        "Destinations": sorted({(prefix, prefix) for tariff in tariffs for prefix in tariff.codes}),
+        "Rates": rates,
+        "DestinationRates": destination_rates,
+        "RatingPlans": [(trunk, trunk, "*any", 10) for trunk in trunks],
+        "RatingProfiles": [(TENANT, "call", trunk, "2000-01-01T00:00:00Z", trunk, "") for trunk in trunks],
+        # Each CDR is rated twice, the second time by the plan of its outgoing trunk.
+        "Chargers": [
+            (TENANT, INCOMING, "", "", INCOMING, "*none", 2),
+            (TENANT, OUTGOING, "", "", OUTGOING, OUTGOING, 1),
+        ],
+        "Attributes": [(TENANT, OUTGOING, "*chargers", "", "", "", "*req.Subject", "*variable", "~*req.Out", False, 1)],
+    }
+
+
+def _event_of(call: Call) -> dict[str, object]:
+    event = {
+        "OriginID": call.call_id,
+        "OriginHost": CARRIER_ADDRESS,
+        "RequestType": "*rated",
+        "Account": call.caller,
+        "Subject": call.customer.trunk.name,
+        "Out": call.supplier.trunk.name,
+        "Destination": call.called,
+        "SetupTime": _format_time(call.setup_ms),
+        "Usage": f"{ceil(call.talk_ms / 1000)}s",
+        "DisconnectCause": str(call.sip_code),
+    }
+    if call.talk_ms:
+        event["AnswerTime"] = _format_time(call.setup_ms + call.ring_ms)
+    return {"Tenant": TENANT, "ID": call.call_id, "Flags": ["*rals"], "Event": event}
+
+
+def _format_time(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%FT%TZ}"
