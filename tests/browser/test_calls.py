@@ -342,6 +342,21 @@ async def test_unhealthy_node_shows_a_warning_on_every_view(
         await expect(page.locator("#live")).to_have_text("fault")
 
 
+async def test_idle_chain_has_not_stalled_while_its_first_blocks_after_a_stop_await_finality(page, node, tx_ids):
+    unfinal_blocks = 10
+
+    def after_a_stop(status):
+        slot = status["final"]["slot"] + 1_000_000
+        head = status["head"] | {"slot": slot, "height": status["final"]["height"] + unfinal_blocks}
+        return status | {"slot": slot, "head": head, "final_age_ms": 3_600_000, "pool_records": 0}
+
+    await change_answers(page, after_a_stop, "/v1/status")
+    await show(page, node, "calls")
+    await expect(page.locator("#standing")).to_contain_text("This node has stalled.")
+    unfinal_blocks = 3
+    await expect(page.locator("#standing")).to_be_empty(timeout=30_000)
+
+
 async def test_synced_node_shows_no_warning(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     async with page.expect_response("**/v1/status"):
         await show(page, node, "calls")

@@ -20,6 +20,14 @@ async function finalityTimeoutMs(waiting) {
   return slot * (STALLED_AFTER_SLOTS + (waiting ? 0 : STALLED_AFTER_HEARTBEATS * beat));
 }
 
+/** Return whether an idle chain has new blocks after a stop. They become final only with its next heartbeats. */
+function hasJustResumed({ slot, head, final, pool_records: waiting }) {
+  const beat = parameters.heartbeat_slots;
+  const wasStopped = slot - final.slot > STALLED_AFTER_SLOTS + STALLED_AFTER_HEARTBEATS * beat;
+  const isSealing = slot - head.slot <= beat + STALLED_AFTER_SLOTS;
+  return !waiting && wasStopped && isSealing && head.height - final.height <= STALLED_AFTER_HEARTBEATS + 1;
+}
+
 const RECORDS_ARE_SAFE = "Submitted records are stored and will become final once the chain resumes.";
 
 /** Return [kind, headline, sentence] for a node with a problem, null for a healthy one. */
@@ -41,6 +49,7 @@ async function describeFault(status) {
   }
   // A chain that has not begun has no block to be late.
   if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return null;
+  if (state === "in-step" && hasJustResumed(status)) return null;
   return ["bad", "This node has stalled.", `${since}${wait}. ${RECORDS_ARE_SAFE}`];
 }
 
