@@ -40,6 +40,7 @@ class ApiParts:
         records_secret: authenticates the table's catalogue.
         records_retention_ms: age at which the table's partitions are dropped; None: never.
         records_archive: where closed partitions are copied to.
+        shortens_links: as in ``RecordTable``.
         settlement: sends requests to the settlement service; None if there is no such service.
         phone: the SIP proxy for telephones in browsers; None if there is none.
     """
@@ -55,6 +56,7 @@ class ApiParts:
     records_secret: bytes = field(default=b"", repr=False)
     records_retention_ms: int | None = None
     records_archive: ArchiveStorage | None = None
+    shortens_links: bool = False
     settlement: RequestPage | None = None
     phone: PhoneProxy | None = None
 

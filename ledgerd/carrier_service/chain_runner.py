@@ -321,7 +321,12 @@ class ChainRunner:
     async def _run_node(self, config: NodeConfig) -> None:
         pages = local_page_requester(self.chain.settlement, lambda: self.settlement)
         async with running_node(
-            config, self.stop, serve=self._serve, start_agent=self._running_agent, request_page=pages
+            config,
+            self.stop,
+            serve=self._serve,
+            start_agent=self._running_agent,
+            request_page=pages,
+            has_own_accounts=self.chain.is_carriers_own,
         ) as running:
             assert running.agent is not None
             assert running.node.driver.transport is not None

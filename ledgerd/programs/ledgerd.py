@@ -10,7 +10,7 @@ import signal
 import ssl
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -252,11 +252,12 @@ async def running_node(
     start_agent: StartAgent | None = None,
     vault: Vault | None = None,
     request_page: RequestPage | None = None,
+    has_own_accounts: bool = False,
 ) -> AsyncIterator[RunningNode]:
     """Run a node while the context is open. Raises ConfigError or StoreError.
 
     stop: set when the process is to end. If the node is still fetching a snapshot then, raises Stopped.
-    serve, start_agent, request_page: for a node that shares its process with settlement and other chains' nodes.
+    serve, start_agent, request_page, has_own_accounts: for a node that shares its process with other chains.
     vault: the node's vault, if the caller keeps it open.
     """
     genesis, serve = read_genesis(config), serve or serve_app
@@ -271,8 +272,7 @@ async def running_node(
         make_private_directory(config.data)
         refuse_foreign_files(config.data)
         archive = open_archive(config)
-        store = LevelStore(config.data)
-        stack.callback(store.close)
+        store = stack.enter_context(closing(LevelStore(config.data)))
         if needs_snapshot(config, store):
             api = await join_by_snapshot(config, genesis, store, key, serve, stop or asyncio.Event())
             config = replace(config, api=api)
@@ -296,7 +296,7 @@ async def running_node(
         apply_config, calls = await _serve_calls(stack, config, node, renew_certificate)
         # Before the driver starts: after a crash, missing vault entries are restored from pending transactions.
         vault = _open_vault(stack, config, node) if vault is None else vault
-        app = _make_api(stack, config, node, tokens, vault, request_page)
+        app = _make_api(stack, config, node, tokens, vault, request_page, has_own_accounts=has_own_accounts)
         api, public_api = await _serve_api(stack, config, app, serve)
         # Connect to peers only after everything else has started.
         node.driver.attach(transport)
@@ -533,6 +533,8 @@ def _make_api(
     tokens: ReloadableFile[list[Token]] | None,
     vault: Vault | None,
     request_page: RequestPage | None,
+    *,
+    has_own_accounts: bool,
 ) -> web.Application:
     """Return the application of the API, which follows the file of tokens until ``stack`` is closed."""
     if request_page is None and config.settle_folder is not None:
@@ -555,6 +557,7 @@ def _make_api(
         records_secret=node.member_secret or b"",
         records_retention_ms=config.records_retention,
         records_archive=open_storage(config.records_archive) if config.records_archive else None,
+        shortens_links=has_own_accounts and open_archive(config) is None and not config.records_archive,
         settlement=request_page,
         phone=read_phone_proxy(config.phone_url, config.phone_address, config.phone_secret),
     )

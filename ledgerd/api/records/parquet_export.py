@@ -17,6 +17,7 @@ from ledger.models.tables import CODECS
 from ledgerd.api.records.columns import BLOCK_BITS, EXPORTED_COLUMNS
 from ledgerd.api.records.filters import Condition, Filters
 from ledgerd.api.records.table.connections import Session
+from ledgerd.api.records.table.short_links import complete_source
 from ledgerd.api.records.table.snapshot import RecordFile
 
 PART_RECORDS: Final = 200_000
@@ -98,12 +99,14 @@ def write_part(
         for file in _files_between(session, after, last)
         if file.first_ms < filters.until_ms and file.last_ms >= filters.from_ms
     ]
-    where, parameters = filters.where(Condition(_heights_sql(after, last), ()))
+    source, where = session.source(files), filters.where(Condition(_heights_sql(after, last), ()))
     listed = ", ".join(f'{value} AS "{name}"' for name, value in columns.items())
     # A closed partition has its late records at the end; segments are in order.
     order = "ORDER BY position" if any(file.is_closed for file in files) else ""
-    select = f"SELECT {listed} FROM (SELECT *, {_CODEC_NAME} FROM {session.source(files)} WHERE {where}) {order}"
-    return session.copy(select, options, parameters)
+    if session.snapshot.progress.has_short_links:
+        source, order = complete_source(session, source, where), ""
+    select = f"SELECT {listed} FROM (SELECT *, {_CODEC_NAME} FROM {source} WHERE {where.sql}) {order}"
+    return session.copy(select, options, where.parameters)
 
 
 def make_parquet_part(session: Session, filters: Filters, *, after: int, to_height: int | None) -> bytes:

@@ -35,7 +35,9 @@ QUERIES: web.AppKey[QueryRunner] = web.AppKey("record queries", QueryRunner)
 def set_up(app: web.Application) -> None:
     """Add the table of records to ``app``, with the task that updates it."""
     node, parts = app[CONTEXT].node, app[CONTEXT].parts
-    app[TABLE] = RecordTable(node.store, node.genesis, parts.records, secret=parts.records_secret)
+    app[TABLE] = RecordTable(
+        node.store, node.genesis, parts.records, secret=parts.records_secret, shortens_links=parts.shortens_links
+    )
     app[QUERIES] = QueryRunner(app[TABLE])
     app.cleanup_ctx.append(_run_table)
 

@@ -21,6 +21,7 @@ from ledger.errors import FieldError
 from ledgerd.api.records.columns import BLOCK_BITS, LISTED_COLUMNS, MOS_MILLI
 from ledgerd.api.records.filters import Condition, Filters
 from ledgerd.api.records.table.connections import Session
+from ledgerd.api.records.table.short_links import complete_records
 from ledgerd.api.records.table.snapshot import RecordFile
 from ledgerd.schemas.records import FoundRecord
 
@@ -108,8 +109,8 @@ def read_page(session: Session, filters: Filters, *, order: Order, limit: int, p
     files = session.snapshot.between(filters.from_ms, filters.until_ms)
     keys = first_keys(session, files, filters.where(*conditions), order=order, count=limit + 1)
     token = _write_token(PageToken(query, to_height, *keys[limit - 1])) if len(keys) > limit else ""
-    rows = read_rows(session, keys[:limit], _LISTED_SQL, order=order)
-    return Page([FoundRecord(*row) for row in rows], token, to_height)
+    records = [FoundRecord(*row) for row in read_rows(session, keys[:limit], _LISTED_SQL, order=order)]
+    return Page(complete_records(session, records) if progress.has_short_links else records, token, to_height)
 
 
 def first_keys(

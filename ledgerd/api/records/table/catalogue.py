@@ -93,6 +93,8 @@ class Catalogue:
         progress = msgspec.msgpack.decode(row[0], type=Progress)
         if not is_on_chain(progress):
             raise StoreVersion("the records table ends at a block that is not in this node's chain")
+        if progress.has_short_links and not start.has_short_links:
+            raise StoreVersion("the records table needs whole partner references now that an archive is used")
         decode = msgspec.msgpack.Decoder(RecordFile | SumsFile).decode
         return Snapshot(progress).changed(progress, (), [decode(entry) for entry in entries])
 

@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from ledger.storage.store import Store
 from ledgerd.api.records.columns import COLUMNS, ENUMERATIONS, make_types_sql
 from ledgerd.api.records.duckdb_import import escape_path_for_sql
 from ledgerd.api.records.table.catalogue import Catalogue
@@ -46,8 +47,15 @@ class Session:
     """
 
     def __init__(
-        self, connect: Callable[[], DuckDBPyConnection], catalogue: Catalogue, snapshot: Snapshot, deadline_s: float
+        self,
+        connect: Callable[[], DuckDBPyConnection],
+        catalogue: Catalogue,
+        snapshot: Snapshot,
+        deadline_s: float,
+        *,
+        store: Store,
     ) -> None:
+        self.store = store
         self.catalogue = catalogue
         self.snapshot = snapshot
         self.deadline_s = deadline_s
@@ -123,8 +131,8 @@ class Session:
 class Connections:
     """A pool of connections to one table. Thread-safe."""
 
-    def __init__(self, catalogue: Catalogue) -> None:
-        self._catalogue = catalogue
+    def __init__(self, catalogue: Catalogue, store: Store) -> None:
+        self._catalogue, self._store = catalogue, store
         self._lock = threading.Lock()
         self._idle: list[tuple[DuckDBPyConnection, float]] = []
         self._sessions: set[Session] = set()
@@ -134,7 +142,7 @@ class Connections:
     def session(self, deadline_s: float = math.inf) -> Iterator[Session]:
         """Yield a session whose statements are interrupted at the deadline. Raises TimeLimitExceeded once closed."""
         with self._catalogue.pinned() as snapshot:
-            session = Session(self._take, self._catalogue, snapshot, deadline_s)
+            session = Session(self._take, self._catalogue, snapshot, deadline_s, store=self._store)
             with self._lock:
                 if self._is_closed:
                     raise TimeLimitExceeded

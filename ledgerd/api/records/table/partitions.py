@@ -25,6 +25,7 @@ from ledger.storage.store import Store
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.api.records.table.connections import Session, read_files_sql
+from ledgerd.api.records.table.short_links import SHORTENED_COLUMNS
 from ledgerd.api.records.table.snapshot import RecordFile
 
 PARTITION_RECORDS: Final = 2_000_000
@@ -116,7 +117,8 @@ def write_segment(session: Session, batch: Batch, partition_height: int) -> Reco
 
 def _convert(session: Session, batch: Batch) -> tuple[Path, int, int]:
     """Convert a batch to a temporary Parquet file; return it with the earliest and the latest setup time."""
-    draft = session.copy(f"FROM {read_rows_sql(batch.csv)}", PARTITION_OPTIONS)
+    columns = SHORTENED_COLUMNS if session.snapshot.progress.has_short_links else "*"
+    draft = session.copy(f"SELECT {columns} FROM {read_rows_sql(batch.csv)}", PARTITION_OPTIONS)
     batch.csv.unlink()
     ((rows, void, first_ms, last_ms),) = session.rows(
         f"SELECT count(*), count(*) FILTER (NOT counts), min(setup_ms), max(setup_ms) FROM {read_files_sql([draft])}"

@@ -48,17 +48,28 @@ class _OpenTable(NamedTuple):
 class RecordTable:
     """The table of one chain's final records. Thread-safe."""
 
-    def __init__(self, store: Store, genesis: Genesis, directory: Path | None = None, *, secret: bytes = b"") -> None:
+    def __init__(
+        self,
+        store: Store,
+        genesis: Genesis,
+        directory: Path | None = None,
+        *,
+        secret: bytes = b"",
+        shortens_links: bool = False,
+    ) -> None:
         """Prepare the table; its files are opened or created when it is first used.
 
         directory: the table's own directory; None: a temporary one.
         secret: authenticates the catalogue. Without it, edits are detected only if the catalogue is not forged too.
+        shortens_links: a new table leaves partner references on the chain, which must keep all its blocks.
         """
         self.blocks = FinalBlocks(store, genesis)
         self._directory, self._is_temporary, self._secret = directory, directory is None, secret
         joined = read_joined_snapshot(store)
         unseen_height = 0 if joined is None else joined.height
-        self._start = Progress(chain_id_of(genesis), unseen_height, b"", from_height=unseen_height + 1)
+        self._start = Progress(
+            chain_id_of(genesis), unseen_height, b"", from_height=unseen_height + 1, has_short_links=shortens_links
+        )
         self._appending = threading.Lock()
         self._opening = threading.Lock()
         self._open: _OpenTable | None = None
@@ -244,7 +255,7 @@ class RecordTable:
             if self._open is None:
                 self._directory = self._directory or Path(tempfile.mkdtemp(prefix="ledgerd-records-"))
                 catalogue = self._open_catalogue(self._directory)
-                self._open = _OpenTable(catalogue, Connections(catalogue))
+                self._open = _OpenTable(catalogue, Connections(catalogue, self.blocks.store))
             return self._open
 
     def _open_catalogue(self, directory: Path) -> Catalogue:

@@ -85,6 +85,7 @@ class Progress(msgspec.Struct, array_like=True, frozen=True):
         summed_height: the files of sums cover exactly the records up to this block.
         day_ms: start of the day of the last block.
         open_height, open_rows: first block and size of the partition that new records go to; 0 if there is none.
+        has_short_links: see ``short_links``.
     """
 
     chain_id: bytes
@@ -96,6 +97,7 @@ class Progress(msgspec.Struct, array_like=True, frozen=True):
     day_ms: int = 0
     open_height: int = 0
     open_rows: int = 0
+    has_short_links: bool = False
 
 
 @dataclass(frozen=True, slots=True)
