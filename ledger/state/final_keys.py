@@ -21,7 +21,10 @@ from itertools import chain
 from ledger.state.record_pages import KEY_BYTES, GetRow, KeyFilter, PagedMinute, Row, has_key, split_keys
 
 PAGED_KEYS_MIN = 4_096
-"""A minute with this many keys is busy: it is never read into a set, and is paged when it leaves memory."""
+"""A minute with this many keys is busy: it is paged when it leaves memory, or when a late record needs it."""
+FILLING_KEYS_MIN = 250
+"""A lookup of this many keys shows that a minute is still filling, as after a restart. Paging it now would give each
+further key a row of its own."""
 KEYS_MAX = 2_000_000
 """Most keys in sets: about 200 MB, three minutes at a billion calls a day."""
 IDLE_KEYS_MAX = 200_000
@@ -70,7 +73,7 @@ class FinalKeys:
             if not keys:
                 return keys
         if held is None and self._pages_of(minute) is None:
-            held = self._load(minute)
+            held = self._load(minute, is_filling=len(keys) >= FILLING_KEYS_MIN)
         if held is not None:
             self._touch(minute)
             return keys & held
@@ -125,7 +128,7 @@ class FinalKeys:
                 self._directory_bytes -= self._directories.popitem(last=False)[1].directory_bytes
         return pages
 
-    def _load(self, minute: int) -> set[bytes] | None:
+    def _load(self, minute: int, *, is_filling: bool) -> set[bytes] | None:
         """Read a minute without pages, if memory allows: return its keys as a set, or page it if it is busy."""
         room = NEW_PAGES_BYTES_MAX - sum(len(pages.unwritten) for pages in self._new_pages.values())
         rows, size = [], 0
@@ -138,7 +141,7 @@ class FinalKeys:
         if not is_busy and size and self._keys_in_sets >= KEYS_MAX:
             return None
         keys = set(chain(*map(split_keys, rows), *self._unwritten_keys.get(minute, ())))
-        if is_busy:
+        if is_busy and not (is_filling and self._keys_in_sets + len(keys) <= KEYS_MAX):
             self._page(minute, keys)
             return None
         self._sets[minute] = keys

@@ -159,6 +159,14 @@ def test_a_late_record_reads_one_page_however_busy_its_minute_was(monkeypatch, o
     assert store.bytes_read <= 4_096 + others // 10
 
 
+def test_a_minute_that_is_still_filling_after_a_restart_stores_each_key_once():
+    store = MemoryStore()
+    finalise(RecordIndex(store), store, 1, {7: set(range(5_000))})
+    finalise(index := RecordIndex(store, 1), store, 2, {7: set(range(5_000, 6_000))})
+    assert index.find(7, {key(1), key(5_999), key(6_000)}) == {key(1), key(5_999)}
+    assert not list(store.scan(*space_range(KeySpace.RECORD_PAGE)))
+
+
 def test_lookups_in_the_history_of_an_earlier_release_stay_within_the_memory_limits(monkeypatch):
     shrink_limits(monkeypatch, keys_max=6, paged_keys_min=4, new_pages_keys_max=20)
     store = MemoryStore()
