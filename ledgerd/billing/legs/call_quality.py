@@ -87,9 +87,15 @@ def add_quality(db: DuckDBPyConnection, records: Iterable[Score]) -> None:
         return
     rows = [(*key, len(each), sum(each), sum(mos < POOR_MILLI for mos in each)) for key, each in scores.items()]
     with json_rows(_COLUMNS, [dict(zip(_COLUMNS, row, strict=True)) for row in rows]) as source:
-        db.execute(f"""INSERT INTO book.quality FROM {source} ON CONFLICT DO UPDATE
-            SET calls = calls + excluded.calls, mos_milli = mos_milli + excluded.mos_milli,
-                poor = poor + excluded.poor""")
+        db.execute(merge_quality_sql(f"FROM {source}"))
+
+
+def merge_quality_sql(query: str) -> str:
+    """Return the statement that adds rows to the sums. The index of a primary key would be ten times their size."""
+    return f"""MERGE INTO book.quality AS old USING ({query}) AS new USING (day, partner, trunk, destination, scale)
+        WHEN MATCHED THEN UPDATE
+            SET calls = old.calls + new.calls, mos_milli = old.mos_milli + new.mos_milli, poor = old.poor + new.poor
+        WHEN NOT MATCHED THEN INSERT"""
 
 
 def read_call_quality(tables: DatabaseReader, days: Days, partner: str = "") -> list[CallQuality]:

@@ -68,7 +68,7 @@ SINCE_FORMAT_2: Final = (
     + """
 CREATE TABLE IF NOT EXISTS unmatched (day BIGINT, why VARCHAR, records BIGINT, PRIMARY KEY (day, why));
 CREATE TABLE IF NOT EXISTS quality (day BIGINT, partner VARCHAR, trunk VARCHAR, destination VARCHAR, scale VARCHAR,
-    calls BIGINT, mos_milli BIGINT, poor BIGINT, PRIMARY KEY (day, partner, trunk, destination, scale));
+    calls BIGINT, mos_milli BIGINT, poor BIGINT);
 ALTER TABLE unmatched ADD COLUMN seconds BIGINT;
 ALTER TABLE settled ADD COLUMN shift_ms BIGINT;
 ALTER TABLE settled ADD COLUMN height_ours BIGINT;

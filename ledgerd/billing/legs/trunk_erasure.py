@@ -11,16 +11,16 @@ from typing import Final
 
 from ledger.errors import StoreError
 from ledgerd.billing.legs.call_database import FILE_NAME, DatabaseReader, open_read_only, open_to_erase
+from ledgerd.billing.legs.call_quality import merge_quality_sql
 from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.billing.legs.free_blocks import delete_unfinished_copy
 from ledgerd.cdr.mentions import MentionFinder
 
 # The database of a closed chain keeps the format of the release that wrote it.
 _TABLES: Final = """SELECT table_name FROM duckdb_columns() SEMI JOIN duckdb_tables() USING (database_oid, table_oid)
     WHERE database_name = 'book' AND column_name = 'trunk'"""
 _RENAME: Final = "UPDATE book.{table} SET trunk = nullif($new, '') WHERE trunk = $old"
-_MERGE_QUALITY: Final = """INSERT INTO book.quality
-    SELECT * REPLACE ($new AS trunk) FROM book.quality WHERE trunk = $old ON CONFLICT DO UPDATE
-    SET calls = calls + excluded.calls, mos_milli = mos_milli + excluded.mos_milli, poor = poor + excluded.poor"""
+_MERGE_QUALITY: Final = merge_quality_sql("SELECT * REPLACE ($new AS trunk) FROM book.quality WHERE trunk = $old")
 
 
 def find_trunks(tables: DatabaseReader, finder: MentionFinder) -> list[tuple[str, str]]:
@@ -51,6 +51,7 @@ def erase_trunks(folder: Path, finder: MentionFinder, is_dry_run: bool, *, delet
     if found and not is_dry_run:
         with open_to_erase(path) as db:
             delete_copies()
+            delete_unfinished_copy(path)
             for table, trunk in found:
                 names = {"old": trunk, "new": ASSUMED_MARK if trunk.startswith(ASSUMED_MARK) else ""}
                 if table == "quality":
