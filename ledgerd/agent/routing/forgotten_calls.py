@@ -159,7 +159,7 @@ class ForgottenCalls:
 
         def save(db: sqlite3.Connection) -> None:
             self._delivered.save(db, sightings + [cdr for side in newly_erased for cdr in set_aside.get(side, ())], ())
-            self._vaults.erased.save(db, [side for side in newly_erased if side not in set_aside])
+            self._vaults.erased.save(db, [side for side in newly_erased if side not in set_aside], progress.noticed_ms)
             UnheldSides.recover(db, recovered)
             counts.save(db, now_ms)
             if not records:

@@ -53,6 +53,9 @@ _AROUND: Final = f"""SELECT * FROM erased_side
     WHERE setup_ms BETWEEN :setup_ms - {NEAR_MS} AND :setup_ms + {NEAR_MS}
         AND +partner = :partner AND +direction = :direction"""  # noqa: S608 - constants
 _FAR_SHIFTS: Final = f"SELECT DISTINCT shift_ms FROM source_overlap WHERE writer = ? AND abs(shift_ms) > {SHIFT_MS_MAX}"  # noqa: S608 - a constant
+_NOTE_LOSS: Final = """INSERT INTO routing VALUES ('erased sides lost', ?)
+    ON CONFLICT DO UPDATE SET value = max(value, excluded.value)"""
+_PRECEDES_LOSS: Final = "SELECT 1 FROM routing WHERE name = 'erased sides lost' AND value > ?"
 _SUMMER_TIME_MS: Final = (0, -HOUR_MS, HOUR_MS)
 _EXCESS_MS_MAX: Final = 2 * MINUTE_MS
 """The most that an increment or the ringing adds to a duration."""
@@ -103,8 +106,10 @@ class ErasedSides:
         for near in (slot - 1, slot, slot + 1):
             self._chains_by_slot.setdefault(near, set()).add(chain)
 
-    def save(self, db: sqlite3.Connection, sides: Collection[ErasedSide]) -> None:
-        """Add sides in the open transaction of ``db``."""
+    def save(self, db: sqlite3.Connection, sides: Collection[ErasedSide], lost_ms: int) -> None:
+        """Add sides in the open transaction of ``db``. lost_ms: when the loss of their fingerprints was noticed."""
+        if sides:
+            db.execute(_NOTE_LOSS, (lost_ms,))
         db.executemany("INSERT OR IGNORE INTO erased_side VALUES (?, ?, ?, ?, ?, ?)", sides)
         for side in sides:
             self._add_slot(side.setup_ms >> NUMBER_SLOT_BITS, side.chain)
@@ -166,6 +171,9 @@ class ErasedSides:
         sides = list(map(ErasedSide._make, db.execute(_EQUALLY_LONG, {**values, "limit": _CANDIDATES_MAX + 1})))
         # While lost calls are being resent, any late CDR may be a copy.
         if not sides or read_gap(self._vault.directory.parent) is not None:
+            return sides
+        # So may a later one from the time for which the operator has confirmed that all were sent.
+        if db.execute(_PRECEDES_LOSS, (cdr.setup_ms,)).fetchone():
             return sides
         is_rare_duration = len(sides) <= _CANDIDATES_MAX
         return [side for side in sides if is_rare_duration and side.has_time_of_day_of(cdr)]
