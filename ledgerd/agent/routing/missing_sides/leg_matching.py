@@ -1,8 +1,9 @@
 """Decides which single legs of opposite directions are of one call. No I/O.
 
 Two legs of a call end together, or begin together if one has its duration in billed increments. The clocks of their
-sources may differ, but then by the same amount for other calls. A trunk may rewrite both numbers, but then it does so
-for other calls too. Without such evidence, legs that merely resemble each other stay unpaired.
+sources may differ, but then by the same amount for other calls. One call's legs may differ in a number or in length. If
+they differ in more, a trunk has caused that, and does so for other calls too. Without such evidence, legs that merely
+resemble each other stay unpaired.
 
 Source: docs/operate/trunks.md, "Calls with only one side".
 """
@@ -10,7 +11,7 @@ Source: docs/operate/trunks.md, "Calls with only one side".
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from math import sqrt
 from operator import attrgetter
@@ -24,7 +25,7 @@ UNKNOWN: Final = 0
 """In place of the hash of a number."""
 DURATION_TOLERANCE_S: Final = EXPORT_DURATION_TOLERANCE_MS // 1000
 WITNESSES_MIN: Final = 2
-"""How many calls must show a clock's offset, or that both numbers are rewritten."""
+"""How many calls must show a clock's offset, or each of several differences between two legs."""
 _SAMPLED_LEGS: Final = 64
 _SURROUNDINGS_MS: Final = 60_000
 """The votes within this time of an offset show how many it gets by chance."""
@@ -33,6 +34,7 @@ _DEVIATIONS: Final = 8
 _OFFSETS_MAX: Final = 16
 _WIDER_TOLERANCE_MS: Final = 3 * START_TOLERANCE_MS
 """If two simultaneous calls have swapped legs, the remaining ones are further apart than either call's."""
+_WIDER_DURATION_TOLERANCE_S: Final = 3 * DURATION_TOLERANCE_S
 _DURATION_STEPS_S: Final = (0, -DURATION_TOLERANCE_S, DURATION_TOLERANCE_S)
 
 
@@ -56,11 +58,18 @@ class _Pair(NamedTuple):
     incoming: SingleLeg
     outgoing: SingleLeg
 
-    @property
-    def has_other_numbers(self) -> bool:
-        """Whether all four numbers are known, and neither the called ones nor the callers agree."""
-        numbers = (self.incoming.called, self.outgoing.called), (self.incoming.caller, self.outgoing.caller)
-        return all(first != second and UNKNOWN not in {first, second} for first, second in numbers)
+    def differences(self, *, begin_together: bool) -> list[str]:
+        """Return what the legs disagree in. An unknown number agrees with any."""
+        first, second = self
+        has_other_called = first.called != second.called and UNKNOWN not in {first.called, second.called}
+        has_other_caller = first.caller != second.caller and UNKNOWN not in {first.caller, second.caller}
+        differs = {
+            "called": has_other_called,
+            "caller": has_other_caller,
+            "both numbers": has_other_called and has_other_caller,
+            "end" if begin_together else "start": abs(first.seconds - second.seconds) > _WIDER_DURATION_TOLERANCE_S,
+        }
+        return [name for name in differs if differs[name]]
 
     @property
     def overlaps(self) -> bool:
@@ -100,13 +109,13 @@ def find_unpaired(legs: Sequence[SingleLeg]) -> list[SingleLeg]:
     has_wrong_clock = any(abs(offset_ms) > START_TOLERANCE_MS for offset_ms in offsets_ms)
     for group in (_PARTIES, _CALLED, _CALLER):
         for value, offset_ms in pool.rank_alignments(offsets_ms, group):
-            pool.take(pool.match(value, START_TOLERANCE_MS, group, offset_ms))
+            pool.take_if_witnessed(pool.match(value, START_TOLERANCE_MS, group, offset_ms), value)
     pool.take(pair for pair in pool.match(_END, NEAR_MS, _PARTIES) if pair.incoming.called and pair.overlaps)
     equally_long = pool.match(_SECONDS, DURATION_TOLERANCE_S, _CALLED if has_wrong_clock else _PARTIES)
     # With a wrong clock, a leg may have been paired on arrival with that of another call, at any distance.
     pool.take(pair for pair in equally_long if has_wrong_clock or (pair.incoming.called and pair.differs_by_zone))
     for value, offset_ms in pool.rank_alignments(offsets_ms, _together):
-        pool.take_if_witnessed(pool.match(value, _WIDER_TOLERANCE_MS, _together, offset_ms))
+        pool.take_if_witnessed(pool.match(value, _WIDER_TOLERANCE_MS, _together, offset_ms), value)
     return sorted(pool.incoming + pool.outgoing)
 
 
@@ -116,7 +125,7 @@ class _Pool:
     def __init__(self, legs: Sequence[SingleLeg]) -> None:
         self.incoming = [leg for leg in legs if leg.direction == INCOMING]
         self.outgoing = [leg for leg in legs if leg.direction != INCOMING]
-        self._rewritten = 0
+        self._witnesses = Counter[str]()
 
     def find_offset(self) -> int | None:
         """Return by how much most outgoing legs end later than equally long incoming ones; None without witnesses."""
@@ -159,19 +168,21 @@ class _Pool:
                 groups[group(leg)][side].append(leg)
         return [pair for own in groups.values() for pair in _match_sorted(*own, value, tolerance, offset)]
 
-    def take(self, pairs: Iterable[_Pair]) -> None:
-        """Remove the legs of some pairs."""
+    def take(self, pairs: Iterable[_Pair], value: _Value = _END) -> None:
+        """Remove the legs of some pairs. value: the time in which they agree."""
         rows = set[int]()
         for pair in pairs:
             rows.update((pair.incoming.row, pair.outgoing.row))
-            self._rewritten += pair.has_other_numbers
+            self._witnesses.update(pair.differences(begin_together=value is _SETUP))
         self.incoming = [leg for leg in self.incoming if leg.row not in rows]
         self.outgoing = [leg for leg in self.outgoing if leg.row not in rows]
 
-    def take_if_witnessed(self, pairs: Sequence[_Pair]) -> None:
-        """Like ``take``, but leave a pair that would be the only one with other numbers."""
-        is_rewriting = self._rewritten + sum(pair.has_other_numbers for pair in pairs) >= WITNESSES_MIN
-        self.take(pair for pair in pairs if is_rewriting or not pair.has_other_numbers)
+    def take_if_witnessed(self, pairs: Sequence[_Pair], value: _Value) -> None:
+        """Like ``take``, but leave a pair with several differences, unless other pairs have each of them."""
+        differences = {pair: pair.differences(begin_together=value is _SETUP) for pair in pairs}
+        witnesses = self._witnesses + Counter(name for names in differences.values() for name in names)
+        usual = {name for name, count in witnesses.items() if count >= WITNESSES_MIN}
+        self.take((pair for pair, names in differences.items() if len(names) == 1 or usual.issuperset(names)), value)
 
 
 def _find_peak(votes: Sequence[_Vote]) -> int | None:

@@ -23,11 +23,10 @@ LEGS_MAX: Final = 200_000
 OPPOSITE: Final = {INCOMING: OUTGOING, OUTGOING: INCOMING}
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS unpaired_leg (
-        end_ms INTEGER, direction TEXT, setup_ms INTEGER, seconds INTEGER, partner TEXT
+        end_ms INTEGER, direction TEXT, setup_ms INTEGER, seconds INTEGER, partner TEXT, called INTEGER, caller INTEGER
     )""",
     "CREATE INDEX IF NOT EXISTS unpaired_leg_end ON unpaired_leg (end_ms)",
 )
-_ADDED_COLUMNS: Final = ("called", "caller")
 _PAIR: Final = f"""DELETE FROM unpaired_leg WHERE rowid = (
     SELECT rowid FROM unpaired_leg
     WHERE end_ms BETWEEN :end_ms - {START_TOLERANCE_MS} AND :end_ms + {START_TOLERANCE_MS}
@@ -60,9 +59,6 @@ def create_table(db: sqlite3.Connection) -> None:
     """Create the table in the open transaction of ``db``."""
     for statement in _SCHEMA:
         db.execute(statement)
-    for column in _ADDED_COLUMNS:
-        if db.execute("SELECT 1 FROM pragma_table_info('unpaired_leg') WHERE name = ?", (column,)).fetchone() is None:
-            db.execute(f"ALTER TABLE unpaired_leg ADD COLUMN {column} INTEGER NOT NULL DEFAULT {UNKNOWN}")
 
 
 def add_leg(db: sqlite3.Connection, leg: SingleLeg) -> None:

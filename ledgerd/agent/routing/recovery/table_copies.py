@@ -12,7 +12,7 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 from threading import Lock
-from typing import Any, Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -27,8 +27,9 @@ COPIED_TABLES: Final = (
 )
 ROWS_MAX: Final = 1_000_000
 """A larger table is not copied, because each change writes all of it."""
-BUSY_TABLES: Final = {"unpaired_leg": 10_000}
-"""The lower limits of the tables that may change with every batch, and are large in ordinary use."""
+BUSY_TABLES: Final = ("unpaired_leg",)
+"""These may be large and change with every batch, so they are copied in parts, named ``TABLE.NUMBER``."""
+PART_ROWS: Final = 4_096
 MANIFEST_FILE: Final = "last-manifest"
 _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS table_version (name TEXT PRIMARY KEY, version INTEGER) WITHOUT ROWID"
 
@@ -38,7 +39,24 @@ class _Copy(msgspec.Struct, frozen=True):
 
     version: int
     columns: list[str]
-    rows: list[list[Any]]
+    rows: msgspec.Raw
+    """Decoded only if they are put back."""
+
+
+class _Part(NamedTuple):
+    """The rows that one file has."""
+
+    table: str
+    columns: str = "*"
+    condition: str = "true"
+
+    @classmethod
+    def named(cls, name: str) -> _Part:
+        table, _, number = name.partition(".")
+        if not number:
+            return cls(table)
+        first = int(number) * PART_ROWS
+        return cls(table, "rowid, *", f"rowid >= {first} AND rowid < {first + PART_ROWS}")
 
 
 class TableCopies:
@@ -49,22 +67,24 @@ class TableCopies:
         self._vault, self._directory, self._lock = vault, directory, Lock()
         self._copied_versions: dict[str, int] = {}
         self._noted_manifest = 0
-        copies = {table: self._read(table) for table in COPIED_TABLES}
         with vault.transaction() as db:
             db.execute(_SCHEMA)
-            for table, copy in copies.items():
-                if _columns_of(db, table):
-                    _count_changes(db, table)
-                    _restore_if_newer(db, table, copy)
-                    self._copied_versions[table] = copy.version
+            for table in (table for table in COPIED_TABLES if db.execute(f"PRAGMA table_info({table})").fetchall()):
+                _count_changes(db, table)
+                for name in self._names_of(table):
+                    _restore_if_newer(db, name, copy := self._read(name))
+                    self._copied_versions[name] = copy.version
 
-    def _read(self, table: str) -> _Copy:
+    def _names_of(self, table: str) -> list[str]:
+        return [path.name for path in self._directory.glob(f"{table}.*[0-9]")] if table in BUSY_TABLES else [table]
+
+    def _read(self, name: str) -> _Copy:
         try:
-            data = self._vault.decrypt_with_member_secret((self._directory / table).read_bytes(), table.encode())
+            data = self._vault.decrypt_with_member_secret((self._directory / name).read_bytes(), name.encode())
             return msgspec.msgpack.decode(data, type=_Copy)
         except (OSError, StoreDamaged, msgspec.DecodeError):
             # The vault replaces it.
-            return _Copy(0, [], [])
+            return _Copy(0, [], msgspec.Raw())
 
     def is_vault_older(self) -> bool:
         """Return whether the vault lacks manifests that it once had, as when ``agent`` is from a disk snapshot."""
@@ -84,9 +104,9 @@ class TableCopies:
             with self._vault.read_connection() as db:
                 versions = db.execute("SELECT name, version FROM table_version").fetchall()
             try:
-                for table, version in versions:
-                    if version != self._copied_versions.get(table, version):
-                        self._write(table)
+                for name, version in versions:
+                    if version != self._copied_versions.get(name, 0):
+                        self._write(name)
             except OSError as error:
                 _warn(error)
 
@@ -102,42 +122,46 @@ class TableCopies:
                 except OSError as error:
                     _warn(error)
 
-    def _write(self, table: str) -> None:
-        rows_max = BUSY_TABLES.get(table, ROWS_MAX)
+    def _write(self, name: str) -> None:
+        part = _Part.named(name)
         with self._vault.read_connection() as db:
-            rows = db.execute(f"SELECT * FROM {table} LIMIT {rows_max + 1}").fetchall()  # noqa: S608 - constants
-            copy = _Copy(_version_of(db, table), _columns_of(db, table), rows)
-        if len(rows) <= rows_max:
+            cursor = db.execute(f"SELECT {part.columns} FROM {part.table} WHERE {part.condition} LIMIT {ROWS_MAX + 1}")  # noqa: S608 - constants
+            rows, version = cursor.fetchall(), _version_of(db, name)
+            columns = [column for column, *_ in cursor.description]
+        if len(rows) <= ROWS_MAX:
             self._directory.mkdir(mode=0o700, exist_ok=True)
-            sealed = self._vault.encrypt_with_member_secret(msgspec.msgpack.encode(copy), table.encode())
-            replace_file(self._directory / table, sealed)
-        elif table not in BUSY_TABLES:
-            _warn(f"the table {table} has over {rows_max:,} rows")
-        self._copied_versions[table] = copy.version
+            copy = _Copy(version, columns, msgspec.Raw(msgspec.msgpack.encode(rows)))
+            sealed = self._vault.encrypt_with_member_secret(msgspec.msgpack.encode(copy), name.encode())
+            replace_file(self._directory / name, sealed)
+        else:
+            _warn(f"the table {name} has over {ROWS_MAX:,} rows")
+        self._copied_versions[name] = version
 
 
 def _warn(error: object) -> None:
     get_log("agent").warning("copying the router's tables failed", error=str(error))
 
 
-def _columns_of(db: sqlite3.Connection, table: str) -> list[str]:
-    return [name for (name,) in db.execute("SELECT name FROM pragma_table_info(?)", (table,))]
-
-
-def _version_of(db: sqlite3.Connection, table: str) -> int:
-    return int(db.execute("SELECT version FROM table_version WHERE name = ?", (table,)).fetchone()[0])
+def _version_of(db: sqlite3.Connection, name: str) -> int:
+    return int(db.execute("SELECT coalesce(max(version), 0) FROM table_version WHERE name = ?", (name,)).fetchone()[0])
 
 
 def _count_changes(db: sqlite3.Connection, table: str) -> None:
-    db.execute(f"INSERT OR IGNORE INTO table_version SELECT '{table}', EXISTS (SELECT 1 FROM {table})")  # noqa: S608 - constants
-    for change in ("insert", "update", "delete"):
-        db.execute(f"""CREATE TRIGGER IF NOT EXISTS {table}_{change} AFTER {change} ON {table}
-            BEGIN UPDATE table_version SET version = version + 1 WHERE name = '{table}'; END""")  # noqa: S608 - constants
+    def name_sql(row: str) -> str:
+        return f"'{table}.' || ({row}.rowid / {PART_ROWS})" if table in BUSY_TABLES else f"'{table}'"
+
+    if db.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (f"{table}_insert",)).fetchone():
+        return
+    db.execute(f"INSERT OR IGNORE INTO table_version SELECT DISTINCT {name_sql(table)}, 1 FROM {table}")  # noqa: S608 - constants
+    for change, row in (("insert", "new"), ("update", "new"), ("delete", "old")):
+        db.execute(f"""CREATE TRIGGER {table}_{change} AFTER {change} ON {table} BEGIN
+            INSERT INTO table_version VALUES ({name_sql(row)}, 1) ON CONFLICT DO UPDATE SET version = version + 1;
+        END""")  # noqa: S608 - constants
 
 
-def _restore_if_newer(db: sqlite3.Connection, table: str, copy: _Copy) -> None:
-    if copy.version > _version_of(db, table):
-        columns, marks = ", ".join(copy.columns), ", ".join("?" * len(copy.columns))
-        db.execute(f"DELETE FROM {table}")  # noqa: S608 - a constant
-        db.executemany(f"INSERT INTO {table} ({columns}) VALUES ({marks})", copy.rows)  # noqa: S608 - authenticated
-        db.execute("UPDATE table_version SET version = ? WHERE name = ?", (copy.version, table))
+def _restore_if_newer(db: sqlite3.Connection, name: str, copy: _Copy) -> None:
+    if copy.version > _version_of(db, name):
+        part, columns, marks = _Part.named(name), ", ".join(copy.columns), ", ".join("?" * len(copy.columns))
+        db.execute(f"DELETE FROM {part.table} WHERE {part.condition}")  # noqa: S608 - constants
+        db.executemany(f"INSERT INTO {part.table} ({columns}) VALUES ({marks})", msgspec.msgpack.decode(copy.rows))  # noqa: S608 - authenticated
+        db.execute("INSERT OR REPLACE INTO table_version VALUES (?, ?)", (name, copy.version))

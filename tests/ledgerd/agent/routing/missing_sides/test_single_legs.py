@@ -2,6 +2,7 @@
 
 import json
 import random
+import shutil
 from contextlib import closing
 
 import msgspec
@@ -147,6 +148,8 @@ TWO_LOST = {
     "equally long": (NOON_MS + 2_345_678, 100, *numbers(9_002)),
     "a redial": (NOON_MS + 170_000, 100, *numbers(9_001)),
     "simultaneous": (NOON_MS, 100, *numbers(9_002)),
+    "one caller begins two calls": (NOON_MS + 201_000, 300, numbers(9_002)[0], numbers(9_001)[1]),
+    "two calls to one number end": (NOON_MS + 5_000, 300, numbers(9_001)[0], numbers(9_002)[1]),
 }
 BOTH = ["no_customer", "no_supplier"]
 
@@ -160,13 +163,23 @@ def two_lost(how):
 def test_two_lost_legs_are_found_among_calls_whose_legs_differ(tmp_path, kind, count):
     legs = whole_calls(count, kind)
     assert find_lone(tmp_path / "whole", legs) == []
-    for how in ("ending within three minutes", "equally long"):
+    for how in sorted(TWO_LOST.keys() - {"a redial", "simultaneous"}):
         assert find_lone(tmp_path / how, legs + two_lost(how)) == BOTH
 
 
 @pytest.mark.parametrize("kind", KINDS[:-1])
 def test_a_single_call_whose_legs_differ_asks_nothing(tmp_path, kind):
     assert find_lone(tmp_path, whole_calls(1, kind)) == []
+
+
+@pytest.mark.parametrize(("count", "longer_s"), [(1, 0), (2, 20)])
+def test_forwarded_calls_ask_nothing(tmp_path, count, longer_s):
+    legs = []
+    for serial in range(count):
+        end_ms, (called, caller) = NOON_MS + serial * HOUR_MS, numbers(serial)
+        legs.append(leg("answer", "beta", end_ms, 100 + longer_s, called, caller))
+        legs.append(leg("originate", "gamma", end_ms, 100, numbers(9_000)[0], caller))
+    assert find_lone(tmp_path, legs) == []
 
 
 @pytest.mark.parametrize("how", ["a redial", "simultaneous"])
@@ -193,3 +206,22 @@ def test_unpaired_legs_outlast_the_routers_vault(tmp_path):
                 counts.save(db, legs, TABLE)
             copies.save()
             assert sorted(each.problem for each in counts.read_unpaired(TABLE, DAY_MS, 2 * DAY_MS)) == BOTH
+
+
+def test_any_number_of_unpaired_legs_is_put_back_into_an_older_or_new_vault(tmp_path, monkeypatch):
+    for limit in ("PART_ROWS", "ROWS_MAX"):
+        monkeypatch.setattr(f"ledgerd.agent.routing.recovery.table_copies.{limit}", 16)
+
+    def add(name, legs):
+        with closing(Vault(tmp_path / name, bytes(32))) as vault:
+            counts, copies = SingleLegs(vault), TableCopies(vault, tmp_path / "copies")
+            with vault.transaction() as db:
+                counts.save(db, legs, TABLE)
+            copies.save()
+            return sorted(each.problem for each in counts.read_unpaired(TABLE, DAY_MS, 2 * DAY_MS))
+
+    completed_later = whole_calls(20, "equal")
+    add("lost", completed_later[::2])
+    shutil.copytree(tmp_path / "lost", tmp_path / "older")
+    assert add("lost", whole_calls(50, "slow clock") + two_lost("equally long") + completed_later[1::2]) == BOTH
+    assert add("older", []) == add("new", []) == BOTH
