@@ -24,7 +24,6 @@ from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.agent_queries import AgentQueries
 from ledgerd.billing.legs.call_database import FILE_NAME, ReadPosition
 from ledgerd.billing.legs.damaged_database import is_damage, set_aside
-from ledgerd.billing.legs.free_blocks import release_free_blocks
 from ledgerd.billing.service.alerts import AlertSender, send_difference_alerts
 from ledgerd.billing.service.follower import AccountFollower
 from ledgerd.billing.service.metrics import SettlementMetrics, serve_metrics
@@ -155,7 +154,6 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
             metrics_server.server_close()
         control.metrics = control.follower = control.pages = None
         following.tables.close()
-    release_free_blocks(settings.folder / FILE_NAME)
     log.info("stopped")
 
 

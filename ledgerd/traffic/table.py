@@ -24,7 +24,6 @@ from ledger.storage.durable_files import store_error_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.legs.call_database import BLOCK_BYTES
 from ledgerd.billing.legs.damaged_database import is_damage
-from ledgerd.billing.legs.free_blocks import release_free_blocks
 from ledgerd.billing.sums.account_calls import text_sql
 from ledgerd.traffic.alarms.history_sums import HISTORY_SUMS, history_sql
 from ledgerd.traffic.instances import MEMORY_MIB, Workspace, connect, first_line
@@ -162,7 +161,6 @@ class TrafficDatabase:
         """Close the file."""
         self._workspace.close()
         self._db.close()
-        release_free_blocks(self.path)
 
 
 def delete_database(path: Path) -> None:

@@ -13,7 +13,6 @@ from ledger.errors import StoreError
 from ledgerd.billing.legs.call_database import FILE_NAME, DatabaseReader, open_read_only, open_to_erase
 from ledgerd.billing.legs.call_quality import merge_quality_sql
 from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
-from ledgerd.billing.legs.free_blocks import delete_unfinished_copy
 from ledgerd.cdr.mentions import MentionFinder
 
 # The database of a closed chain keeps the format of the release that wrote it.
@@ -51,7 +50,6 @@ def erase_trunks(folder: Path, finder: MentionFinder, is_dry_run: bool, *, delet
     if found and not is_dry_run:
         with open_to_erase(path) as db:
             delete_copies()
-            delete_unfinished_copy(path)
             for table, trunk in found:
                 names = {"old": trunk, "new": ASSUMED_MARK if trunk.startswith(ASSUMED_MARK) else ""}
                 if table == "quality":
