@@ -252,7 +252,7 @@ def test_the_copy_of_a_call_that_was_erased_after_the_backup_is_not_billed(alpha
 
 @pytest.mark.parametrize(
     ("earlier_s", "is_confirmed"),
-    [pytest.param(200_000, False, marks=wider), pytest.param(3 * 86_400, True, marks=wider), (200_000, True)],
+    [pytest.param(200_000, False, marks=wider), (3 * 86_400, True), (200_000, True)],
 )
 def test_the_copy_of_an_erased_call_on_another_date_stops_the_closing(alpha, earlier_s, is_confirmed):
     alpha.copy_from_backup("agent/vault")
