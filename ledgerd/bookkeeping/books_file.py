@@ -136,6 +136,8 @@ class BooksFile:
                 if period.actor and not first.actor:
                     # The message with the signer's name may be read after the signature.
                     known[key] = replace(known[key], actor=period.actor)
+                if first.split_months is None:
+                    known[key] = replace(known[key], split_months=period.split_months)
             if changed := tuple(period for key, period in known.items() if period != before.get(key)):
                 self._write(CarrierBooks(periods=changed))
 

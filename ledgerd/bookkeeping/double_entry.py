@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.bookkeeping.accruals import list_accruals
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.journal import date_of
 from ledgerd.bookkeeping.movements import format_periods, list_movements
@@ -74,7 +75,8 @@ def account_names(books: CarrierBooks, partner: str) -> dict[AccountRole, str]:
 def list_postings(books: CarrierBooks, first: dt.date, last: dt.date) -> list[Posting]:
     """Return the two postings of each movement that belongs to the days from ``first`` to ``last``, in order."""
     postings, names_for = list[Posting](), cache(partial(account_names, books))
-    for movement in sorted(list_movements(books), key=lambda each: (each.effective_day, each.partner)):
+    movements = *list_movements(books), *list_accruals(books)
+    for movement in sorted(movements, key=lambda each: (each.effective_day, each.partner)):
         day, partner, currency = date_of(movement.effective_day), movement.partner, movement.currency
         if not movement.amount or not first <= day <= last:
             continue

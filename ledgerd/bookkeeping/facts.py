@@ -6,7 +6,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from ledgerd.rating.periods import Days
+from ledgerd.rating.periods import Days, period_of
 
 FINAL_PERIODS_FILE: Final = "final-periods.json"
 """The file in a closed chain's settlement directory that lists its ``BilledPeriod`` values."""
@@ -18,6 +18,20 @@ class EarlierCost(msgspec.Struct, frozen=True):
 
     days: Days
     amount: int
+
+
+def month_end(day: int) -> int:
+    """Return the last day of a day's month."""
+    return period_of(day, "month")[1]
+
+
+class MonthCharges(msgspec.Struct, frozen=True):
+    """Charges for a period that belong to one month."""
+
+    days: Days
+    month_end: int
+    revenue: int
+    cost: int
 
 
 class BilledPeriod(msgspec.Struct, frozen=True):
@@ -39,6 +53,13 @@ class BilledPeriod(msgspec.Struct, frozen=True):
     """They are part of ``cost``. Release 1.3 did not store them."""
     entry_ids: tuple[str, ...] = ()
     """The fees and notes that its statement adds to the amount to pay."""
+    other_months: tuple[MonthCharges, ...] = ()
+    """Its lines for periods that end in another month."""
+    split_months: tuple[MonthCharges, ...] | None = ()
+    """For each period on it that spans months, what has been billed so far for the calls of each month but the last.
+
+    None until the calls have been read.
+    """
 
 
 class OpenAmount(msgspec.Struct, frozen=True):

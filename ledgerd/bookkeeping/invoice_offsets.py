@@ -11,7 +11,7 @@ from __future__ import annotations
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,11 +19,22 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.balances import AccountKey, usable_part
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, OpenAmount
-from ledgerd.bookkeeping.records import Entry, Share
+from ledgerd.bookkeeping.movements import REVERSAL_SUFFIX
+from ledgerd.bookkeeping.records import Entry, Reversal, Share
 from ledgerd.rating.periods import Days, format_period, is_within
 
 UNBILLED: Final[Days] = (2**20, 2**20)
 """Stands for the period of the next statement, which follows all others."""
+
+
+class InvoicedCost(NamedTuple):
+    """A change in how much of a later period's cost an invoice has already charged."""
+
+    invoice: Entry
+    cause: str
+    """The ID of the invoice, of a credit note for it, or of the reversal of either."""
+    days: Days
+    amount: int
 
 
 def with_expected_offsets(books: CarrierBooks, account: AccountFacts) -> AccountFacts:
@@ -46,13 +57,10 @@ def with_expected_offsets(books: CarrierBooks, account: AccountFacts) -> Account
 
 def due_offsets(books: CarrierBooks, time_ms: int) -> list[Entry]:
     """Return the entries that bring the offsets of all periods up to date."""
-    entries, periods = defaultdict[AccountKey, list[Entry]](list), defaultdict[AccountKey, list[BilledPeriod]](list)
+    entries, periods = defaultdict[AccountKey, list[Entry]](list), _periods_with_earlier_costs(books)
     for entry in books.entries_in_force:
         if entry.kind in {"invoice", "invoice_offset", "credit_note"}:
             entries[AccountKey(entry.partner, entry.currency)].append(entry)
-    for period in books.periods_in_force:
-        if period.earlier_costs:
-            periods[AccountKey(period.partner, period.currency)].append(period)
     return [
         Entry(
             id=secrets.token_hex(6),
@@ -70,6 +78,40 @@ def due_offsets(books: CarrierBooks, time_ms: int) -> list[Entry]:
         for account, own in entries.items()
         for days, change, reference in _changes(own, periods[account])
     ]
+
+
+def list_invoiced_costs(books: CarrierBooks) -> Iterator[InvoicedCost]:
+    """Yield the changes in the order of the log, so that a later record leaves the earlier ones as they are."""
+    periods = _periods_with_earlier_costs(books)
+    in_force = defaultdict[tuple[AccountKey, Days], list[Entry]](list)
+    for record in books.log:
+        entry = books.entries[record.entry_id] if isinstance(record, Reversal) else record
+        if not isinstance(entry, Entry) or entry.kind not in {"invoice", "credit_note"} or not entry.periods:
+            continue
+        account = AccountKey(entry.partner, entry.currency)
+        before = in_force[account, entry.periods[0]]
+        after = [*before, entry] if record is entry else [each for each in before if each is not entry]
+        in_force[account, entry.periods[0]] = after
+        changes = _sum_covered(after, periods[account])
+        changes.subtract(_sum_covered(before, periods[account]))
+        cause = entry.id if record is entry else entry.id + REVERSAL_SUFFIX
+        yield from (InvoicedCost(invoice, cause, days, amount) for (invoice, days), amount in changes.items())
+
+
+def _sum_covered(entries: Sequence[Entry], periods: Sequence[BilledPeriod]) -> Counter[tuple[Entry, Days]]:
+    covered = Counter[tuple[Entry, Days]]()
+    for invoice in (entry for entry in entries if entry.kind == "invoice"):
+        for days, amount in _covered_costs(invoice, _unexplained(invoice, entries), periods):
+            covered[invoice, days] += amount
+    return covered
+
+
+def _periods_with_earlier_costs(books: CarrierBooks) -> defaultdict[AccountKey, list[BilledPeriod]]:
+    periods = defaultdict[AccountKey, list[BilledPeriod]](list)
+    for period in books.periods_in_force:
+        if period.earlier_costs:
+            periods[AccountKey(period.partner, period.currency)].append(period)
+    return periods
 
 
 def _changes(entries: Sequence[Entry], periods: Sequence[BilledPeriod]) -> Iterator[tuple[Days, int, str]]:

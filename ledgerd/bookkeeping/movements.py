@@ -67,27 +67,35 @@ def list_movements(books: CarrierBooks) -> list[Movement]:
 def _period_movements(books: CarrierBooks, period: BilledPeriod) -> Iterator[Movement]:
     sides: dict[AccountRole, int] = {"revenue": period.revenue, "cost": -period.cost}
     for role, amount in sides.items():
-        if not amount:
-            continue
-        movement = Movement(
-            id=f"{period.digest[:16]}-{period.currency}-{role}",
-            type=role,
-            text=f"Calls charged {'to' if role == 'revenue' else 'by'} {period.partner}",
-            group="charges",
-            partner=period.partner,
-            currency=period.currency,
-            periods=[period.days],
-            amount=amount,
-            contra=role,
-            booked_day=period.booked_day,
-            effective_day=period.days[1],
-            due_day=books.due_day(period.partner, period.days),
-            reference=period.digest,
-            actor=period.actor,
-        )
-        yield movement
-        if period.superseded_day is not None:
-            yield _reversed(movement, period.superseded_day, period.digest, actor="")
+        if amount:
+            yield from with_reversal(charge_movement(books, period, role, amount), period)
+
+
+def charge_movement(books: CarrierBooks, period: BilledPeriod, role: AccountRole, amount: int) -> Movement:
+    """Return the movement for a period's revenue or cost."""
+    return Movement(
+        id=f"{period.digest[:16]}-{period.currency}-{role}",
+        type=role,
+        text=f"Calls charged {'to' if role == 'revenue' else 'by'} {period.partner}",
+        group="charges",
+        partner=period.partner,
+        currency=period.currency,
+        periods=[period.days],
+        amount=amount,
+        contra=role,
+        booked_day=period.booked_day,
+        effective_day=period.days[1],
+        due_day=books.due_day(period.partner, period.days),
+        reference=period.digest,
+        actor=period.actor,
+    )
+
+
+def with_reversal(movement: Movement, period: BilledPeriod) -> Iterator[Movement]:
+    """Yield a movement of a period, and its reversal if the period was superseded."""
+    yield movement
+    if period.superseded_day is not None:
+        yield _reversed(movement, period.superseded_day, period.digest, actor="")
 
 
 def entry_movement(books: CarrierBooks, entry: Entry) -> Movement:

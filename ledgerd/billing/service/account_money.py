@@ -11,6 +11,7 @@ from decimal import Decimal
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.accounts.books import BilledStatement
+from ledgerd.billing.accounts.call_months import find_split_periods, sum_other_months, sum_split_months
 from ledgerd.billing.accounts.earlier_costs import find_earlier_costs
 from ledgerd.billing.accounts.entries import Entry, other_side
 from ledgerd.billing.accounts.lines import charged_total, make_lines, make_payments
@@ -18,7 +19,15 @@ from ledgerd.billing.accounts.views import AccountPeriod, Payment
 from ledgerd.billing.formats.balance import statement_payments, statement_places
 from ledgerd.billing.statements.account_state import NO_CURRENCY, AccountState
 from ledgerd.billing.statements.account_views import list_periods
-from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, DayCharges, EarlierCost, OpenAmount, OpenState
+from ledgerd.bookkeeping.facts import (
+    AccountFacts,
+    BilledPeriod,
+    DayCharges,
+    EarlierCost,
+    MonthCharges,
+    OpenAmount,
+    OpenState,
+)
 from ledgerd.bookkeeping.invoice_offsets import UNBILLED
 from ledgerd.rating.money import round_total, to_call_units
 from ledgerd.rating.periods import format_period, overlaps, parse_period_days
@@ -83,9 +92,19 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
                     actor=signers.get(account.members[account.own], ""),
                     earlier_costs=find_earlier_costs(lines, statement.days, account.partner, currency),
                     entry_ids=sent.entry_ids,
+                    other_months=tuple(sum_other_months(lines, statement.days, account.partner, currency)),
+                    split_months=_split_months(account, statement, currency, places),
                 )
                 periods.append(period)
     return periods
+
+
+def _split_months(
+    account: AccountState, statement: BilledStatement, currency: str, places: int
+) -> tuple[MonthCharges, ...] | None:
+    if not find_split_periods(statement):
+        return ()
+    return tuple(sum_split_months(account.books, statement, currency, places)) if account.is_synced else None
 
 
 def _agreed_day(account: AccountState, statement: BilledStatement) -> int:

@@ -9,6 +9,7 @@ from functools import cache
 
 from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.sums.call_sums import CallSums
+from ledgerd.bookkeeping.facts import month_end
 from ledgerd.rating.periods import Days, period_of
 
 
@@ -23,7 +24,7 @@ class PeriodSums:
         self._merged: list[CallSums] = []
 
     def merge(self, account: AccountState, sums: Sequence[CallSums]) -> list[CallSums]:
-        """Return fewer sums that give the same amount for each period of the account, but not for each day."""
+        """Return fewer sums that give the same amount for each period and month, but not for each day."""
         today = account.breakdown.today
         past = [each for each in sums if each.day < today]
         if (source := (past, len(account.history.agreed), len(account.terms))) != self._source:
@@ -45,7 +46,9 @@ def _merge_days(account: AccountState, sums: Sequence[CallSums]) -> list[CallSum
     alike = defaultdict[object, list[CallSums]](list)
     for each in sums:
         kind = each.is_incoming, each.currency, each.outcome, each.is_corrected
-        alike[period_with(each.day), kind, bisect_left(cut_offs, max(each.last_heights))].append(each)
+        alike[period_with(each.day), month_end(each.day), kind, bisect_left(cut_offs, max(each.last_heights))].append(
+            each
+        )
     return [
         group[0]._replace(
             first_heights=min(each.first_heights for each in group),

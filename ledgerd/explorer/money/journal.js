@@ -27,7 +27,7 @@ export function journalForm(isIncomplete, onAccounts) {
     grid(field("First day", textInput("first_day", { type: "date", value: `${last.slice(0, 8)}01`, required: true })),
       field("Last day", textInput("last_day", { type: "date", value: last, required: true })), field("Format", select("format", FORMATS))),
     isIncomplete ? h("label", { class: "accept" }, h("input", { type: "checkbox", name: "allow_incomplete", value: "true" }), h("span", null, "Export without the missing amounts")) : null,
-    note("All entries with all partners, for your accounting system, which issues the tax invoices. The first three formats have balanced entries, dated in the period that they belong to."),
+    note("All entries with all partners, for your accounting system, which issues the tax invoices. The first three formats have balanced entries, with accruals that move late calls and parts of weeks to their month. Calls are included once their period is closed."),
     buttons(h("button", null, "Download the journal"), onAccounts ? rowButton("Account names", () => runForm(form, onAccounts)) : null));
   return form;
 }
