@@ -7,7 +7,9 @@ from collections.abc import Iterator
 import msgspec
 
 from ledger.errors import LedgerError
+from ledger.texts import Setting, Text
 from ledgerd.account_pages.page_requests import RequestErrorDetails, WebPageRequest
+from ledgerd.billing.statements.refusals import Obstructed
 from ledgerd.http.errors import hint_parts
 
 
@@ -27,8 +29,15 @@ def make_error_details(error: LedgerError, fields: frozenset[str]) -> RequestErr
         hint=error.hint_text.plain(),
         is_missing=isinstance(error, NoSuchObject),
         reason=error.reason if error.setting else None,
-        hint_parts=hint_parts(error.hint_text.without_terminal(lambda setting: setting.name in fields)),
+        hint_parts=hint_parts(_hint_of(error).without_terminal(lambda setting: setting.name in fields)),
     )
+
+
+def _hint_of(error: LedgerError) -> Text:
+    """Return the hint, with the field that accepts lost numbers. No preview has that obstacle, so a page needs this."""
+    if isinstance(error, Obstructed) and (first := error.obstacles[0]).code == "damaged" and first.accept:
+        return Text(error.hint_text, Text(" or with ", Setting(first.accept, first.value)))
+    return error.hint_text
 
 
 def body_fields(request: WebPageRequest) -> frozenset[str]:

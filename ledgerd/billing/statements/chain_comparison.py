@@ -128,8 +128,7 @@ def compare_with_chain(
     text = f"the vault has lost the numbers of {count_calls(len(lost))}, so their prices cannot be checked"
     hint = (
         f"The first is {min(lost.values())}. Ask your operator to restore the vault of your own chain, or to send the "
-        "CDRs of these calls again. The operator can also bill them at their stored prices, by accepting "
-        f"{len(lost)} as missing"
+        "CDRs of these calls again. You can also bill them at their stored prices, on the statement's page"
     )
     return [Obstacle("damaged", text, hint, "missing", str(len(lost)))]
 

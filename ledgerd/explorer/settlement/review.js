@@ -8,7 +8,7 @@ import { allows } from "../lib/navigation.js";
 import { headlineAmount, isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
 import { namesFor, readContacts, storeAddress, storedAddress } from "./addresses.js";
 import { disputesTable } from "./disputes.js";
-import { readOnlyNote, signingForm, submitForm } from "./forms.js";
+import { readOnlyNote, runForm, signingForm, submitStep } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { amountText, capitalised, doubtBanners, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath } from "./parts.js";
 import { operatorCommand, remedyLink } from "./reconciliation.js";
@@ -167,13 +167,21 @@ function doubtsPanel({ partner, period, differences, tolerated, gaps, state, lin
 const ACCEPTANCES = {
   difference: (value, currency) => `Accept differences of up to ${money(value, currency)}`,
   unpriced: (value) => `Continue without ${f.plural(Number(value), "unpriced call")}`,
-  missing: (value, _, kind) => kind === "rate_by" ? "Rate ported calls by the dialled number for now" : `Continue without ${f.plural(Number(value), "call")} that may be missing`,
+  missing: (value, _, kind) => kind === "rate_by" ? "Rate ported calls by the dialled number for now"
+    : kind === "lost_numbers" ? `Bill ${f.plural(Number(value), "call")} at the stored price` : `Continue without ${f.plural(Number(value), "call")} that may be missing`,
   unexplained: (value, currency) => `Accept an unexplained difference of up to ${money(value, currency)}`,
 };
 
 function remedy({ kind, command }, partner) {
   const [href, label] = remedyLink(kind, "", "../../", partner);
   return href ? [" ", h("a", { href }, label)] : operatorCommand(command);
+}
+
+/** Return the obstacle if a closing was refused for numbers that the vault has lost. Only the closing itself looks for these. */
+function lostNumbers({ document: problem }) {
+  const value = problem?.hint_parts?.find((part) => part.field === "missing")?.value;
+  const hint = "Ask your operator to restore the vault or resend the CDRs, or accept the stored prices";
+  return value && { accept: "missing", value, kind: "lost_numbers", text: `The period was not closed: ${problem.summary}`, hint };
 }
 
 /** Return the form that signs exactly the figures shown. Each obstacle that can be accepted has its own box. */
@@ -187,7 +195,14 @@ function approvalForm(review, own, onSigned) {
   const sign = (_, form) => {
     const accepted = {};
     for (const { accept, value } of obstacles.toSorted((a, b) => Number(a.value) - Number(b.value))) accepted[accept] = ["unpriced", "missing"].includes(accept) ? Number(value) : value;
-    submitForm(form, "/balances", { partner, period, step: isOurs ? "send" : "agree", digest, ...accepted }, onSigned);
+    const askAgain = (error) => {
+      const lost = lostNumbers(error);
+      if (!lost) throw error;
+      const next = approvalForm({ ...review, obstacles: [lost, ...obstacles.filter(({ kind }) => kind !== lost.kind)] }, own, onSigned);
+      form.replaceWith(next);
+      next.querySelector("input").focus();
+    };
+    runForm(form, () => submitStep("/balances", { partner, period, step: isOurs ? "send" : "agree", digest, ...accepted }).then(onSigned, askAgain));
   };
   return signingForm(title, sign,
     obstacles.map((obstacle) => (obstacle.accept
