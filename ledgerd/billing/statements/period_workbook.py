@@ -73,7 +73,9 @@ def render_period_workbook(
         balance_rows, statement_rows = list[Sequence[Any]](), list[Sequence[Any]]()
         for name in sorted({*closed, *(balance.partner for balance in balances)}):
             if name in closed:
-                balance_rows += _closed_balance_rows(name, closed[name])
+                balance_rows += [
+                    row for review in booked if review.partner == name for row in _closed_balance_rows(review)
+                ]
                 statement_rows += _closed_statement_rows(name, closed[name])
             else:
                 balance_rows += [row for each in balances if each.partner == name for row in _balance_rows(each)]
@@ -146,13 +148,20 @@ def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:
         yield *names, f"not included: {count_calls(unpriced)} whose price is unknown"
 
 
-def _closed_balance_rows(partner: str, charges: Sequence[Charge]) -> Iterable[Sequence[Any]]:
-    for currency in sorted({charge.key.currency for charge in charges}):
-        own = [charge for charge in charges if charge.key.currency == currency]
-        revenue = sum(Decimal(charge.amount) for charge in own if charge.key.charged_by != partner)
-        cost = sum(Decimal(charge.amount) for charge in own if charge.key.charged_by == partner)
-        for text, amount in (("you charge", revenue), ("they charge", cost), ("owed to you", revenue - cost)):
-            yield partner, currency, text, Decimal(amount)
+def _closed_balance_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
+    """Yield the rows that lead from the period's calls to the amount to pay."""
+    partner = review.partner
+    for payment in review.payments:
+        calls = [line for line in review.lines if (line.currency, line.causes) == (payment.currency, ["calls"])]
+        revenue = sum(Decimal(line.amount) for line in calls if line.charged_by != partner)
+        cost = sum(Decimal(line.amount) for line in calls if line.charged_by == partner)
+        owed = Decimal(payment.amount) if payment.pays == partner else -Decimal(payment.amount)
+        rows = [("you charge", revenue), ("they charge", cost)]
+        if further := owed - (revenue - cost):
+            rows.append(("adjustments, fees and notes", further))
+        if further or any(line.calls for line in calls):
+            for text, amount in (*rows, ("owed to you", owed)):
+                yield partner, payment.currency, text, Decimal(amount)
 
 
 def _closed_statement_rows(partner: str, charges: Sequence[Charge]) -> Iterable[Sequence[Any]]:

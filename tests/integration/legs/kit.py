@@ -73,8 +73,8 @@ def upload(text):
 
 
 class Carrier(VirtualCarrier):
-    def add_partners(self):
-        terms = {"first_day": str(DAY - timedelta(5)), "cycle": "day"}
+    def add_partners(self, first_day=None, cycle="day"):
+        terms = {"first_day": str(first_day or DAY - timedelta(5)), "cycle": cycle}
         for name, address in ADDRESSES.items():
             side, direction = ("prices", "incoming") if name == "beta" else ("their_prices", "outgoing")
             self.request("POST", "/v1/partners", {"partner": name, side: deck(CENTS_A_MINUTE[name]), "terms": terms})

@@ -7,7 +7,8 @@ from random import Random
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.bookkeeping.facts import EarlierCost
+from ledgerd.bookkeeping.double_entry import list_postings
+from ledgerd.bookkeeping.facts import EarlierCost, MonthCharges
 from ledgerd.bookkeeping.invoice_offsets import due_offsets
 from ledgerd.rating.periods import parse_period_days
 from tests.ledgerd.bookkeeping.kit import Books
@@ -20,7 +21,12 @@ class SupplierBooks(Books):
 
     def close_month(self, month, cost, earlier=()):
         costs = tuple(EarlierCost(parse_period_days(period), 10_000 * amount) for period, amount in earlier)
-        self.close(month, cost=cost + sum(amount for _, amount in earlier), earlier_costs=costs)
+        months = tuple(MonthCharges(each.days, each.days[1], revenue=0, cost=each.amount) for each in costs)
+        self.close(month, cost=cost + sum(amount for _, amount in earlier), earlier_costs=costs, other_months=months)
+
+    def cost_of_january(self):
+        postings = list_postings(self.read(), date(2027, 1, 1), date(2027, 1, 31))
+        return sum(each.debit - each.credit for each in postings if each.account == "expenses:calls")
 
     def owed(self):
         self.append(lambda books: due_offsets(books, self.author.time_ms))
@@ -37,9 +43,9 @@ def test_only_the_difference_of_the_invoice_is_taken_off(tmp_path, invoiced, cha
     books.close_month("2027-01", 1000)
     invoice = books.add("invoice", str(invoiced), "2027-01")
     books.close_month("2027-02", 500, [("2027-01", change)])
-    assert books.owed() == owed + 500
+    assert (books.owed(), books.cost_of_january()) == (owed + 500, owed)
     books.reverse(invoice.id)
-    assert books.owed() == 1500 + change
+    assert (books.owed(), books.cost_of_january()) == (1500 + change, 1000 + change)
 
 
 def test_a_held_amount_stays_in_doubt_until_it_is_released_or_credited(tmp_path):

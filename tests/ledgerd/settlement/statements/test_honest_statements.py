@@ -8,6 +8,7 @@ from __future__ import annotations
 import csv
 import os
 from dataclasses import dataclass
+from datetime import date
 from io import StringIO
 from random import Random
 
@@ -19,6 +20,8 @@ from ledgerd.billing.formats.price_lists import PriceRow
 from ledgerd.billing.service.statement_files import write_calls_csv
 from ledgerd.billing.statements.account_views import iter_posted_calls, review_statement
 from ledgerd.billing.statements.statements import send_statement
+from ledgerd.bookkeeping.books_file import BooksFile
+from ledgerd.bookkeeping.double_entry import list_postings
 from ledgerd.rating.periods import Days
 from ledgerd.settlement.service.call_price_sender import PAUSE_MS, CallPriceSender
 from ledgerd.settlement.statements.approval import agree_to_statement
@@ -188,3 +191,16 @@ def test_a_statement_that_lacks_the_new_price_of_a_late_call_is_out_of_date(week
     weeks.end_week(2)
     weeks.backdate(50)
     assert weeks.send(0, days_of(2)) == ["stale"]
+
+
+def test_the_journal_has_the_calls_of_a_period_that_spans_two_months_in_their_own(weeks: Weeks, tmp_path) -> None:
+    books, january_31 = BooksFile(tmp_path), FIRST_DAY + 30
+    weeks.end_week(4)
+    for days, seconds in (((january_31, january_31 + 1), 100), ((january_31 + 2, january_31 + 3), 30)):
+        weeks.call(january_31, 1, {0: seconds, 1: seconds})
+        weeks.call(days[1], 1, {0: 7, 1: 7})
+        weeks.sign(0, days)
+        books.add_periods(weeks.pair.beta.service.read_money(len(weeks.pair.chain.blocks), 0)[0].billed)
+    for month, last_day, cents in ((1, 31, 130), (2, 28, 14)):
+        postings = list_postings(books.read(), date(2027, month, 1), date(2027, month, last_day))
+        assert 100 * sum(each.credit - each.debit for each in postings if each.account == "revenues:calls") == cents
