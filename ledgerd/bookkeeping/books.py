@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from functools import cached_property
 from typing import Final, Literal, TypeVar
 
@@ -69,6 +70,10 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
             for days in entry.periods if entry.kind == "write_off" else ():
                 dates[entry.partner, days].append(entry.day)
         return dict(dates)
+
+    def lacking(self, entries: Iterable[Entry]) -> list[Entry]:
+        """Return those of some entries that are not in the log."""
+        return [entry for entry in entries if entry.id not in self.entries]
 
     def due_period(self, entry: Entry, days: Days) -> Days:
         """Return the period with which an entry for some days is paid: that of the statement which lists it, if any.

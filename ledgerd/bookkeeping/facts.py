@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from ledgerd.bookkeeping.records import Entry
 from ledgerd.rating.periods import Days, period_of
 
 FINAL_PERIODS_FILE: Final = "final-periods.json"
@@ -114,3 +115,5 @@ class AccountFacts(msgspec.Struct, frozen=True):
     """Why amounts are missing."""
     earlier_costs: dict[str, tuple[EarlierCost, ...]] = {}
     """By currency, those that the next statement will have. They are part of ``open``."""
+    fees_and_notes: list[Entry] = []
+    """Those on its closed statements."""

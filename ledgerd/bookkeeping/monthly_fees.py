@@ -99,8 +99,20 @@ def due_fees(books: CarrierBooks, today: int) -> list[Entry]:
                     actor=fee.actor,
                     time_ms=fee.time_ms,
                 )
-                entries.append(entry)
+                if not _is_restored(books, entry):
+                    entries.append(entry)
     return entries
+
+
+def _is_restored(books: CarrierBooks, due: Entry) -> bool:
+    """Return whether a statement has billed an entry under a monthly fee that was lost, and has been added again."""
+    fee_ids = {fee.id for fee in books.records(MonthlyFee)}
+    for entry in books.entries.values():
+        if (entry.partner, entry.currency, entry.shares) == (due.partner, due.currency, due.shares):
+            fee_id, _, month = entry.id.partition("-")
+            if month and fee_id not in fee_ids and entry.reference == due.reference:
+                return True
+    return False
 
 
 def _whole_months(first_day: int, last_day: int) -> Iterator[Days]:

@@ -193,6 +193,7 @@ class MoneyKeeper:
                 {each.partner: each.term_days for each in accounts if each.term_days is not None}
             )
             self.books.add_periods(period for account in accounts for period in account.billed)
+            self.books.append(lambda books: books.lacking(entry for each in accounts for entry in each.fees_and_notes))
             self._readings[name] = _Reading(version if all(each.is_synced for each in accounts) else None, accounts)
         finally:
             del self._tasks[name]

@@ -18,6 +18,7 @@ from ledgerd.billing.formats.account_parts import (
     TimeShift,
 )
 from ledgerd.billing.formats.statement import Statement
+from ledgerd.bookkeeping.records import Entry
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.periods import Cycle
 
@@ -97,8 +98,8 @@ class Closing(msgspec.Struct, frozen=True):
     """What the actor accepted in order to close the period, such as calls without a price."""
     books_position: int | None = None
     """How many records the books had. None in the closings of earlier releases."""
-    entry_ids: list[str] = []
-    """The fees and notes in its amount to pay."""
+    fees_and_notes: list[Entry] = []
+    """Those in its amount to pay. Books that have lost them get them back from here."""
 
 
 def in_name_order(own: str, partner: str, currencies: list[str]) -> list[str]:

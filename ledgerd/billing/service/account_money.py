@@ -46,6 +46,7 @@ def account_facts(
     """
     open_amounts = *_open_periods(account, periods or list_periods(account)), *account.list_claims()
     unreadable = [format_period(each.days) for each in account.closed.in_force if not each.is_readable]
+    closed = (account.history.find(statement.digest) for statement in account.closed.in_force)
     return AccountFacts(
         partner=account.partner,
         billed=billed_periods(account),
@@ -56,6 +57,7 @@ def account_facts(
         is_synced=account.is_synced,
         problem=f"the agreed statement for {', '.join(unreadable)} cannot be read" if unreadable else "",
         earlier_costs=_open_earlier_costs(account),
+        fees_and_notes=[entry for sent in closed if sent is not None for entry in sent.fees_and_notes],
     )
 
 
@@ -91,7 +93,7 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
                     superseded_day=superseded_day,
                     actor=signers.get(account.members[account.own], ""),
                     earlier_costs=find_earlier_costs(lines, statement.days, account.partner, currency),
-                    entry_ids=sent.entry_ids,
+                    entry_ids=tuple(entry.id for entry in sent.fees_and_notes),
                     other_months=tuple(sum_other_months(lines, statement.days, account.partner, currency)),
                     split_months=_split_months(account, statement, currency, places),
                 )

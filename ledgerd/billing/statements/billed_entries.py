@@ -18,7 +18,7 @@ from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.monthly_fees import due_fees
 from ledgerd.bookkeeping.movements import Movement, entry_movement
-from ledgerd.bookkeeping.records import FEES_AND_NOTES, Entry, Record
+from ledgerd.bookkeeping.records import FEES_AND_NOTES, Entry, MonthlyFee, Record, Reversal
 from ledgerd.rating.periods import Days
 
 
@@ -34,7 +34,14 @@ class ClosedAt(NamedTuple):
 
     def knows(self, index: int, record: Record) -> bool:
         """Return whether a record of the log was entered before. Earlier releases noted only the closing's time."""
-        return record.time_ms <= self.time_ms if self.position is None else index < self.position
+        is_older = record.time_ms <= self.time_ms
+        if self.position is None:
+            return is_older
+        # After a restore, new records take the positions of lost ones. They must not change the amount to pay.
+        if isinstance(record, Reversal) and record.entry_id in self.entry_ids:
+            return False
+        is_billable = isinstance(record, MonthlyFee) or (isinstance(record, Entry) and record.kind in FEES_AND_NOTES)
+        return index < self.position and (is_older or not is_billable)
 
     def covers(self, day: int) -> bool:
         """Return whether it has the entries of a day. Earlier releases carried none forward, so none is owed again."""
@@ -49,7 +56,7 @@ def list_closings(journal: OwnJournal) -> list[ClosedAt]:
             days=(closing.statement.period.first_day, closing.statement.period.last_day),
             time_ms=step.time_ms,
             position=closing.books_position,
-            entry_ids=frozenset(closing.entry_ids),
+            entry_ids=frozenset(entry.id for entry in closing.fees_and_notes),
         )
         for step in journal.entries()
         if (closing := step.closing) is not None
@@ -67,9 +74,7 @@ def find_billed_entries(books: CarrierBooks, partner: str, days: Days, earlier: 
 
 
 def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequence[ClosedAt]) -> Iterator[Movement]:
-    billed = frozenset[str]().union(
-        *(closing.entry_ids for closing in earlier), _find_entered_again(books, partner, earlier)
-    )
+    billed = frozenset[str]().union(*(closing.entry_ids for closing in earlier))
     closed_until = max((closing.days[1] for closing in earlier), default=-1)
     for index, entry in enumerate(books.log):
         if not isinstance(entry, Entry) or entry.partner != partner or entry.kind == "opening_balance":
@@ -83,23 +88,6 @@ def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequenc
             yield movement
 
 
-def _find_entered_again(books: CarrierBooks, partner: str, closings: Sequence[ClosedAt]) -> Iterator[str]:
-    """Yield the IDs of the fees and notes that replace those which a closing lists, but a restore has lost."""
-    listed = {name for closing in closings for name in closing.entry_ids}
-    for closing in closings:
-        if lost := [name for name in closing.entry_ids if name not in books.entries]:
-            unlisted = [
-                entry.id
-                for entry in books.records(Entry)
-                if (entry.partner, entry.creditor) == (partner, "us") and entry.kind in FEES_AND_NOTES
-                if entry.id not in listed and entry.time_ms > closing.time_ms
-                if entry_movement(books, entry).effective_day <= closing.days[1]
-            ]
-            replacements = unlisted[: len(lost)]
-            listed.update(replacements)
-            yield from replacements
-
-
-def list_entry_ids(books: CarrierBooks, billed: Sequence[Movement]) -> list[str]:
-    """Return what a closing records of its entries: the IDs of the fees and notes."""
-    return [each.id for each in billed if books.entries[each.id].kind in FEES_AND_NOTES]
+def list_fees_and_notes(books: CarrierBooks, billed: Sequence[Movement]) -> list[Entry]:
+    """Return the entries that a closing records."""
+    return [entry for each in billed if (entry := books.entries[each.id]).kind in FEES_AND_NOTES]

@@ -26,7 +26,7 @@ from ledgerd.billing.statements.billed_entries import (
     ClosedAt,
     find_billed_entries,
     list_closings,
-    list_entry_ids,
+    list_fees_and_notes,
     with_due_fees,
 )
 from ledgerd.bookkeeping.balances import compute_balances, usable_part
@@ -35,7 +35,7 @@ from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.facts import BilledPeriod
 from ledgerd.bookkeeping.invoice_offsets import due_offsets
 from ledgerd.bookkeeping.movements import REVERSAL_SUFFIX, Movement, format_periods, list_movements
-from ledgerd.bookkeeping.records import PaymentTerm, Record
+from ledgerd.bookkeeping.records import Entry, PaymentTerm, Record
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import Days, format_day, overlaps, parse_period_days
@@ -80,7 +80,7 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
         present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, partner)))
     digests = [closing.digest for closing in closings]
     place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
-    books = _books_at(present, closings[place:], days[1])
+    books = _books_at(present, closings, place, days[1])
     is_of_earlier_release = place < len(closings) and closings[place].position is None
     entries = find_billed_entries(books, partner, days, [] if is_of_earlier_release else closings[:place])
     movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
@@ -99,7 +99,7 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
 
 def _find_unpaid(books: CarrierBooks, partner: str, days: Days, entries: Sequence[Movement]) -> Counter[str]:
     """Return by currency what the books leave to pay for a period, once its entries are due with it."""
-    entry_ids = tuple(list_entry_ids(books, entries))
+    entry_ids = tuple(entry.id for entry in list_fees_and_notes(books, entries))
     periods = tuple(
         replace(each, entry_ids=entry_ids) if each.days == days else each
         for each in books.periods
@@ -114,12 +114,19 @@ def _amount_due(payment: Payment, partner: str, unpaid: int) -> str:
     return format_money(abs(usable_part(unpaid, amount if payment.pays == partner else -amount)), payment.currency)
 
 
-def _books_at(books: CarrierBooks, closings: Sequence[ClosedAt], last_day: int) -> CarrierBooks:
-    """Return the books as they were at the first of some closings, or else now, with all entries that were due."""
-    time_ms = closings[0].time_ms if closings else now_ms()
-    if closings:
-        later = {closing.digest for closing in closings[1:]}
-        log = (each for index, each in enumerate(books.log) if closings[0].knows(index, each) or _is_first_term(each))
+def _books_at(books: CarrierBooks, closings: Sequence[ClosedAt], place: int, last_day: int) -> CarrierBooks:
+    """Return the books as they were at the closing at ``place``, or else now, with all entries that were due."""
+    time_ms = now_ms()
+    if place < len(closings):
+        time_ms, later = closings[place].time_ms, {closing.digest for closing in closings[place + 1 :]}
+        listed = {name for closing in closings[: place + 1] for name in closing.entry_ids}
+        log = (
+            record
+            for index, record in enumerate(books.log)
+            if closings[place].knows(index, record)
+            or _is_first_term(record)
+            or (isinstance(record, Entry) and record.id in listed)
+        )
         books = replace(
             books, periods=tuple(each for each in books.periods if each.digest not in later), log=tuple(log)
         )
@@ -141,7 +148,7 @@ def _find_previous(
     if not earlier:
         return None
     last_day, index = max(earlier)
-    return _movements_until(_books_at(books, closings[index:], last_day), review.partner, last_day)
+    return _movements_until(_books_at(books, closings, index, last_day), review.partner, last_day)
 
 
 def with_total(review: StatementReview, journal: OwnJournal | None) -> StatementReview:
@@ -184,11 +191,13 @@ def _with_closings(books: CarrierBooks, journal: OwnJournal, review: StatementRe
         if closing.digest.hex() not in known:
             lines = make_lines(closing.details.entries, members, statement_places(closing.details))
             days = closing.statement.period.first_day, closing.statement.period.last_day
+            entry_ids = tuple(entry.id for entry in closing.fees_and_notes)
             periods += (
-                replace(period, digest=closing.digest.hex(), entry_ids=tuple(closing.entry_ids))
+                replace(period, digest=closing.digest.hex(), entry_ids=entry_ids)
                 for period in _periods_of(lines, days, partner)
             )
-    return _with_first_term(replace(books, periods=tuple(periods)), journal, partner)
+    log = *books.log, *books.lacking(entry for closing in journal.closings for entry in closing.fees_and_notes)
+    return _with_first_term(replace(books, periods=tuple(periods), log=log), journal, partner)
 
 
 def _with_first_term(books: CarrierBooks, journal: OwnJournal, partner: str) -> CarrierBooks:
@@ -224,7 +233,7 @@ def _sum_charges(lines: Sequence[Line], currency: str, partner: str) -> tuple[in
 
 def _movements_until(books: CarrierBooks, partner: str, last_day: int) -> list[Movement]:
     """Return the movements of an account in order, without the entries that were wrong from the start."""
-    mistakes = {name for name in books.reversals if books.entries[name].kind != "payment"}
+    mistakes = {name for name, entry in books.entries.items() if name in books.reversals and entry.kind != "payment"}
     movements = (
         each
         for each in list_movements(books)

@@ -23,7 +23,12 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.member_client import MemberClient
 from ledgerd.billing.statements.account_doubts import find_assumed_directions, find_missing_lrns
 from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
-from ledgerd.billing.statements.billed_entries import find_billed_entries, list_closings, list_entry_ids, with_due_fees
+from ledgerd.billing.statements.billed_entries import (
+    find_billed_entries,
+    list_closings,
+    list_fees_and_notes,
+    with_due_fees,
+)
 from ledgerd.billing.statements.booked_amounts import is_ours, read_books_of
 from ledgerd.billing.statements.chain_comparison import compare_with_chain
 from ledgerd.billing.statements.closed_files import store_closed_files
@@ -133,7 +138,7 @@ class OwnAccountState(AccountState):
             time_ms=now_ms(),
             overrides=list(map(normalize_comment, overrides)),
             books_position=position,
-            entry_ids=list_entry_ids(books, entries),
+            fees_and_notes=list_fees_and_notes(books, entries),
         )
         with self._journal.changing():
             height = self._journal.next_height(self._client.read_final_height())

@@ -16,6 +16,7 @@ from ledgerd.billing.formats.balance import statement_entries
 from ledgerd.billing.formats.comments import comment_text
 from ledgerd.billing.formats.statement import Statement
 from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.bookkeeping import records
 from ledgerd.rating.periods import Days
 
 
@@ -29,7 +30,7 @@ class SentStatement(NamedTuple):
     height: int = 0
     """With ``time_ms``, the block of its message or step."""
     time_ms: int = 0
-    entry_ids: tuple[str, ...] = ()
+    fees_and_notes: tuple[records.Entry, ...] = ()
     """As in ``Closing``."""
 
     @property
@@ -107,7 +108,7 @@ class ClosingHistory(StatementHistory):
                     closing.details,
                     height=entry.height,
                     time_ms=closing.time_ms,
-                    entry_ids=tuple(closing.entry_ids),
+                    fees_and_notes=tuple(closing.fees_and_notes),
                 )
                 self._signatures[digest] = Signature(own, "close", closing.actor, closing.time_ms, overrides)
         self.agreed = [sent.billed for sent in self._statements.values()]

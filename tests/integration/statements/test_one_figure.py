@@ -129,7 +129,7 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     alpha.close(NEXT_DAY)
 
     assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
-    assert [row[3] for row in sheets["Balance"]] == [float(first["beta"]), 0, float(first["beta"])]
+    assert [row[3] for row in sheets["Balance"]] == [float(first["beta"]), 0, 150 - 5, float(total)]
     assert sum(Decimal(str(row[7])) for row in sheets["Statement"]) == first["beta"]
     second, balance = amounts_of(late + next_calls)["beta"], amounts_of(calls)["beta"] + 150 - 5 - 100
     account = [f"Balance brought forward {total}", "Payment received: Bank 1 -100.00", f"This statement {second}"]
@@ -254,3 +254,31 @@ def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
     alpha.deliver(late := make_calls(3), "live")
     alpha.close(NEXT_DAY)
     assert alpha.balance("beta") == 150 + amounts_of(late)["beta"]
+
+
+def test_restored_books_get_back_the_fees_of_closed_statements_and_bill_later_ones(alpha):
+    month = f"{DAY.replace(day=1) - timedelta(1):%Y-%m}"
+    rental = {"partner": "beta", "amount": "40", "reference": "Rental", "creditor": "us", "first_month": month}
+    alpha.wait_until_idle()
+    files = {path: path.read_bytes() for name in ("books.log", "books.head") for path in [alpha.carrier.path / name]}
+    alpha.request("POST", "/v1/books/monthly-fees", rental)
+    alpha.enter("fee", "beta", 150, "Set-up", creditor="us")
+    alpha.enter("fee", "beta", 9, "Test call", creditor="us")
+    alpha.close(DAY)
+    pdf, balance = alpha.pdf("beta", DAY), alpha.balance("beta")
+    alpha.stop()
+    for path, data in files.items():
+        path.write_bytes(data)
+    alpha.restart()
+    alpha.wait_until_idle()
+
+    alpha.enter("fee", "beta", 150, "Porting", creditor="us")
+    alpha.enter("fee", "beta", 9, "Test call", creditor="us")
+    alpha.request("POST", "/v1/books/monthly-fees", rental)
+    alpha.request("POST", "/v1/books/confirmation", {})
+    alpha.advance(90)
+    alpha.close(NEXT_DAY)
+    ends_month = (NEXT_DAY + timedelta(1)).day == 1
+    assert alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{NEXT_DAY}")["state"] == "agreed"
+    assert f"Total {150 + 40 * ends_month}.00" in alpha.pdf("beta", NEXT_DAY)
+    assert (alpha.pdf("beta", DAY), alpha.balance("beta")) == (pdf, balance + 150)

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from ledgerd.billing.statements.billed_entries import ClosedAt, find_billed_entries, list_entry_ids
+from ledgerd.billing.statements.billed_entries import ClosedAt, find_billed_entries, list_fees_and_notes
 from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.facts import BilledPeriod
@@ -46,7 +46,7 @@ def test_each_charge_is_listed_once_and_a_credit_only_in_its_own_period(seed):
                 record = make_entry(len(books.log), kind, random.choice([(day, day), (day - 30, day), WEEKS[1]]))
             books = replace(books, log=(*books.log, record))
         entries = find_billed_entries(books, "beta", days, closings)
-        billed[days] = ids = list_entry_ids(books, entries)
+        billed[days] = ids = [entry.id for entry in list_fees_and_notes(books, entries)]
         assert not books.reversals.keys() & ids
         assert all(each.effective_day >= days[0] for each in entries if each.amount < 0)
         closings.append(ClosedAt(str(days), days, 0, len(books.log), frozenset(ids)))
@@ -64,8 +64,7 @@ def test_what_an_earlier_release_has_shown_in_a_balance_is_not_billed_again():
     assert [each.id for each in find_billed_entries(CarrierBooks(log=log), "beta", WEEKS[2], closings)] == ["1"]
 
 
-def test_a_fee_that_is_entered_again_after_a_restore_of_the_books_is_not_billed_again():
+def test_a_late_fee_in_the_position_of_a_lost_one_is_billed():
     closings = [ClosedAt("0", WEEKS[0], 10, 1, frozenset(["lost"]))]
-    new, again, late = (make_entry(number, "fee", WEEKS[at], time_ms=20) for number, at in enumerate((1, 0, 0)))
-    billed = find_billed_entries(CarrierBooks(log=(new, again, late)), "beta", WEEKS[1], closings)
-    assert [each.id for each in billed] == [late.id, new.id]
+    late = make_entry(0, "fee", WEEKS[0], time_ms=20)
+    assert [each.id for each in find_billed_entries(CarrierBooks(log=(late,)), "beta", WEEKS[1], closings)] == [late.id]
