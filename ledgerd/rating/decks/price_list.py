@@ -93,6 +93,7 @@ class PriceList:
         has_grace: some calls are free because they are short.
         has_included: some prices have seconds that are deducted from each call.
         rounding: how the charge of each call is rounded.
+        rate_roundings: if there are several, ``places`` and ``is_up`` of each rate select one instead.
         readings: how each file was read.
         stated_rounding: the rounding that the list itself states, if any.
         has_rounding_column: a column says that calls are rounded, but it is not applied.
@@ -122,6 +123,7 @@ class PriceList:
     has_grace: bool = False
     has_included: bool = False
     rounding: CallRounding = field(default_factory=CallRounding)
+    rate_roundings: tuple[CallRounding, ...] = ()
     readings: tuple[FileReading, ...] = ()
     stated_rounding: CallRounding | None = None
     has_rounding_column: bool = False

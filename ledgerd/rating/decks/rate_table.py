@@ -24,6 +24,7 @@ COLUMNS: Final = {
     "least": "BIGINT", "condition": "VARCHAR", "grace_s": "BIGINT", "included_s": "BIGINT",
 }  # fmt: skip
 """The columns of a row, as in the table ``price_list``."""
+_WITH_ROUNDING: Final = COLUMNS | {"places": "INTEGER", "is_up": "BOOLEAN"}
 
 
 class RateTerms(msgspec.Struct, frozen=True):
@@ -49,12 +50,12 @@ class RateTable(PosixPath):
     """The path of a table that ``write`` has made. Its type marks it, so that no user's file is taken for one."""
 
     def write(self, terms: RateTerms, rows: Iterable[Sequence[object]], caller_rules: CallerRules) -> None:
-        """Write rows with ``COLUMNS``."""
+        """Write rows with ``COLUMNS``, each followed by the fields of its ``CallRounding``."""
         Path(f"{self}.callers").write_bytes(msgspec.json.encode(caller_rules))
         Path(f"{self}.terms").write_bytes(msgspec.json.encode(terms))
         with self.open("w", encoding="utf-8", newline="") as file:
             writer = csv.writer(file)
-            writer.writerow(COLUMNS)
+            writer.writerow(_WITH_ROUNDING)
             writer.writerows(rows)
 
     def terms(self) -> RateTerms:
@@ -66,11 +67,12 @@ class RateTable(PosixPath):
         db.execute(f"""CREATE TABLE price_list AS
             SELECT * REPLACE (coalesce(destination, '') AS destination, coalesce(condition, '') AS condition),
                 length(prefix)::INTEGER AS length
-            FROM read_csv({quote_sql(str(self))}, header = TRUE, auto_detect = FALSE, columns = {COLUMNS})""")
+            FROM read_csv({quote_sql(str(self))}, header = TRUE, auto_detect = FALSE, columns = {_WITH_ROUNDING})""")
         lengths, has_more_terms, has_grace, has_included = db.execute("""SELECT
             coalesce(list(DISTINCT length ORDER BY length DESC), []), bool_or(first_rate <> rate OR least > 0),
             bool_or(grace_s > 0), bool_or(included_s > 0) FROM price_list""").fetchall()[0]
-        terms = self.terms()
+        query = "SELECT DISTINCT places, is_up FROM price_list ORDER BY ALL"
+        terms, roundings = self.terms(), tuple(map(CallRounding._make, db.execute(query).fetchall()))
         return PriceList(
             currency=terms.currency,
             lengths=tuple(lengths),
@@ -84,6 +86,7 @@ class RateTable(PosixPath):
             has_more_terms=bool(has_more_terms),
             has_grace=bool(has_grace),
             has_included=bool(has_included),
-            rounding=terms.rounding,
+            rounding=next(iter(roundings), terms.rounding),
+            rate_roundings=roundings,
             stated_rounding=terms.rounding,
         )

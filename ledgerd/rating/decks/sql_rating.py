@@ -100,6 +100,8 @@ def _add_prices(
     names: tuple[str, ...] = (*_USUAL, "first_rate", "least") if has_more_terms else _USUAL
     names += ("grace_s",) if price_list.has_grace else ()
     names += ("included_s",) if price_list.has_included else ()
+    has_several_roundings = len(price_list.rate_roundings) > 1
+    names += ("places", "is_up") if has_several_roundings else ()
     found = {
         name: "CASE "
         + " ".join(f"WHEN d{length}.prefix IS NOT NULL THEN d{length}.{name}" for length in lengths)
@@ -110,6 +112,12 @@ def _add_prices(
         found = dict.fromkeys(found, "NULL")
     found = _UNUSED_TERMS | found
     price, billed = charge_sql(rounding)
+    if has_several_roundings:
+        cases = (
+            f"WHEN places = {each.places} AND is_up = {each.is_up} THEN {charge_sql(each).price}"
+            for each in price_list.rate_roundings
+        )
+        price = f"CASE {' '.join(cases)} END"
     db.execute(f"""
         INSERT INTO {side}_price
         WITH found AS (SELECT row, seconds, {", ".join(f"{sql} AS {name}" for name, sql in found.items())}

@@ -40,7 +40,7 @@ def write_rate_table(
     if len(regions) > 1:
         hint = "Upload each product's full deck again, with the same effective day"
         raise ConfigError("the products' rate decks define the callers' region differently", hint=hint)
-    history, common = next(iter(regions), ()), _common_terms(terms, span_ms)
+    history, common = next(iter(regions), ()), _common_terms(terms)
     conditions = (
         common.conditions._replace(region=region_with_codes(history[-1][1]), codes=history[-1][1])
         if history
@@ -69,20 +69,24 @@ def _rows(lead: str, rates: TariffRates, uploads: Sequence[Upload]) -> Iterator[
     # The partner's file may have calls before our first one and after our last.
     numbers = {upload.number for upload in uploads}
     selected = (rate for rate in rates.scan(uploads[-1].from_ms) if rate.upload in numbers)
-    return ((lead + prefix, *rest) for prefix, *rest in map(attrgetter(*COLUMNS), selected))
+    columns_of = attrgetter(*COLUMNS)
+    for rate in selected:
+        terms = rates.uploads[rate.upload].terms
+        changes = (time_ms for time_ms, _ in terms.later_roundings if rate.from_ms < time_ms < rate.until_ms)
+        for from_ms, until_ms in pairwise((rate.from_ms, *changes, rate.until_ms)):
+            part = replace(rate, prefix=lead + rate.prefix, from_ms=from_ms, until_ms=until_ms)
+            yield *columns_of(part), *terms.rounding_at(from_ms)
 
 
-def _common_terms(terms: Sequence[RateTerms], span_ms: tuple[int, int]) -> RateTerms:
+def _common_terms(terms: Sequence[RateTerms]) -> RateTerms:
     conditions = [each.conditions for each in terms if each.conditions.names]
     rules = {
         (each._replace(names=(), region="", codes=()), *(each.names[0] in kind for kind in CONDITION_KINDS))
         for each in conditions
     }
-    changes = (time_ms for each in terms for time_ms, _ in each.later_roundings if span_ms[0] < time_ms <= span_ms[1])
-    money = {(each.currency, each.rounding_at(time_ms)) for time_ms in (span_ms[0], *changes) for each in terms}
-    if len(money) > 1 or len(rules) > 1:
-        what = "the currency, the rounding or the conditions of the rates change within these calls"
+    if len({each.currency for each in terms}) > 1 or len(rules) > 1:
+        what = "the currency or the conditions of the rates change within these calls"
         raise ConfigError(what, Setting("period"), hint="Enter a period in which they do not change")
     names = tuple(dict.fromkeys(name for each in conditions for name in each.names))
     merged = conditions[0]._replace(names=names) if conditions else PriceListConditions((), "", "UTC", ())
-    return RateTerms(*money.pop(), merged)
+    return RateTerms(terms[0].currency, terms[0].rounding, merged)

@@ -102,3 +102,25 @@ def test_a_new_rounding_and_cycle_apply_from_the_first_open_period_and_outlast_a
     assert alpha.request("POST", SETTINGS, {"call_rounding": "4"})["call_rounding"] == "4"
     alpha.wait_until_idle()
     assert alpha.request("GET", f"{ACCOUNT}/accounts")["accounts"][0]["adjustments"] == []
+
+
+def test_an_invoice_is_checked_on_either_side_of_a_new_rounding_and_across_it(alpha):
+    def upload(day, rounding):
+        prices = upload_file("Prefix,Destination,Rate (EUR),Increment\n44,UK,0.0131,60/60\n")
+        body = {"their_prices": prices, "first_day": str(day), "mode": "replace", "is_confirmed": True}
+        alpha.request("POST", "/v1/partners/gamma/rates", body | {"answers": {"call_rounding": rounding}})
+
+    days = [DAY + timedelta(after) for after in range(3)]
+    upload(DAY, "2")
+    alpha.deliver([call_at(after, MIDNIGHT_S + 86_400 * after + 43_200) for after in range(3)], "live")
+    alpha.close_day("gamma")
+    alpha.request(
+        "POST", "/v1/partners/gamma/settings", {"call_rounding": "1-up", "calendar_from": "first-open-period"}
+    )
+    upload(days[2], "2-up")
+    alpha.advance(90)
+    for first, last, figures in ((0, 0, "1,1,0.01"), (1, 1, "1,2,0.10"), (0, 2, "3,7,0.17")):
+        text = f"Billing period: {days[first]} to {days[last]}\n\nDestination,Calls,Minutes,Amount EUR\nUK,{figures}\n"
+        body = {"partner": "gamma", "file": upload_file(text)}
+        result = alpha.request("POST", "/v1/chains/gamma-own/invoice-checks", body)
+        assert result["check"]["difference"] == "0.00", result
