@@ -165,6 +165,8 @@ class VaultFiles:
         if journal != self._journal:
             self.db.execute(f"PRAGMA journal_mode = {journal}").fetchone()
             self._journal = journal
+            # The first read opens the log. A checkpoint that has to open it fails if there is a temporary table.
+            self.db.execute("PRAGMA schema_version").fetchone()
 
     @contextmanager
     def transaction(self) -> Iterator[sqlite3.Connection]:

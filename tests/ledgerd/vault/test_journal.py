@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 
 import pytest
 
@@ -50,3 +51,14 @@ def test_a_large_commit_that_fails_leaves_nothing(tmp_path):
         vault = Vault(tmp_path / directory, SECRET)
         assert kept(vault, MANY) == 1
     vault.close()
+
+
+def test_a_backup_succeeds_after_a_search_and_a_large_commit(tmp_path):
+    """The search leaves a temporary table, and the commit leaves the rollback journal."""
+    with closing(Vault(tmp_path / "vault", SECRET)) as vault:
+        vault._files.fill_chosen_table([])
+        vault.store([entry(vault, number) for number in range(MANY)])
+        with vault.freeze():
+            shutil.copytree(tmp_path / "vault", tmp_path / "copy")
+    with closing(Vault(tmp_path / "copy", SECRET)) as copy:
+        assert kept(copy, MANY) == MANY
