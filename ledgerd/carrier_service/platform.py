@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from typing import NamedTuple
 
 from ledgerd.agent.http_api import AgentHttpApi
@@ -19,6 +20,7 @@ from ledgerd.backup.files_to_copy import BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.intake.recorded_parties import has_caught_up, read_parties
 from ledgerd.carrier_service.rereading.row_filter import RereadRowFilter
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import parse_sensitive
@@ -52,6 +54,8 @@ def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: boo
         accounts=accounts,
         is_spooling=lambda: agent is not None and agent.unrecorded_count > 0,
         read_transaction=lambda tx_id: None if running is None else running.node.store.body(tx_id),
+        read_parties=partial(read_parties, runner),
+        has_caught_up=partial(has_caught_up, runner),
     )
 
 

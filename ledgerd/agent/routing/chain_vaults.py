@@ -32,6 +32,14 @@ from ledgerd.runtime.keyfile import read_secret
 from ledgerd.vault.vault import Vault
 
 
+class RecordedParties(NamedTuple):
+    """The parties of a record, as its CDR had them."""
+
+    setup_ms: int
+    caller: str
+    callee: str
+
+
 class ChainVault(NamedTuple):
     """The vault of a chain."""
 
@@ -47,6 +55,10 @@ class ChainVault(NamedTuple):
     """Returns whether the chain has calls that are not in its vault yet."""
     read_transaction: Callable[[bytes], bytes | None] = lambda _tx_id: None
     """Returns an encoded transaction if the chain runs and its node has it. Raises StoreError."""
+    read_parties: Callable[[Collection[int]], list[RecordedParties]] = lambda _setups_ms: []
+    """Returns those of the records with some setup times that are in an account. Raises StoreError."""
+    has_caught_up: Callable[[int], bool] = lambda _time_ms: True
+    """Returns whether the accounts have the calls that the chain had been given by a time."""
 
     @property
     def exists(self) -> bool:

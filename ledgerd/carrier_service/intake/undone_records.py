@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ledger.cdr import read_records
 from ledger.codec import decode
@@ -27,6 +27,8 @@ from ledgerd.billing.service.follower import AccountFollower
 from ledgerd.billing.terms.partner_terms import Amendment
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.cdr.call_routes import decode_routes
+from ledgerd.programs.ledgerd import RunningNode
+from ledgerd.vault.vault import RecordPosition
 
 _QUERY: Final = """SELECT * FROM (
         SELECT partner, place, start_ms - coalesce(shift_ms, 0) AS setup_ms, (talk_ms + 999) // 1000 AS seconds
@@ -78,6 +80,37 @@ def follower_of(runners: Mapping[str, ChainRunner], chain: str) -> AccountFollow
     return follower
 
 
+def query_calls(follower: AccountFollower, chain: str, query: str, values: Mapping[str, object]) -> list[Any]:
+    """Return the result of a query on the calls of a chain. Blocks; raises StoreError."""
+    import duckdb
+
+    try:
+        with follower.tables.snapshot() as tables:
+            if reread_height(tables) is not None:
+                raise StoreError(f"the calls of the chain {chain} are being read again")
+            return tables.fetch_rows(query, values)
+    except duckdb.Error:
+        raise StoreError(f"the calls of the chain {chain} cannot be read") from None
+
+
+def locate_records(running: RunningNode, places: Iterable[str]) -> dict[str, RecordPosition]:
+    """Return by place the records whose transactions the node still has. Blocks; raises StoreError."""
+
+    @cache
+    def keys_in(tx_id: str) -> list[bytes]:
+        if (encoded := running.node.store.body(bytes.fromhex(tx_id))) is None:
+            return []
+        transaction = decode(encoded, Transaction)
+        return record_keys(transaction.envelope.member_id, read_records(transaction.items))
+
+    return {
+        place: RecordPosition(keys[int(index)], bytes.fromhex(tx_id), int(index))
+        for place in places
+        for tx_id, index in [place.split("/")]
+        if (keys := keys_in(tx_id))
+    }
+
+
 class RecordFinder:
     """Gives each record to one side. Methods block, and raise LedgerError."""
 
@@ -125,8 +158,6 @@ class RecordFinder:
 
     def _read_candidates(self, chain: str, wanted: Sequence[_Wanted]) -> dict[tuple[str, int, int], list[UndoneRecord]]:
         """Return the records that have the partner and about the times of any side, by ``place_in_time``."""
-        import duckdb
-
         cdrs, margin_ms = [each.sighting.cdr for each in wanted], SHIFT_DAYS * DAY_MS
         setups_ms = {cdr.setup_ms for cdr in cdrs}
         values = {
@@ -136,13 +167,7 @@ class RecordFinder:
             "minute": MINUTE_MS,
             "minutes": " ".join({str(cdr.setup_ms // MINUTE_MS) for cdr in cdrs if not cdr.called}),
         }
-        try:
-            with follower_of(self._runners, chain).tables.snapshot() as tables:
-                if reread_height(tables) is not None:
-                    raise StoreError(f"the calls of the chain {chain} are being read again")
-                rows = tables.fetch_rows(_QUERY, values)
-        except duckdb.Error:
-            raise StoreError(f"the calls of the chain {chain} cannot be read") from None
+        rows = query_calls(follower_of(self._runners, chain), chain, _QUERY, values)
         candidates: dict[tuple[str, int, int], list[UndoneRecord]] = {each.place_in_time: [] for each in wanted}
         for partner, place, setup_ms, seconds in rows:
             if (own := candidates.get((partner, setup_ms // MINUTE_MS, seconds))) is not None:
@@ -154,20 +179,8 @@ class RecordFinder:
         running = self._runners[chain].running
         if running is None or running.agent is None:
             raise StoreError(f"the chain {chain} is not running")
-
-        @cache
-        def keys_in(tx_id: str) -> list[bytes]:
-            if (encoded := running.node.store.body(bytes.fromhex(tx_id))) is None:
-                return []
-            transaction = decode(encoded, Transaction)
-            return record_keys(transaction.envelope.member_id, read_records(transaction.items))
-
-        places = {
-            keys[int(index)]: record.place
-            for record in records
-            for tx_id, index in [record.place.split("/")]
-            if (keys := keys_in(tx_id))
-        }
+        positions = locate_records(running, (record.place for record in records))
+        places = {position.record_key: place for place, position in positions.items()}
         routes, _, call_ids = running.agent.vault.routed_records(list(places))
         texts = [call_id.decode("utf-8", "surrogatepass") for call_id in call_ids.values()]
         hashes = dict(zip(call_ids, hash_call_ids(self._keys, texts), strict=True))

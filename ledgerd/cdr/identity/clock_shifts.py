@@ -70,7 +70,7 @@ def propose_shifts(hits: Sequence[Hits], known: Iterable[int]) -> list[int]:
         near = votes[bisect_left(shifts_ms, shift_ms - tolerance_ms) : bisect_right(shifts_ms, shift_ms + tolerance_ms)]
         weights = {vote.voter: vote.weight for vote in sorted(near, key=lambda vote: vote.weight)}
         if (score := sum(weights.values())) >= _PROPOSAL_WEIGHT:
-            middle_ms = _rounded(median_low(vote.shift_ms for vote in near), tolerance_ms)
+            middle_ms = round_shift(median_low(vote.shift_ms for vote in near), tolerance_ms)
             scored.append((score, is_zone_shift(middle_ms), middle_ms))
     proposals, excluded = list[int](), list(known)
     for *_, shift_ms in sorted(scored, reverse=True):
@@ -96,7 +96,7 @@ def _votes_of(hits: Hits, voter: int) -> Iterable[_Vote]:
                     yield _Vote(shift_ms, weight, voter)
 
 
-def _rounded(shift_ms: int, tolerance_ms: int) -> int:
+def round_shift(shift_ms: int, tolerance_ms: int) -> int:
     """Return a shift as a whole number of quarters of an hour, if it is nearly that."""
     quarters_ms = round(shift_ms / _QUARTER_MS) * _QUARTER_MS
     return quarters_ms if abs(shift_ms - quarters_ms) <= tolerance_ms else shift_ms

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.cdr.identity.chance import chance_of_at_least
-from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, NUMBER_SLOT_SHIFT
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, NUMBER_SLOT_SHIFT, Fingerprint
 from ledgerd.cdr.identity.look_alikes import CALLED, CALLER, DURATION, EVERYTHING, RecordedCall
 from ledgerd.cdr.identity.overlap_evidence import WITNESSES_MIN
 from ledgerd.cdr.identity.same_call import are_equally_long, are_simultaneous, overlap
@@ -85,33 +85,13 @@ def shows_two_servers(counts: Iterable[tuple[PairKind, PairCount]]) -> bool:
     return any(count.exceeds_chance for count in sums.values())
 
 
-def find_lone_twins(calls: Iterable[RecordedCall], since_ms: int) -> Iterator[tuple[RecordedCall, RecordedCall]]:
-    """Yield the calls that have a twin and overlap no third call with their numbers, each before that earlier twin."""
-    by_numbers = defaultdict[tuple[int, int, int], list[RecordedCall]](list)
-    for call in calls:
-        if (cdr := call.cdr).called and cdr.caller and not cdr.has_whole_minutes:
-            by_numbers[cdr.number_slot, cdr.called, cdr.caller].append(call)
-    for group in (own for own in by_numbers.values() if 1 < len(own) < BUSY_CALLS):
-        for first, second in combinations(sorted(group, key=_setup_of), 2):
-            is_equal = are_simultaneous(first.cdr, second.cdr) and may_be_twins(first.cdr, second.cdr, EVERYTHING)
-            if is_equal and second.cdr.setup_ms >= since_ms:
-                together = [call for call in group if overlap(call.cdr, first.cdr) and _share_side(call, first)]
-                if together in ([first, second], [second, first]):
-                    yield second, first
-
-
-def are_twins_usual(counts: Iterable[tuple[PairKind, PairCount]], side: int, partner: str) -> bool:
-    """Return whether a partner has so many calls that nearly coincide, as in conferences, that some are twins."""
-    own = defaultdict[int, PairCount](PairCount)
-    for kind, count in counts:
-        if (kind.side, kind.partner, kind.is_busy) == (side, partner, False):
-            own[kind.likeness].add(count)
-    # The first kind includes redials, and the second calls that are far apart.
-    return min(own[EVERYTHING].near_pairs, own[NUMBERS].near_pairs) > own[EVERYTHING].twins
-
-
-def _share_side(call: RecordedCall, other: RecordedCall) -> bool:
-    return any(own and own == theirs for own, theirs in zip(call.partners, other.partners, strict=True))
+def surely_overlap(cdr: Fingerprint, other: Fingerprint) -> bool:
+    """Return whether two calls were in progress together, whichever seconds their times lack."""
+    if not (cdr.has_whole_minutes or other.has_whole_minutes):
+        return overlap(cdr, other)
+    # A duration in whole minutes may have been rounded up.
+    ends_ms = (each.answer_ms + each.talk_ms - (each.talk_ms % MINUTE_MS == 0) * MINUTE_MS for each in (cdr, other))
+    return max(cdr.setup_ms, other.setup_ms) + MINUTE_MS <= min(ends_ms)
 
 
 def count_pairs(calls: Iterable[RecordedCall], since_ms: int = 0) -> dict[PairKind, PairCount]:
@@ -176,7 +156,7 @@ def _pairs_with_both_numbers(calls: Sequence[RecordedCall]) -> Iterator[tuple[in
     for call, other in () if is_busy else combinations(calls, 2):
         # A redial follows its call, so it shows nothing about calls that coincide.
         is_equal = are_simultaneous(call.cdr, other.cdr) and are_equally_long(call.cdr, other.cdr)
-        if overlap(call.cdr, other.cdr) and not is_equal:
+        if surely_overlap(call.cdr, other.cdr) and not is_equal:
             yield NUMBERS, False, call, other
 
 

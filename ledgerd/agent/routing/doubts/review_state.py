@@ -29,6 +29,11 @@ _SCHEMA: Final = (
 )
 
 
+def keys_of_span(span: int) -> range:
+    """Return the keys of the CDRs that were set up in a span."""
+    return range(span * KEYS_PER_SPAN, (span + 1) * KEYS_PER_SPAN)
+
+
 class Unreviewed(NamedTuple):
     """A span that has got calls since its last review."""
 

@@ -15,11 +15,15 @@ from typing import Final
 
 from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.agent.routing.chain_vaults import ChainVaults
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
-from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SLOTS_PER_SPAN, SPAN_BITS, Unreviewed
+from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SLOTS_PER_SPAN, SPAN_BITS, Unreviewed, keys_of_span
+from ledgerd.agent.routing.fingerprints import hash_numbers
 from ledgerd.agent.routing.known_overlaps import Alignment
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
+from ledgerd.agent.routing.overlaps.recorded_numbers import RecordedNumbers
+from ledgerd.agent.routing.overlaps.skipped_search import SkippedSearch
 from ledgerd.agent.routing.sightings import name_of
 from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX, SHIFT_SLOTS
 from ledgerd.cdr.identity.fingerprint import (
@@ -41,9 +45,10 @@ from ledgerd.cdr.identity.landmarks import (
     shows_overlap,
 )
 from ledgerd.cdr.identity.later_parts import WHOLE_CALL_MS_MAX, find_recorded_parts, may_be_part
+from ledgerd.cdr.identity.lone_twins import find_lone_twins, is_explained, select_at_edges
 from ledgerd.cdr.identity.look_alikes import CALLER, RecordedCall
 from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS
-from ledgerd.cdr.identity.twin_evidence import are_twins_usual, count_pairs, find_lone_twins, shows_two_servers
+from ledgerd.cdr.identity.twin_evidence import count_pairs, shows_two_servers
 from ledgerd.vault.vault import Vault
 
 SETTLED_MS: Final = 3 * HOUR_MS
@@ -61,24 +66,29 @@ _EDGE_KEYS: Final = first_key_at(1 << NUMBER_SLOT_BITS)
 class Review:
     """Carries out the review and the look-backs in pieces, for any thread. Methods block, and raise StoreError."""
 
-    def __init__(self, vault: Vault, delivered: DeliveredCalls) -> None:
+    def __init__(self, vault: Vault, delivered: DeliveredCalls, vaults: ChainVaults) -> None:
         self._vault, self._delivered, self._state = vault, delivered, delivered.reviews
         self._hindsight, self._lock, self._due = Hindsight(vault, delivered), Lock(), list[Unreviewed]()
         self._landmarks, self._begun = Landmarks(), set[tuple[int, Alignment, int]]()
         """The look-backs that the present piece has begun."""
         self._unread_slots: list[tuple[int, int]] | None = None
         """With their writers, those whose landmarks are still to be read; None until there are several writers."""
+        self._numbers, self._postponed = RecordedNumbers(vaults, delivered.keys), set[int]()
+        """The spans that the next request reviews again, because some of their calls are not in an account yet."""
+        self._search, self._unsearched = SkippedSearch(delivered, self._numbers), list[Unreviewed]()
+        """The spans for which only that search is left."""
 
     @property
     def has_work(self) -> bool:
         """Whether ``take_step`` may have something to do."""
-        return bool(self._due) or self._delivered.overlaps.may_have_look_backs
+        return bool(self._due or self._unsearched) or self._delivered.overlaps.may_have_look_backs
 
     def request(self, until_ms: int) -> None:
         """Have the next steps review the calls that were set up before a time."""
         with self._lock:
             due = {each.span: each for each in (*self._due, *self._state.unreviewed(until_ms))}
-            self._due = sorted(due.values())
+            self._due = sorted(set(due.values()).difference(self._unsearched))
+            self._search.forget(each.span for each in self._due)
 
     def complete(self, until_ms: int, leg: Leg) -> bool:
         """Review the calls before a time now; return False if that takes long, and is left to further steps."""
@@ -93,6 +103,8 @@ class Review:
         with self._lock:
             if self._delivered.overlaps.may_have_look_backs:
                 self._hindsight.take_step(leg)
+            elif self._unsearched and not self._due:
+                self._search_piece(leg)
             elif self._due and not self._read_landmarks(leg):
                 self._review_piece(leg)
 
@@ -111,29 +123,54 @@ class Review:
         for each in self._due[:_PIECE_SPANS]:
             if len(calls) < _PIECE_CALLS:
                 spans.append(each)
-                own = self._delivered.recorded.read(_keys_of(each.span), leg)
+                own = self._delivered.recorded.read(keys_of_span(each.span), leg)
                 self._review_twins(each.span, own, leg)
                 self._review_parts(each.span, leg)
                 calls += own
         if self._unread_slots is not None and self._review_offsets(calls, spans, leg):
             return
-        with self._vault.transaction() as db:
-            self._state.finish(db, spans)
+        self._finish([each for each in spans if not each.is_unsearched])
+        self._unsearched += (each for each in spans if each.is_unsearched)
         del self._due[: len(spans)]
+
+    def _finish(self, spans: Iterable[Unreviewed]) -> None:
+        with self._vault.transaction() as db:
+            self._state.finish(db, [each for each in spans if each.span not in self._postponed])
         self._begun.clear()
 
+    def _search_piece(self, leg: Leg) -> None:
+        span = self._unsearched[0].span
+        if not self._search.prepare(span, leg):
+            return
+        for shift_ms, pairs in self._search.find(span, leg):
+            undecided = set(self._undecided([call for pair in pairs for call in pair]))
+            # As in a look-back, the higher writer has the copy.
+            new = (sorted(pair, key=lambda call: call.cdr.writer) for pair in pairs if undecided.issuperset(pair))
+            if copies := [side for original, copy in new for side in _sides_of(copy, original)]:
+                cdr, other = (call.cdr for call in pairs[0])
+                # It finds the further copies whose numbers and duration are not unique.
+                self._look_back(cdr.writer, Proposal(shift_ms, other.writer, cdr.setup_ms, cdr.setup_ms))
+                with self._vault.transaction() as db:
+                    self._delivered.copies.save(db, copies)
+        self._finish(self._unsearched[:1] if self._search.is_final(span) else [])
+        del self._unsearched[0]
+
     def _review_twins(self, span: int, calls: Sequence[RecordedCall], leg: Leg) -> None:
+        self._postponed.discard(span)
         first_key = span * KEYS_PER_SPAN
         # A twin may have begun just before the span.
         before = self._delivered.recorded.read(range(first_key - first_key_at(1 << KEY_SLOT_BITS), first_key), leg)
         for source, own in _group([*before, *calls], lambda call: call.cdr.source).items():
-            counts = count_pairs(own, since_ms=span << SPAN_BITS) if source != UNNAMED_EXPORT else {}
+            if source == UNNAMED_EXPORT:
+                continue
+            counts = count_pairs(own, since_ms=span << SPAN_BITS)
             # Forwarded calls look the same, so these count only where they are frequent.
             pooled = {kind: count for kind, count in counts.items() if kind.likeness != CALLER}
             if counts:
                 with self._vault.transaction() as db:
                     self._state.save_counts(db, source, span, pooled)
             if not any(count.twins for count in counts.values()):
+                self._note_lone_twins(source, span, own)
                 continue
             writers, slot, shown = {call.cdr.writer for call in own}, span * SLOTS_PER_SPAN, set[int]()
             known = slot - SHIFT_SLOTS, slot + SLOTS_PER_SPAN + SHIFT_SLOTS
@@ -149,15 +186,21 @@ class Review:
 
     def _note_lone_twins(self, source: int, span: int, calls: Sequence[RecordedCall]) -> None:
         """Point out the twins that are too few to show two servers, unless their partner often has such calls."""
-        pairs = list(find_lone_twins(calls, since_ms=span << SPAN_BITS))
-        undecided = self._undecided([call for pair in pairs for call in pair]) if pairs else []
+        digits, is_final = self._numbers.find(select_at_edges(calls))
+        if not is_final:
+            self._postponed.add(span)
+        hashes = hash_numbers(self._delivered.keys, [(own, cdr.number_slot - 1) for cdr, own in digits.items()])
+        twins = find_lone_twins(calls, dict(zip(digits, hashes, strict=True)))
+        if not (pairs := [(call, twin) for call, twin in twins if call.cdr.setup_ms >> SPAN_BITS == span]):
+            return
+        undecided = set(self._undecided([call for pair in pairs for call in pair]))
         counts = self._state.counts(source, range(span - _POOLED_SPANS[-1], span + _POOLED_SPANS[-1] + 1))
         copies = [
             RecordedCopy.of(call.cdr, partner, twin.cdr)._replace(stops_closing=False)
             for call, twin in pairs
             if call in undecided and twin in undecided
             for side, partner in enumerate(call.partners)
-            if partner and partner == twin.partners[side] and not are_twins_usual(counts, side, partner)
+            if partner and partner == twin.partners[side] and not is_explained((call, twin), side, counts)
         ]
         with self._vault.transaction() as db:
             self._delivered.copies.save(db, copies)
@@ -173,7 +216,7 @@ class Review:
 
     def _review_parts(self, span: int, leg: Leg) -> None:
         """List the later parts of the calls in progress during a span whose first part was a possible duplicate."""
-        keys, recorded, copies = _keys_of(span), self._delivered.recorded, list[RecordedCopy]()
+        keys, recorded, copies = keys_of_span(span), self._delivered.recorded, list[RecordedCopy]()
         wholes = recorded.claimed(
             range(keys.start - first_key_at(WHOLE_CALL_MS_MAX), keys.stop), span << SPAN_BITS, leg
         )
@@ -182,12 +225,7 @@ class Review:
             during = range(first_key_at(min(whole.cdr.setup_ms for whole in own)), first_key_at(end_ms) + _EDGE_KEYS)
             # The parts of a call may be in successive files.
             calls = self._undecided([call for call in recorded.read(during, leg) if _is_like(call.cdr, writer)])
-            copies += (
-                RecordedCopy.of(part.cdr, partner, whole.cdr)
-                for part, whole in find_recorded_parts(calls, own)
-                for partner, other in zip(part.partners, whole.partners, strict=True)
-                if partner and partner == other
-            )
+            copies += (side for part, whole in find_recorded_parts(calls, own) for side in _sides_of(part, whole))
         if copies:
             with self._vault.transaction() as db:
                 self._delivered.copies.save(db, copies)
@@ -241,12 +279,13 @@ class Review:
         return [call for call in calls if name_of(call.cdr) not in asked]
 
 
+def _sides_of(copy: RecordedCall, original: RecordedCall) -> list[RecordedCopy]:
+    shared = (own for own, other in zip(copy.partners, original.partners, strict=True) if own and own == other)
+    return [RecordedCopy.of(copy.cdr, partner, original.cdr) for partner in shared]
+
+
 def _is_like(cdr: Fingerprint, writer: int) -> bool:
     return may_be_part(cdr) and layout_of(cdr.writer) == layout_of(writer)
-
-
-def _keys_of(span: int) -> range:
-    return range(span * KEYS_PER_SPAN, (span + 1) * KEYS_PER_SPAN)
 
 
 def _group(calls: Iterable[RecordedCall], key: Callable[[RecordedCall], int]) -> dict[int, list[RecordedCall]]:

@@ -9,8 +9,10 @@ from random import Random
 
 import pytest
 
+from ledgerd.agent.routing.known_overlaps import Budget
 from ledgerd.agent.routing.sources.kept_files import kept_directory
 from ledgerd.carrier_service.intake import importing
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS
 from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources, undo
 from tests.integration.legs.kit import DAY, MIDNIGHT_S, Call, amounts_of, make_calls
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -157,3 +159,18 @@ def test_a_row_that_a_file_has_twice_is_pointed_out_without_stopping_the_closing
         assert (group["cdrs"], group["stops_closing"], group["partners"]) == (1, False, ["beta", "gamma"])
         dismissal = {"action": "dismiss", "cause": group["cause"], "last_ms": group["last_ms"]}
         assert alpha.request("POST", "/v1/rejected-calls", dismissal) == {"groups": []}
+
+
+def test_the_review_compares_the_numbers_in_the_vault(tmp_path, monkeypatch):
+    monkeypatch.setattr(Budget, "earn", lambda budget, _count: setattr(budget, "rows", 0))
+    edge_s = (int(1000 * (MIDNIGHT_S + 50_000)) >> NUMBER_SLOT_BITS << NUMBER_SLOT_BITS) / 1000
+    call, live = Call(900, edge_s - 0.4, 77, "+442079460900"), make_day(0)
+    copies = [each._replace(setup_s=each.setup_s + 437) for each in live[30:33]]
+    with carrier(tmp_path) as alpha:
+        alpha.post_cdrs([call.cdr(), call._replace(setup_s=edge_s + 0.4).cdr() | {"call_id": "twin@example.com"}])
+        alpha.deliver(live, "live")
+        alpha.deliver(make_day(0, 1) + copies, "file")
+        with pytest.raises(RefusedError, match="3 calls"):
+            alpha.close_day()
+        groups = alpha.request("GET", "/v1/rejected-calls")["groups"]
+        assert sorted((group["cdrs"], group["stops_closing"]) for group in groups) == [(1, False), (3, True)]

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, letters_file
+from ledgerd.agent.routing.chain_vaults import ChainVault, RecordedParties
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.agent.spool.frames import detach_slip
@@ -63,10 +64,10 @@ class Call(NamedTuple):
         others = {name: value for name, value in self.cdr().items() if not name.endswith("_time")}
         return others | times | ({"ms_duration": self.talk_ms} if self.talk_ms else {})
 
-    def row(self, *, has_milliseconds=False, rounding_ms=0):
+    def row(self, *, has_milliseconds=False, has_seconds=True, rounding_ms=0):
         def stamp(time_ms):
             text = f"{datetime.fromtimestamp((time_ms + rounding_ms) / 1000, UTC):%F %T.%f}"
-            return text[: 23 if has_milliseconds else 19]
+            return text[: 23 if has_milliseconds else 19 if has_seconds else 16]
 
         return {
             "Call-ID": self.call_id,
@@ -92,7 +93,7 @@ class Carrier(Installation):
 
     def __init__(self, folder):
         super().__init__(folder / "router")
-        self.folder, self.records = folder, {}
+        self.folder, self.records, self.parties, self.is_behind = folder, {}, [], False
         self.tables = {name: {"address": address} for name, address in ADDRESSES.items()}
 
     def apply(self):
@@ -102,6 +103,7 @@ class Carrier(Installation):
                     call = self.router.sorter.parse(kind, document)
                     key = chain, call.call_id, call.from_tag, call.invite_cseq, decode_slip(slip).generation
                     self.records.setdefault(key, (chain, talk_seconds(call)))
+                    self.parties.append(RecordedParties(call.setup_ms, call.caller, call.callee))
 
             return add
 
@@ -151,6 +153,15 @@ class Carrier(Installation):
 
     async def review(self):
         """Do what precedes a signature, and return the sides that are then listed."""
+
+        def read_parties(setups_ms):
+            return [each for each in self.parties if each.setup_ms in setups_ms and not self.is_behind]
+
+        chain = ChainVault(
+            self.folder, self.folder, read_parties=read_parties, has_caught_up=lambda _: not self.is_behind
+        )
+        vaults = self.router.earlier.vaults
+        vaults.by_chain = {**vaults.by_chain, "accounts": chain}
         self.router.review.request(now_ms() + DAY_MS)
         await self.settle()
         return self.recorded_copies()

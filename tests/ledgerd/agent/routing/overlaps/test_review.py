@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledgerd.agent.routing.doubts.review_state import SPAN_BITS
 from ledgerd.agent.routing.known_overlaps import Budget
 from ledgerd.agent.routing.overlaps.source_ends import SourceEnds
 from ledgerd.carrier_service.intake.rejected_calls import EQUAL_CALLS, RejectedCallsAction, apply_action
@@ -14,6 +15,7 @@ from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.runtime.clock import now_ms
 from tests.ledgerd.agent.routing.overlaps.test_source_judge import (
     CALL,
+    NO_ANSWER,
     NO_CALLER,
     NO_ID,
     NO_SETUP,
@@ -22,6 +24,8 @@ from tests.ledgerd.agent.routing.overlaps.test_source_judge import (
     in_minutes,
     later,
     other_leg,
+    screened,
+    translated,
 )
 from tests.ledgerd.agent.routing.sources_kit import NOON_MS, Carrier, sides_of
 
@@ -181,4 +185,70 @@ async def test_a_row_that_a_file_has_twice_is_pointed_out_until_it_is_dismissed(
         assert (await alpha.review(), notices_of(alpha)) == ({}, sides_of([calls[3]]))
         apply_action(alpha.router, [], RejectedCallsAction("dismiss", EQUAL_CALLS, now_ms()))
         await alpha.send(calls[3]._replace(call_id="other@example.com", called="+4930901820", caller="+4930901821"))
+        assert (await alpha.review(), notices_of(alpha)) == ({}, {})
+
+
+@pytest.mark.parametrize("edge_bits", [NUMBER_SLOT_BITS, SPAN_BITS])
+@pytest.mark.parametrize("changes", [[], [translated], [screened]])
+async def test_a_lone_twin_across_a_change_of_hashes_is_told_from_another_call(tmp_path, edge_bits, changes):
+    call = CALL._replace(setup_ms=(NOON_MS >> edge_bits << edge_bits) - 400)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(call, *changed([call], other_leg, later(900), *changes))
+        alpha.is_behind = True
+        assert (await alpha.review(), notices_of(alpha)) == ({}, {})
+        alpha.is_behind = False
+        assert (await alpha.review(), notices_of(alpha)) == ({}, sides_of([] if changes else [call]))
+        assert not alpha.router.earlier.delivered.reviews.unreviewed(now_ms())
+
+
+@pytest.mark.parametrize("caller", [CALL.caller, "anonymous"])
+async def test_a_lone_twin_without_a_caller_is_pointed_out(tmp_path, caller):
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL._replace(caller=caller), other_leg(CALL)._replace(caller="anonymous"))
+        assert (await alpha.review(), notices_of(alpha)) == ({}, sides_of([CALL]))
+
+
+@pytest.mark.parametrize(("talk_ms", "has_redials"), [(99_000, True), (180_000, True), (20_000, False)])
+async def test_without_seconds_a_lone_twin_is_pointed_out_but_no_redial(tmp_path, talk_ms, has_redials):
+    call = CALL._replace(talk_ms=talk_ms)
+    short = [each._replace(setup_ms=CALL.setup_ms, talk_ms=5_000) for each in draw_calls(6)]
+    redials = [each._replace(talk_ms=5_000 + 2_000 * at) for at, each in enumerate(changed(short, later(30_000)))]
+    rows = [call, call, *draw_answered(20, seed=2), *short, *redials * has_redials]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*rows, without=NO_ID + NO_ANSWER, has_seconds=False)
+        assert (await alpha.review(), notices_of(alpha)) == ({}, sides_of([call]))
+
+
+@pytest.mark.usefixtures("no_budget")
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(
+    ("copies", "others", "shift_ms"), [(1, 0, HOUR_MS), (2, 0, -437_000), (3, 100, 437_000), (7, 100, -5 * HOUR_MS)]
+)
+async def test_a_few_copies_that_the_budget_skipped_are_found_by_their_numbers(
+    tmp_path, seed, copies, others, shift_ms
+):
+    calls, separate = draw_answered(140, seed=seed), draw_answered(others, seed=seed + 1_000)
+    repeated = calls[10::15][:copies]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        await alpha.send(*changed(repeated + separate, other_leg, later(shift_ms)), platform="opensips")
+        alpha.is_behind = True
+        await alpha.review()
+        alpha.is_behind = False
+        assert await alpha.review() == sides_of(repeated)
+        assert not alpha.router.earlier.delivered.reviews.unreviewed(now_ms())
+
+
+@pytest.mark.usefixtures("no_budget")
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_redials_and_hourly_jobs_through_another_switch_list_nothing(tmp_path, seed):
+    calls, draw = draw_answered(400, seed=seed), Random(seed)
+    redials = [later(call.talk_ms + draw.randrange(25_000, 90_000))(other_leg(call)) for call in calls[::10]]
+    jobs = [
+        *changed(calls[2:100:20], other_leg, later(HOUR_MS)),
+        *changed(calls[2:100:20], other_leg, other_leg, later(2 * HOUR_MS)),
+    ]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls[::2])
+        await alpha.send(*calls[1::2], *redials, *jobs, platform="opensips")
         assert (await alpha.review(), notices_of(alpha)) == ({}, {})
