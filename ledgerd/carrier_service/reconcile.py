@@ -237,7 +237,7 @@ def _find_at_sources(
     if scope.partner and scope.from_ms is not None:
         span_ms = scope.from_ms, scope.until_ms or now_ms()
     settled_days = {calls.day for chain in chains for calls in chain.settled if calls.priced}
-    questions = unread + SourceQuestions(router).unrecorded(span_ms, settled_days)
+    questions = unread + SourceQuestions(router).unrecorded(span_ms, settled_days, scope.partner)
     missing = [calls for question in questions if span_ms or question.is_task for calls in question.missing]
     if scope.from_ms is None:
         # A file that failed long ago stops only the periods of its time.

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError, EncodingError
 from ledgerd.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS, guess_platforms
 from ledgerd.agent.intake.document_reader import PIECE_DOCUMENTS, gunzip_reader, read_beginning, read_documents
-from ledgerd.carrier_service.intake.import_messages import ImportJob, ImportReport
+from ledgerd.carrier_service.intake.import_messages import ZONE_QUESTION, ImportJob, ImportReport
 from ledgerd.carrier_service.intake.source_columns import describe_export, describe_refused, with_sample_numbers
 from ledgerd.carrier_service.intake.source_messages import FileSource
 from ledgerd.carrier_service.intake.source_profiles import with_saved_profile
@@ -35,7 +35,6 @@ from ledgerd.file_checks.web.messages import Question
 from ledgerd.file_checks.web.wording import page_text
 from ledgerd.rating.decks.deck_choices import NONE
 
-_ZONE_QUESTION: Final = "The times in this file have no time zone. Choose it in the “Time zone” setting."
 _EXPORT_SETTINGS: Final = (
     "switch", "timezone", "dates", "duration_unit", "part_durations", "post_dial_unit", "country", "strip_prefix",
     "direction", "where",
@@ -126,7 +125,7 @@ def _try_choices(job: ImportJob, choices: Choices, report: ImportReport, stack: 
         choices = report.choices = replace(choices, switch=export.file.switch.name)
     describe_export(export, report)
     if not (export.file.is_zoned or choices.timezone):
-        report.questions.append(Question(_ZONE_QUESTION, []))
+        report.questions.append(Question(ZONE_QUESTION, []))
     guesses = [with_sample_numbers(guess, report.source.samples) for guess in open_questions(path, export)]
     report.questions += [Question(page_text(guess.statement()), answers_to(guess, choices)) for guess in guesses]
     answers = (options for guess in guesses for options in (guess.confirm, *(o.options for o in guess.alternatives)))
@@ -149,7 +148,7 @@ def _platform_adapter(job: ImportJob, zone: str, report: ImportReport) -> Adapte
     name = platforms[0]
     if name in presets and _times_differ(begin, *(preset_adapter(f"{name}@{other}") for other in _TWO_ZONES)):
         report.controls = _controls("timezone")
-        report.questions += [] if zone else [Question(_ZONE_QUESTION, [])]
+        report.questions += [] if zone else [Question(ZONE_QUESTION, [])]
     elif name in LOCAL_TIME_PLATFORMS and name not in job.sources:
         # These adapters take their zone only from the service's configuration.
         readers = [Adapters({name: {"timezone": other}}).by_name[name] for other in _TWO_ZONES]

@@ -30,7 +30,7 @@ from ledgerd.http.routes import Parameter, Route
 from ledgerd.schemas.types import Count
 
 _FILES_OF_ROW: Final = "SELECT file FROM file_row WHERE key = ? AND content = ?"
-_SOURCES_OF_HOUR: Final = "SELECT DISTINCT source FROM source_hour WHERE hour = ? AND file = 0"
+_SOURCES_OF_HOUR: Final = "SELECT DISTINCT source FROM switch_hour WHERE hour = ? AND file = 0"
 
 
 class _Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -94,7 +94,8 @@ def _find_origins(router: Router, query: _Query, call_id: str) -> list[CallOrigi
         for number in numbers:
             file = files.get(number)
             origins.add(CallOrigin(file.source, file.name) if file else CallOrigin(source_name(RowSource(0, number))))
-    return sorted(origins)
+    title_of = router.sources.read_titles()
+    return sorted(CallOrigin(title_of(origin.source), origin.file) for origin in origins)
 
 
 async def get_call_source(request: web.Request) -> CallSource:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import date, timedelta
 from functools import cached_property
-from itertools import accumulate, chain, groupby, pairwise
+from itertools import accumulate, chain, filterfalse, groupby, pairwise
 from math import log
 from statistics import fmean, median_high
 from typing import Final, NamedTuple
@@ -23,7 +23,10 @@ DAY_HOURS: Final = 24
 WEEK_DAYS: Final = 7
 COMPARED_DAYS: Final = 4 * WEEK_DAYS
 PATTERN_DAYS_MIN: Final = 3
-"""A source with calls on fewer days has no pattern."""
+PATTERN_HOURS_MIN: Final = 8
+"""A source with calls on fewer days has a pattern only if it has so many busy hours."""
+BREAK_HOURS_MAX: Final = 6
+"""A gap that no other day can be compared with is judged by the hours around it, unless it may be a night."""
 EVIDENCE_MIN: Final = 14
 """Hours are empty by chance once in e to the power of their evidence. Steady traffic gives as much as it has calls."""
 NEIGHBOUR_HOURS_MIN: Final = 3
@@ -101,6 +104,16 @@ class _Series:
             days.update(range(day, following if following - day <= WEEK_DAYS else day + 1))
         return days
 
+    def has_pattern(self, others: Iterable[_Series], *, may_be_one_off: bool) -> bool:
+        """Return whether more calls can be expected of it. That is not so if it has only filled another's gap."""
+        if len(self.active_days) >= PATTERN_DAYS_MIN:
+            return True
+        busy = {hour for hour, count in self.hours.items() if count.calls >= BUSY_CALLS}
+        if may_be_one_off or len(busy) < PATTERN_HOURS_MIN:
+            return False
+        around = (other for other in others if other.first < min(busy) and other.end > max(busy))
+        return all(2 * len(busy & other.hours.keys()) > len(busy) for other in around)
+
     @cached_property
     def is_round_the_clock(self) -> bool:
         """Whether it has had calls at nearly any time of day."""
@@ -130,7 +143,23 @@ class _Silence:
     def usual(self, hours: range, *, of: _Series | None = None, shift: int = 0) -> int:
         """Return the usual calls of some hours: of the same weekday, or else of any."""
         samples = self._samples(hours, of=of, shift=shift)
+        if not samples and self._is_break:
+            start, stop, series = self._hours.start, self._hours.stop, of or self._series
+            return len(hours) * min(series.calls(start - 2, start), series.calls(stop, stop + 2)) // 2
+        if not samples and hours.start >= self._hours.start == self._series.end:
+            # A source that has stopped after one day has only that to show.
+            last_day = self._hours.start - DAY_HOURS
+            same_times = (last_day + (hour - last_day) % DAY_HOURS for hour in hours)
+            return sum((of or self._series).calls(hour, hour + 1) for hour in same_times)
         return median_high(_of_weekday(samples, hours.start // DAY_HOURS) or samples.values() or [0])
+
+    @cached_property
+    def _is_break(self) -> bool:
+        """Whether it is short, has two busy hours on either side, and no other day to be compared with."""
+        hours, series = self._hours, self._series
+        around = hours.start - 2, hours.start - 1, hours.stop, hours.stop + 1
+        is_busy = all(series.calls(hour, hour + 1) >= BUSY_CALLS for hour in around)
+        return is_busy and len(hours) <= BREAK_HOURS_MAX and not self._samples(hours)
 
     def unfilled(self, others: Collection[_Series]) -> Iterator[int]:
         """Yield the hours in which no other source stands in. One that does so for a week has replaced this source."""
@@ -154,29 +183,37 @@ class _Silence:
         is_enough = filled and excess >= STAND_IN_SHARE * self.usual(range(min(filled), max(filled) + 1))
         return filled if is_enough else set()
 
-    def is_unusual(self, days: Sequence[EmptyHours]) -> bool:
+    def is_unusual(self, days: Sequence[EmptyHours], *, has_pattern: bool) -> bool:
         """Return whether some of the hours are too busy to be empty by chance, or because of a holiday."""
         calls = sum(each.calls for each in days)
         if calls < EVIDENCE_MIN:
             return False
-        has_pattern = len(self._series.active_days) >= PATTERN_DAYS_MIN
+        if self._is_break:
+            # One day does not show whether calls come in bursts.
+            return calls >= 2 * EVIDENCE_MIN
         busiest = max(days, key=lambda each: each.calls).hours
         if calls < WHOLE_DAY_SHARE * self.usual(_whole_day(busiest)):
             # A change to summer time moves a source's day by an hour.
             usual = [min(self.usual(each.hours, shift=shift) for shift in (-1, 0, 1)) for each in days]
-        elif self._level >= HOLIDAY_SHARE and _is_too_busy_for_days_off(days):
+        elif self._level >= HOLIDAY_SHARE and _is_too_busy_for_days_off(filterfalse(self._may_rest, days)):
             return has_pattern or self._hours.start != self._series.end
         else:
-            usual = [int(HOLIDAY_SHARE * self._quietest(each.hours)) for each in days]
+            usual = [0 if self._may_rest(each) else int(HOLIDAY_SHARE * self._quietest(each.hours)) for each in days]
         evidence = sum(own * self._steadiness(each.hours) for each, own in zip(days, usual, strict=True) if own)
         return has_pattern and self._level * evidence >= EVIDENCE_MIN
+
+    def _may_rest(self, empty: EmptyHours) -> bool:
+        """Return whether hours are in a weekend, and nothing shows yet that the source works then."""
+        day = empty.hours.start // DAY_HOURS
+        if _date_of(day).weekday() < _SATURDAY or self._series.is_round_the_clock:
+            return False
+        return not _of_weekday(self._samples(empty.hours), day)
 
     def _quietest(self, hours: range) -> int:
         """Return the usual calls of some hours on the quietest day of the week."""
         samples, day = self._samples(hours), hours.start // DAY_HOURS
         by_weekday = [_of_weekday(samples, day + step) for step in range(WEEK_DAYS)]
-        may_rest = _date_of(day).weekday() >= _SATURDAY and not (by_weekday[0] or self._series.is_round_the_clock)
-        return 0 if may_rest else min((median_high(own) for own in by_weekday if own), default=0)
+        return min((median_high(own) for own in by_weekday if own), default=0)
 
     def _steadiness(self, hours: range) -> float:
         """Return the evidence for each usual call: 1 if calls come one by one, and less if they come in bursts."""
@@ -215,7 +252,12 @@ class _Silence:
 
 
 def find_gaps(
-    sources: Mapping[str, Hours], span: range, *, now_hour: int, quiet: Mapping[str, Sequence[range]]
+    sources: Mapping[str, Hours],
+    span: range,
+    *,
+    now_hour: int,
+    quiet: Mapping[str, Sequence[range]],
+    one_offs: Collection[str] = (),
 ) -> list[Gap]:
     """Return the gaps that reach into a span of hours. Each is judged whole.
 
@@ -224,10 +266,12 @@ def find_gaps(
         span: the hours of interest.
         now_hour: the present one. A gap ends before it.
         quiet: by source, the hours that a person has confirmed to be empty.
+        one_offs: the sources that may only supplement others, if they have calls on just a day or two.
     """
     all_series, gaps = {name: _Series(hours) for name, hours in sources.items() if hours}, list[Gap]()
     for name, series in all_series.items():
         others = [other for other in all_series.values() if other is not series]
+        has_pattern = series.has_pattern(others, may_be_one_off=name in one_offs)
         for last, resumed in pairwise([*series.active, now_hour]):
             if last + 1 < min(resumed, span.stop) and resumed > span.start:
                 silence = _Silence(series, range(last + 1, resumed))
@@ -235,7 +279,8 @@ def find_gaps(
                 for hours in _runs_of(h for h in silence.unfilled(others) if not any(h in own for own in confirmed)):
                     if hours.start < span.stop and hours.stop > span.start:
                         days = [EmptyHours(each, silence.usual(each)) for each in _by_day(hours)]
-                        gaps += [Gap(name, days, last + 1 == series.end)] if silence.is_unusual(days) else []
+                        if silence.is_unusual(days, has_pattern=has_pattern):
+                            gaps.append(Gap(name, days, last + 1 == series.end))
     return gaps
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal, NamedTuple
+from statistics import median_low
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -14,6 +15,8 @@ from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import Control
 from ledgerd.file_checks.web.messages import FileColumns, Question
 from ledgerd.schemas.types import Count, MemberName
+
+ZONE_QUESTION: Final = "The times in this file have no time zone. Choose it in the “Time zone” setting."
 
 
 class ImportRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -101,6 +104,11 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     repeated: int = 0
     """In a preview, the rows of a table that an earlier import read as the same calls."""
 
+    @property
+    def begin_ms(self) -> int:
+        """About when the first rows were set up; 0 if there are no calls."""
+        return median_low([call.setup_ms for call in self.sample] or [0])
+
 
 class NewTrunks(msgspec.Struct, frozen=True, tag=True):
     """The trunks to declare for a file that names none."""
@@ -126,3 +134,6 @@ class Batch(msgspec.Struct, frozen=True, tag=True):
     """Empty in a preview."""
     rows: list[RowDigest | None]
     """One for each document, also in a preview; None unless it is a call that the settings can change."""
+    layout: str = ""
+    """With ``begin_ms``, as in the file's report."""
+    begin_ms: int = 0

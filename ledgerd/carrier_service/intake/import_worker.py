@@ -7,6 +7,8 @@ from contextlib import ExitStack
 from itertools import chain, count
 from typing import Final
 
+from msgspec.structs import replace
+
 from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.intake.intake import validate_document
@@ -92,7 +94,7 @@ def _read_calls(
         if has_too_many_invalid(valid=valid, invalid=invalid):
             raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
         if batch.rows:
-            yield batch
+            yield replace(batch, layout=report.source.layout, begin_ms=report.begin_ms)
         yield Progress("Importing the calls" if is_storing else "Counting the calls", percent)
         if report.questions and report.sample:
             # The answers may change every figure.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from functools import partial
 from itertools import compress
@@ -34,6 +35,7 @@ from ledgerd.carrier_service.intake.import_messages import (
 )
 from ledgerd.carrier_service.intake.import_progress import ImportProgress
 from ledgerd.carrier_service.intake.running_imports import IMPORTS
+from ledgerd.carrier_service.intake.saved_zones import SavedZones
 from ledgerd.carrier_service.intake.source_messages import StatedCharges
 from ledgerd.carrier_service.intake.source_profiles import read_source_profiles, save_source_profile
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
@@ -91,9 +93,9 @@ async def import_file(
     report, stored, reread, repeated = ImportReport(choices=job.choices), 0, 0, 0
     with tempfile.TemporaryDirectory(prefix=progress.folder_prefix if progress else "ledgerd-import-") as folder:
         await asyncio.to_thread((progress or file).copy_to, Path(folder, job.file))
-        async with aclosing(run_in_process(_WORKER, Path(folder), job, file.show)) as messages:
-            async for encoded in messages:
-                if isinstance(message := _decode(encoded), Batch):
+        async with aclosing(_read_file(service, Path(folder), job, file, progress)) as messages:
+            async for message in messages:
+                if isinstance(message, Batch):
                     batch, count = await _check_reread(service, message, job.request)
                     reread += count
                     if job.request.is_preview:
@@ -124,6 +126,25 @@ async def import_file(
         counts = await service.read_router(lambda router: read_call_counts(router.vault, *days))
         report.already_received = sum(count.calls for count in counts if count.outcome == RECEIVED)
     return report
+
+
+async def _read_file(
+    service: CarrierService, folder: Path, job: ImportJob, file: UploadedFile, progress: ImportProgress | None
+) -> AsyncGenerator[NewTrunks | Batch | ImportReport | StatedCharges]:
+    """Yield the reader's messages. It starts again without the saved time zone if that may be another switch's."""
+    for is_doubted in (False, True):
+        zones, is_first = await service.read_router(partial(SavedZones, job, is_doubted)), True
+        async with aclosing(run_in_process(_WORKER, folder, zones.job, file.show)) as messages:
+            async for encoded in messages:
+                if isinstance(message := _decode(encoded), ImportReport):
+                    await service.read_router(partial(zones.finish, message, progress.run.file if progress else 0))
+                elif isinstance(message, Batch) and is_first:
+                    is_first = False
+                    if await service.read_router(partial(zones.shows_other_switch, message)):
+                        break
+                yield message
+            else:
+                return
 
 
 async def _count_repeated(service: CarrierService, batch: Batch) -> int:

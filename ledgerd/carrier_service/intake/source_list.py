@@ -127,7 +127,7 @@ class SourceLister:
     def __init__(self, router: Router, refusals: Mapping[int, str]) -> None:
         """refusals: by file, why it could not be undone."""
         self._router, self._refusals, self._log = router, refusals, router.sources.files
-        self._runs, self._files = self._log.runs(), self._log.files()
+        self._runs, self._files, self._title_of = self._log.runs(), self._log.files(), router.sources.read_titles()
         self._spans, self._rows = router.sources.counts.read_spans(), router.sources.counts.read_rows()
         self._rows_by_file = defaultdict[int, list[FileRows]](list)
         for rows in self._rows:
@@ -140,7 +140,7 @@ class SourceLister:
             rows = [each for each in self._rows if each.source == name]
             files = [file for file in self._files.values() if file.source == name]
             view = SourceView(
-                name=name,
+                name=self._title_of(name),
                 rows=_totals_of(rows, files),
                 read_ms=max([*(each.read_ms for each in rows), *(file.changed_ms for file in files)]),
                 hours=_by_day(hours.get(name, {}), span_ms),
@@ -175,7 +175,7 @@ class SourceLister:
         undo = file.undo if state == "undone" else None
         return FileView(
             id=format_file_id(number),
-            source=file.source,
+            source=self._title_of(file.source),
             name=file.name,
             state=state,
             problem=problem or self._refusals.get(number, ""),

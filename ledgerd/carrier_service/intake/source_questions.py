@@ -22,13 +22,13 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.sources.dropped_copies import DroppedGroup
 from ledgerd.agent.routing.sources.file_log import ImportRun, SkippedRows, without_numbers
 from ledgerd.agent.routing.sources.kept_files import kept_directory
-from ledgerd.agent.routing.sources.source_counts import SLOT_MS, HourCount, source_name
+from ledgerd.agent.routing.sources.source_counts import SLOT_MS, Coverage, HourCount, source_name
 from ledgerd.carrier.reconciliation import ItemKind, Size
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, FOREVER, Gap, Hours, find_gaps
 from ledgerd.carrier_service.intake.import_progress import format_file_id
-from ledgerd.carrier_service.intake.short_gaps import find_short_gaps
-from ledgerd.carrier_service.intake.switches import SPAN_HOURS_MIN, split_by_files, split_by_sender
+from ledgerd.carrier_service.intake.short_gaps import find_short_gaps, has_call
+from ledgerd.carrier_service.intake.switches import SPAN_HOURS_MIN, Switch, split_source
 from ledgerd.carrier_service.intake.unread_files import (
     ROW_BYTES,
     Problem,
@@ -59,9 +59,6 @@ _FILE_TEXTS: Final[dict[Problem, str]] = {
     "each file again, then remove the empty one from done/.",
     "stuck": "The watch {watch} should have read {files} by now. Check the permissions, and the service log.",
 }
-
-
-FindGaps = Callable[[Mapping[str, Hours]], list[Gap]]
 
 
 class Question(NamedTuple):
@@ -101,6 +98,18 @@ class SourceQuestions:
         return self._sources.counts.read_hours(self._now_ms)
 
     @cached_property
+    def _title_of(self) -> Callable[[str], str]:
+        return self._sources.read_titles()
+
+    @cached_property
+    def _partners(self) -> Mapping[str, set[str]]:
+        return self._sources.counts.read_partners()
+
+    @cached_property
+    def _quiet(self) -> Mapping[str, Sequence[range]]:
+        return self._log.quiet_hours()
+
+    @cached_property
     def _totals(self) -> HourCount:
         return _sum_of(count for hours in self._hours.values() for count in hours.values())
 
@@ -126,13 +135,18 @@ class SourceQuestions:
             *self._about_files(watches, errors),
         ]
 
-    def unrecorded(self, span_ms: tuple[int, int] | None, settled_days: Collection[int] = ()) -> list[Question]:
+    def unrecorded(
+        self, span_ms: tuple[int, int] | None, settled_days: Collection[int] = (), partner: str = ""
+    ) -> list[Question]:
         """Return the questions about what the router has routed.
 
         span_ms: where to look for hours without calls; None: nowhere. settled_days: the days on which accounts have
-        calls. Another machine may have recorded them.
+        calls. Another machine may have recorded them. partner: leave out the gaps that do not concern it.
         """
         gaps = [] if span_ms is None else self._about_gaps(span_ms, settled_days)
+        # A partner that no source has had may get its calls from any.
+        if gaps and any(partner in own for own in self._partners.values()):
+            gaps = [gap for gap in gaps if partner in (self._partners.get(gap.source) or {partner})]
         return [*map(self._about_skipped, self._log.skipped()), *self._about_dropped(), *gaps]
 
     def _about_run(self, run: ImportRun) -> Question:
@@ -193,7 +207,10 @@ class SourceQuestions:
                 yield Question(_id_of("watch", name), "", text, missing, partial(self._log.ignore, [name]))
 
     def _about_skipped(self, skipped: SkippedRows) -> Question:
-        calls, place = format_count(skipped.calls, "answered call"), skipped.source or self._name_of(skipped.file)
+        calls, place = (
+            format_count(skipped.calls, "answered call"),
+            self._title_of(skipped.source) or self._name_of(skipped.file),
+        )
         if skipped.reason == "too_old":
             text = f"{calls} of {place} could not be imported: calls must be less than a year old."
         else:
@@ -234,9 +251,10 @@ class SourceQuestions:
 
     def _about_gaps(self, span_ms: tuple[int, int], settled_days: Collection[int]) -> list[Question]:
         span, hours = range(span_ms[0] // HOUR_MS, -(-span_ms[1] // HOUR_MS)), self._hours
-        quiet = self._log.quiet_hours()
-        find = partial(find_gaps, span=span, now_hour=self._now_ms // HOUR_MS, quiet=quiet)
-        gaps = find(hours)
+        parts = self._sources.counts.read_coverage(span.start - COMPARED_DAYS * DAY_HOURS, SPAN_HOURS_MIN)
+        find = partial(find_gaps, span=span, now_hour=self._now_ms // HOUR_MS, quiet=self._quiet)
+        imported = {file.source for file in self._files.values() if file.name}
+        gaps = find(hours, one_offs=set(filter(self._is_outlasted, imported & hours.keys())))
         if span_ms[0] - COMPARED_DAYS * DAY_MS < (since_ms := self._sources.counts.hours_since_ms):
             received = read_received_by_day(self._router.vault).items()
             at_noon = {day * DAY_HOURS + DAY_HOURS // 2: HourCount(calls, calls, 0) for day, calls in received}
@@ -246,46 +264,69 @@ class SourceQuestions:
             is_settled_day = len(empty) == DAY_HOURS and empty.start // DAY_HOURS in settled_days
             return is_settled_day and all(own.keys().isdisjoint(empty) for own in hours.values())
 
-        questions = (self._about_gap(gap, span, is_recorded_elsewhere) for gap in gaps)
-        reach = range(span.start - COMPARED_DAYS * DAY_HOURS, span.stop + COMPARED_DAYS * DAY_HOURS)
-        further = *self._about_switches(span, reach, find), *self._about_short_gaps(span, reach, quiet)
-        return [question for question in (*questions, *further) if question.missing]
+        questions = [self._about_gap(Switch(gap.source), gap, span, is_recorded_elsewhere) for gap in gaps]
+        wholes = {source: Coverage.sum_of(own.values()) for source, own in parts.items() if source in hours}
+        for source, whole in sorted(wholes.items()):
+            others = {name: own for name, own in wholes.items() if name != source}
+            questions += self._about_short_gaps(Switch(source), whole, [*others.values()], span)
+            if switches := split_source(source, parts[source]):
+                questions += self._about_switches(switches, whole, others, span)
+        return [question for question in questions if question.missing]
 
-    def _about_short_gaps(self, span: range, reach: range, quiet: Mapping[str, Sequence[range]]) -> Iterator[Question]:
-        """reach: the hours with which those of ``span`` are compared. quiet: as for ``find_gaps``."""
-        slots = self._sources.counts.read_slots(reach)
-        for source in sorted(slots.keys() & self._hours.keys()):
-            hours, others = self._hours[source], [own for name, own in slots.items() if name != source]
-            confirmed, totals = [own for own in quiet.get(source, ()) if own.stop != FOREVER], _sum_of(hours.values())
-            for gap in find_short_gaps(hours, slots[source], others, span):
-                if not all(any(hour in own for own in confirmed) for hour in gap.hours):
-                    from_ms, until_ms = gap.slots.start * SLOT_MS, gap.slots.stop * SLOT_MS
-                    size = Size(gap.calls, gap.calls * totals.seconds // totals.calls)
-                    yield Question(
-                        id=_id_of("short gap", source, gap.slots.start),
-                        source=source,
-                        text=_describe_gap(source, f"between {_minute(from_ms)} and {_minute(until_ms)}"),
-                        missing=[Missing("silent_days", "", from_ms, until_ms, size)],
-                        confirm=partial(self._log.accept_quiet_hours, source, gap.hours),
-                        is_task=False,
-                    )
+    def _is_outlasted(self, source: str) -> bool:
+        """Return whether all partners of a source also have sources with later calls, or with far more hours."""
+        own = self._hours[source]
+        others = (name for name, hours in self._hours.items() if max(hours) > max(own) or len(hours) > 2 * len(own))
+        return self._partners[source] <= {partner for name in others for partner in self._partners[name]}
 
-    def _about_switches(self, span: range, reach: range, find: FindGaps) -> Iterator[Question]:
-        """Yield the questions about hours for which a source has calls, but none from one of its switches."""
-        counts, reach = self._sources.counts, range(reach.start, self._now_ms // HOUR_MS + 1)
-        senders, files = counts.read_sender_hours(reach), counts.read_file_hours(reach, SPAN_HOURS_MIN)
-        for source in sorted(self._hours.keys() & {*senders, *files}):
-            own, others = self._hours[source], {name: hours for name, hours in self._hours.items() if name != source}
-            if source in senders:
-                switches = split_by_sender(source, own, senders[source])
-            else:
-                switches = split_by_files(source, files[source])
-            for gap in find(others | switches) if switches else ():
-                if gap.source in switches and gap.source != source:
-                    # The hours without any call are a question of their own.
-                    yield self._about_gap(gap, span, own.keys().isdisjoint)._replace(source=source)
+    def _about_short_gaps(
+        self, switch: Switch, own: Coverage, others: Sequence[Coverage], span: range
+    ) -> Iterator[Question]:
+        confirmed = [hours for hours in self._quiet.get(switch.key, ()) if hours.stop != FOREVER]
+        for gap in find_short_gaps(*own, others, span):
+            if not all(any(hour in hours for hours in confirmed) for hour in gap.hours):
+                from_ms, until_ms, totals = (
+                    gap.slots.start * SLOT_MS,
+                    gap.slots.stop * SLOT_MS,
+                    _sum_of(own.hours.values()),
+                )
+                size = Size(gap.calls, gap.calls * totals.seconds // totals.calls)
+                yield Question(
+                    id=_id_of("short gap", switch.key, gap.slots.start),
+                    source=switch.source,
+                    text=self._describe_gap(switch, f"between {_minute(from_ms)} and {_minute(until_ms)}"),
+                    missing=[Missing("silent_days", "", from_ms, until_ms, size)],
+                    confirm=partial(self._log.accept_quiet_hours, switch.key, gap.hours),
+                    is_task=False,
+                )
 
-    def _about_gap(self, gap: Gap, span: range, is_recorded: Callable[[range], bool]) -> Question:
+    def _about_switches(
+        self, switches: Mapping[Switch, Coverage], whole: Coverage, others: Mapping[str, Coverage], span: range
+    ) -> Iterator[Question]:
+        """Yield the questions about times at which a source has calls, but none from one of its switches."""
+        known = {switch.key: switch for switch in switches if switch.name or switch.lane}
+        everything = {**others, **{switch.key: own for switch, own in switches.items()}}
+        lanes = {key for key, switch in known.items() if switch.lane}
+        # Whichever file is missing, the last lane lacks it.
+        hours = {key: own.hours for key, own in everything.items() if key not in lanes or known[key].lane > 1}
+        for gap in find_gaps(hours, span, now_hour=self._now_ms // HOUR_MS, quiet=self._quiet, one_offs=lanes):
+            if gap.source in known:
+                # The times without any call are a question of their own.
+                yield self._about_gap(known[gap.source], gap, span, whole.hours.keys().isdisjoint)
+        for key, switch in known.items():
+            rest = [own for name, own in everything.items() if name != key]
+            for question in self._about_short_gaps(switch, switches[switch], rest, span):
+                slots = range(question.missing[0].from_ms // SLOT_MS, question.missing[0].until_ms // SLOT_MS)
+                if any(has_call(whole.slots, slot) for slot in slots):
+                    yield question
+
+    def _describe_gap(self, switch: Switch, when: str) -> str:
+        return (
+            f"No calls that began {when} UTC have arrived from {switch.describe(self._title_of(switch.source))}, "
+            "although it is usually busy then. Import the calls of that time, or send them again."
+        )
+
+    def _about_gap(self, switch: Switch, gap: Gap, span: range, is_recorded: Callable[[range], bool]) -> Question:
         totals = _sum_of(self._hours[gap.source].values()) if gap.source in self._hours else self._totals
         hours, missing = gap.hours, list[Missing]()
         for empty, calls in (each for each in gap.days if each.calls and not is_recorded(each.hours)):
@@ -300,8 +341,8 @@ class SourceQuestions:
         when = f"after {start}" if is_running else f"between {start} and {end}"
         return Question(
             id=_id_of("gap", gap.source, hours.start),
-            source=gap.source,
-            text=_describe_gap(gap.source, when),
+            source=switch.source,
+            text=self._describe_gap(switch, when),
             missing=missing,
             confirm=partial(accept, hours),
             retire=partial(accept, range(hours.start, FOREVER)) if gap.is_open else None,
@@ -312,13 +353,6 @@ class SourceQuestions:
 def is_resumable(router: Router, run: ImportRun) -> bool:
     """Return whether an import is running, or will be once the service has started. Blocks."""
     return not run.problem and (kept_directory(router.directory) / run.id).exists()
-
-
-def _describe_gap(source: str, when: str) -> str:
-    return (
-        f"No calls that began {when} UTC have arrived from {source}, although it is usually busy then. "
-        "Import the calls of that time, or send them again."
-    )
 
 
 def _sum_of(counts: Iterable[HourCount]) -> HourCount:
@@ -350,7 +384,8 @@ async def find_all(service: CarrierService) -> list[Question]:
     """Return the questions that a person can see, about calls of any age. Raises StoreError."""
     questions = await find_unread(service)
     questions += await service.read_router(lambda router: SourceQuestions(router).unrecorded((0, TIME_MS_MAX)))
-    return [question for question in questions if question.missing[0].kind != "waiting"]
+    title_of = await service.read_router(lambda router: router.sources.read_titles())
+    return [each._replace(source=title_of(each.source)) for each in questions if each.missing[0].kind != "waiting"]
 
 
 def estimate_for(partner: str, days: Days, missing: Sequence[Missing], router: Router) -> list[Missing]:

@@ -1,19 +1,19 @@
 """Tells apart the switches of one source, so that each has its own pattern of hours. No I/O.
 
-CDRs are told apart by the address or the watch that they came from. Imported files have no sender, so they are dealt
-into *lanes*, in each of which they follow each other. Files with other calls of the same hours fill further lanes.
+CDRs are told apart by the switch that they name, and by the address or the watch that they came from. Otherwise, files
+are dealt into *lanes*, in each of which they follow each other. Files with other calls of the same hours fill further
+lanes.
 
 Source: docs/connect/import.md, "Hours without calls".
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from operator import sub
 from typing import Final, NamedTuple
 
-from ledgerd.agent.routing.sources.source_counts import HourCount
-from ledgerd.carrier_service.intake.empty_hours import Hours
+from ledgerd.agent.routing.sources.source_counts import Coverage
 
 SPAN_HOURS_MIN: Final = 3
 """Shorter files may follow each other within an hour."""
@@ -25,44 +25,69 @@ _LANES_MAX: Final = 16
 class _File(NamedTuple):
     first_hour: int
     last_hour: int
-    hours: Hours
+    coverage: Coverage
 
 
-def split_by_sender(source: str, hours: Hours, senders: Mapping[str, Hours]) -> dict[str, Hours]:
-    """Return the hours of each sender by a name for it, and under the source's own name those of the other calls."""
-    first = min(min(own) for own in senders.values())
-    rest = {hour: count for hour, count in hours.items() if hour >= first}
-    for own in senders.values():
-        for hour in rest.keys() & own.keys():
-            rest[hour] = HourCount(*map(sub, rest[hour], own[hour]))
-    unknown = {hour: count for hour, count in rest.items() if count.rows}
-    return {f"{source} at {sender}": own for sender, own in senders.items()} | {source: unknown}
+class Switch(NamedTuple):
+    """A source, or one of its switches."""
+
+    source: str
+    name: str = ""
+    lane: int = 0
+    """Counted from 1; 0 if it is not a lane."""
+
+    def describe(self, title: str) -> str:
+        """Return its name for a person, given that of its source."""
+        place = f"{title} at {self.name}" if self.name else title
+        return f"switch {self.lane} of {place}" if self.lane else place
+
+    @property
+    def key(self) -> str:
+        """The name under which decisions about it are stored."""
+        return self.describe(self.source)
 
 
-def split_by_files(source: str, files: Iterable[Hours]) -> dict[str, Hours]:
-    """Return the hours of each lane but the first by a name for it. The larger files get the first lanes."""
-    spanning = [file for hours in files if (file := _without_outliers(hours)) is not None]
-    lanes, filled = list[dict[int, HourCount]](), list[set[int]]()
-    for file in sorted(spanning, key=lambda file: (-sum(count.calls for count in file.hours.values()), file[:2])):
+def split_source(source: str, parts: Mapping[tuple[str, int], Coverage]) -> dict[Switch, Coverage]:
+    """Return the switches of a source, if it has several. parts: by the name of a switch, and by file."""
+    by_name = defaultdict[str, list[Coverage]](list)
+    for (name, _), part in parts.items():
+        by_name[name].append(part)
+    if len(by_name.keys() - {""}) > 1:
+        return {Switch(source, name): Coverage.sum_of(own) for name, own in by_name.items()}
+    lanes = deal_into_lanes(part for (_, file), part in parts.items() if file)
+    if len(lanes) < 2:
+        return {}
+    # A short file, or a CDR that is sent again, may fill the gap of a lane.
+    rest = Coverage.sum_of(part for (_, file), part in parts.items() if not file or _without_outliers(part) is None)
+    return {Switch(source, lane=number): lane for number, lane in enumerate(lanes, start=1)} | {Switch(source): rest}
+
+
+def deal_into_lanes(files: Iterable[Coverage]) -> list[Coverage]:
+    """Return the coverage of each lane. The larger files get the first lanes."""
+    spanning = [file for coverage in files if (file := _without_outliers(coverage)) is not None]
+    lanes, filled = list[list[Coverage]](), list[set[int]]()
+    for file in sorted(spanning, key=lambda file: (-sum(own.calls for own in file.coverage.hours.values()), file[:2])):
         inner = range(file.first_hour + 1, file.last_hour)
         free = next((at for at, hours in enumerate(filled) if hours.isdisjoint(inner)), len(lanes))
         if free == _LANES_MAX:
             continue
         if free == len(lanes):
-            lanes.append({})
+            lanes.append([])
             filled.append(set())
         filled[free].update(inner)
-        for hour, count in file.hours.items():
-            lanes[free][hour] = HourCount(*map(sum, zip(count, lanes[free].get(hour, (0, 0, 0)), strict=True)))
-    return {f"switch {number} of {source}": lane for number, lane in enumerate(lanes[1:], start=2)}
+        lanes[free].append(file.coverage)
+    return list(map(Coverage.sum_of, lanes))
 
 
-def _without_outliers(hours: Hours) -> _File | None:
+def _without_outliers(coverage: Coverage) -> _File | None:
     """Return when most of a file's new calls began; None if that is within too few hours."""
+    hours = coverage.hours
     total, counted, central = sum(count.calls for count in hours.values()), 0, list[int]()
     outlying = total // _OUTLYING_PARTS
     for hour, count in sorted(hours.items()):
         if count.calls and counted + count.calls > outlying and counted < total - outlying:
             central.append(hour)
         counted += count.calls
-    return _File(central[0], central[-1], hours) if central and central[-1] - central[0] >= SPAN_HOURS_MIN - 1 else None
+    return (
+        _File(central[0], central[-1], coverage) if central and central[-1] - central[0] >= SPAN_HOURS_MIN - 1 else None
+    )

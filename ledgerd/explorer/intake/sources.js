@@ -78,7 +78,7 @@ function totalsText({ rows, read_ms: readMs }) {
 function questionView(question, { mayEdit, refresh }) {
   const size = `About ${f.plural(question.size.calls, "call")}${question.worth ? `, worth about ${money(question.worth.amount, question.worth.currency)}` : ""}`;
   const decide = async (/** @type {boolean} */ isRetired) => {
-    const effect = isRetired ? `Stop expecting calls from ${question.source} until it sends another?` : "Confirm that no calls are missing?";
+    const effect = isRetired ? "Stop expecting calls from this source or switch until it sends another?" : "Confirm that no calls are missing?";
     if (!await ask(`${effect} Periods can then be closed without them.`, "Confirm")) return;
     await runForm(form, async () => {
       await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body: { is_retired: isRetired } });

@@ -72,6 +72,21 @@ class Undo(msgspec.Struct, kw_only=True):
     """The sides of its answered calls that no account had."""
 
 
+class ZoneUse(msgspec.Struct, frozen=True, kw_only=True):
+    """The time zone in which a file was read, and what shows its switch."""
+
+    layout: str
+    series: str
+    """Its name without dates."""
+    zone: str
+    is_chosen: bool
+    """False if the zone was a saved one."""
+    first_ms: int
+    """With ``last_ms`` and ``begin_ms``, as in its report."""
+    last_ms: int
+    begin_ms: int
+
+
 class SourceFile(msgspec.Struct, kw_only=True):
     """A file that was imported, or a watched export that was undone."""
 
@@ -89,6 +104,7 @@ class SourceFile(msgspec.Struct, kw_only=True):
     """With ``skipped``, the rows of its last import that no manifest has."""
     skipped: int = 0
     undo: Undo | None = None
+    zone: ZoneUse | None = None
 
     @property
     def is_undoing(self) -> bool:

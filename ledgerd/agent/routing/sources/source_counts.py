@@ -8,6 +8,7 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from operator import add
 from typing import Final, NamedTuple
 
 import msgspec
@@ -30,29 +31,21 @@ _SCHEMA: Final = (
         file INTEGER, source TEXT, fate TEXT, rows INTEGER, read_ms INTEGER,
         PRIMARY KEY (file, source, fate)
     ) WITHOUT ROWID""",
-    """CREATE TABLE IF NOT EXISTS source_hour (
-        source TEXT, hour INTEGER, file INTEGER, rows INTEGER, calls INTEGER, seconds INTEGER,
-        PRIMARY KEY (source, hour, file)
+    """CREATE TABLE IF NOT EXISTS switch_hour (
+        source TEXT, hour INTEGER, file INTEGER,
+        switch TEXT,    -- its name and its sender, as far as they are known
+        rows INTEGER, calls INTEGER, seconds INTEGER, slots INTEGER,
+        PRIMARY KEY (source, hour, file, switch)
+    ) WITHOUT ROWID""",
+    """CREATE TABLE IF NOT EXISTS source_partner (
+        source TEXT, partner TEXT, PRIMARY KEY (source, partner)
     ) WITHOUT ROWID""",
 )
-_SENDERS_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS sender_hour (
-    source TEXT, hour INTEGER, file INTEGER, sender TEXT, rows INTEGER, calls INTEGER, seconds INTEGER,
-    PRIMARY KEY (source, hour, file, sender)
-) WITHOUT ROWID"""
-"""The part of ``source_hour`` whose sender is known."""
-_SLOTS_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS source_slots (
-    source TEXT, hour INTEGER, file INTEGER, slots INTEGER, PRIMARY KEY (source, hour, file)
-) WITHOUT ROWID"""
-_ADD_SLOTS: Final = (
-    "INSERT INTO source_slots VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE SET slots = slots | excluded.slots"
-)
-_HOURLY_TABLES: Final = ("source_hour", "sender_hour", "source_slots")
 _ADD_ROWS: Final = """INSERT INTO source_rows VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
     SET rows = rows + excluded.rows, read_ms = max(read_ms, excluded.read_ms)"""
-_ADD_COUNT: Final = """ON CONFLICT DO UPDATE
-    SET rows = rows + excluded.rows, calls = calls + excluded.calls, seconds = seconds + excluded.seconds"""
-_ADD_HOUR: Final = f"INSERT INTO source_hour VALUES (?, ?, ?, ?, ?, ?) {_ADD_COUNT}"  # noqa: S608 - constants
-_ADD_SENDER: Final = f"INSERT INTO sender_hour VALUES (?, ?, ?, ?, ?, ?, ?) {_ADD_COUNT}"  # noqa: S608 - constants
+_ADD_HOUR: Final = """INSERT INTO switch_hour VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
+    rows = rows + excluded.rows, calls = calls + excluded.calls, seconds = seconds + excluded.seconds,
+    slots = slots | excluded.slots"""
 
 
 class HourCount(NamedTuple):
@@ -63,6 +56,27 @@ class HourCount(NamedTuple):
     calls: int
     """The answered ones that were new, and may have a partner."""
     seconds: int
+
+
+class Coverage(NamedTuple):
+    """When a source, a switch or a file has calls."""
+
+    hours: dict[int, HourCount]
+    slots: dict[int, int]
+
+    def add(self, hour: int, count: HourCount, slots: int) -> None:
+        """Count further calls of an hour."""
+        self.hours[hour] = HourCount(*map(add, self.hours[hour], count)) if hour in self.hours else count
+        self.slots[hour] = self.slots.get(hour, 0) | slots
+
+    @classmethod
+    def sum_of(cls, parts: Iterable[Coverage]) -> Coverage:
+        """Return the coverage of several together."""
+        total = cls({}, {})
+        for part in parts:
+            for hour, count in part.hours.items():
+                total.add(hour, count, part.slots[hour])
+        return total
 
 
 class FileRows(NamedTuple):
@@ -94,15 +108,13 @@ class SourceCounts:
         self._cached: tuple[int, dict[str, dict[int, HourCount]]] = 0, {}
         """The last result of ``read_hours`` with its hour, because a closing asks once for each partner."""
         with vault.transaction() as db:
-            db.execute(_SENDERS_SCHEMA)
-            db.execute(_SLOTS_SCHEMA)
+            for statement in _SCHEMA:
+                db.execute(statement)
             since = db.execute("SELECT value FROM routing WHERE name = 'hours since'").fetchone()
         self.hours_since_ms: int = since[0] if since else now_ms * bool(read_received_by_day(vault))
         if since is None:
             earlier = [count for manifest in manifests for count in manifest.counts]
             with vault.transaction() as db:
-                for statement in _SCHEMA:
-                    db.execute(statement)
                 self.add_rows(db, earlier, now_ms)
                 db.execute("INSERT INTO routing VALUES ('hours since', ?)", (self.hours_since_ms,))
 
@@ -112,25 +124,49 @@ class SourceCounts:
         rows = [(count.source.export, source_name(count.source), count.fate, count.rows, read_ms) for count in counts]
         db.executemany(_ADD_ROWS, rows)
 
-    def add_hours(self, db: sqlite3.Connection, source: RowSource, sender: str, calls: Sequence[RoutedCall]) -> None:
-        """Count the calls of a source that a step has read for the first time. sender: empty if unknown."""
+    def add_hours(self, db: sqlite3.Connection, source: RowSource, switch: str, calls: Sequence[RoutedCall]) -> None:
+        """Count the calls of a source that a step has read for the first time. switch: empty if unknown."""
         seconds_by_hour = defaultdict[int, list[int]](list)
         for call in calls:
             is_billable = (call.routes or call.is_open) and not (call.is_repeat or call.is_held_twice)
             seconds_by_hour[call.setup_ms // HOUR_MS].append(call.seconds if is_billable else 0)
-        name = source_name(source)
-        rows = [
-            (name, hour, source.export, len(seconds), len(seconds) - seconds.count(0), sum(seconds))
-            for hour, seconds in seconds_by_hour.items()
-        ]
-        db.executemany(_ADD_HOUR, rows)
-        slots = defaultdict[int, int](int)
+        slots, name = defaultdict[int, int](int), source_name(source)
         for slot in {call.setup_ms // SLOT_MS for call in calls}:
             slots[slot // HOUR_SLOTS] |= 1 << slot % HOUR_SLOTS
-        db.executemany(_ADD_SLOTS, [(name, hour, source.export, bits) for hour, bits in slots.items()])
-        if sender:
-            db.executemany(_ADD_SENDER, [(*row[:3], sender, *row[3:]) for row in rows])
+        rows = [
+            (name, hour, source.export, switch, len(own), len(own) - own.count(0), sum(own), slots[hour])
+            for hour, own in seconds_by_hour.items()
+        ]
+        db.executemany(_ADD_HOUR, rows)
         self._cached = 0, {}
+
+    @staticmethod
+    def add_partners(db: sqlite3.Connection, source: RowSource, calls: Iterable[RoutedCall]) -> None:
+        """Note whose calls a source has."""
+        name, partners = source_name(source), {route.partner for call in calls for route in call.routes}
+        db.executemany("INSERT OR IGNORE INTO source_partner VALUES (?, ?)", [(name, each) for each in partners])
+
+    def read_partners(self) -> defaultdict[str, set[str]]:
+        """Return by source the partners whose calls it has ever had."""
+        partners = defaultdict[str, set[str]](set)
+        with self._vault.read_connection() as db:
+            for source, partner in db.execute("SELECT * FROM source_partner"):
+                partners[source].add(partner)
+        return partners
+
+    def read_exports(self) -> set[str]:
+        """Return the sources that are exports."""
+        query = "SELECT DISTINCT source FROM source_rows WHERE file >= ?"
+        with self._vault.read_connection() as db:
+            return {source for (source,) in db.execute(query, (1 << FILE_BITS,))}
+
+    def read_switch(self, source: str) -> str:
+        """Return the first switch of a source; empty if it is unknown."""
+        with self._vault.read_connection() as db:
+            row = db.execute(
+                "SELECT switch FROM switch_hour WHERE source = ? ORDER BY hour LIMIT 1", (source,)
+            ).fetchone()
+        return str(row[0]) if row else ""
 
     def read_rows(self, file: int | None = None) -> list[FileRows]:
         """Return the sums of one file, or all."""
@@ -141,7 +177,7 @@ class SourceCounts:
     def read_hours(self, now_ms: int) -> dict[str, dict[int, HourCount]]:
         """Return by source the hours in which it has any call, as far back as calls are remembered."""
         query = """SELECT json_group_array(json_array(source, hour, rows, calls, seconds)) FROM (
-            SELECT source, hour, sum(rows) AS rows, sum(calls) AS calls, sum(seconds) AS seconds FROM source_hour
+            SELECT source, hour, sum(rows) AS rows, sum(calls) AS calls, sum(seconds) AS seconds FROM switch_hour
             WHERE hour BETWEEN ? AND ? GROUP BY source, hour)"""
         now_hour, hours = now_ms // HOUR_MS, dict[str, dict[int, HourCount]]()
         with self._vault.read_connection() as db:
@@ -152,65 +188,42 @@ class SourceCounts:
                 self._cached = now_hour, hours
             return self._cached[1]
 
-    def read_slots(self, hours: range) -> dict[str, dict[int, int]]:
-        """Return the ``Slots`` of each source, in some hours."""
-        query = """SELECT json_group_array(json_array(source, hour, slots)) FROM source_slots
-            WHERE hour >= ? AND hour < ?"""
+    def read_coverage(self, since_hour: int, span_hours_min: int) -> dict[str, dict[tuple[str, int], Coverage]]:
+        """Return by source the coverage of each switch and file. The files that span fewer hours count as file 0."""
+        any_slots = " | ".join(f"max(slots & {1 << bit})" for bit in range(HOUR_SLOTS))
+        query = f"""SELECT json_group_array(json_array(source, switch, part, hour, slots, rows, calls, seconds)) FROM (
+            SELECT source, switch, hour, {any_slots} AS slots, sum(rows) AS rows, sum(calls) AS calls,
+                sum(seconds) AS seconds, file * (file IN (SELECT file FROM switch_hour WHERE hour >= :since
+                    GROUP BY file HAVING max(hour) - min(hour) + 1 >= :span)) AS part
+            FROM switch_hour WHERE hour >= :since GROUP BY source, hour, switch, part)"""  # noqa: S608 - numbers
         with self._vault.read_connection() as db:
-            (encoded,) = db.execute(query, (hours.start, hours.stop)).fetchone()
-        by_source = defaultdict[str, dict[int, int]](dict)
-        for source, hour, slots in msgspec.json.decode(encoded):
-            by_source[source][hour] = by_source[source].get(hour, 0) | slots
-        return dict(by_source)
-
-    def read_sender_hours(self, hours: range) -> dict[str, dict[str, dict[int, HourCount]]]:
-        """Return by source and sender those of some hours that have any call; only for sources with several senders."""
-        query = """SELECT json_group_array(json_array(source, sender, hour, rows, calls, seconds)) FROM (
-            SELECT source, sender, hour, sum(rows) AS rows, sum(calls) AS calls, sum(seconds) AS seconds
-            FROM sender_hour WHERE hour >= ? AND hour < ?
-                AND source IN (SELECT source FROM sender_hour GROUP BY source HAVING min(sender) < max(sender))
-            GROUP BY source, sender, hour)"""
-        with self._vault.read_connection() as db:
-            (encoded,) = db.execute(query, (hours.start, hours.stop)).fetchone()
-        by_source = defaultdict[str, dict[str, dict[int, HourCount]]](dict)
-        for source, sender, hour, *count in msgspec.json.decode(encoded):
-            by_source[source].setdefault(sender, {})[hour] = HourCount(*count)
-        return by_source
-
-    def read_file_hours(self, hours: range, span_hours_min: int) -> dict[str, list[dict[int, HourCount]]]:
-        """Return by source the hours of each file that reaches into some hours, and spans at least so many."""
-        query = """SELECT json_group_array(json_array(source, file, hour, rows, calls, seconds)) FROM source_hour
-            WHERE file IN (SELECT file FROM source_hour WHERE file GROUP BY file
-                HAVING max(hour) >= ? AND min(hour) < ? AND max(hour) - min(hour) + 1 >= ?)"""
-        with self._vault.read_connection() as db:
-            (encoded,) = db.execute(query, (hours.start, hours.stop, span_hours_min)).fetchone()
-        files = defaultdict[str, dict[int, dict[int, HourCount]]](dict)
-        for source, file, hour, *count in msgspec.json.decode(encoded):
-            files[source].setdefault(file, {})[hour] = HourCount(*count)
-        return {source: [*own.values()] for source, own in files.items()}
+            (encoded,) = db.execute(query, {"since": since_hour, "span": span_hours_min}).fetchone()
+        parts = defaultdict[str, dict[tuple[str, int], Coverage]](lambda: defaultdict(lambda: Coverage({}, {})))
+        for source, switch, file, hour, slots, *count in msgspec.json.decode(encoded):
+            parts[source][switch, file].add(hour, HourCount(*count), slots)
+        return dict(parts)
 
     def read_spans(self) -> dict[int, tuple[int, int]]:
         """Return for each file from when, and until before when, its calls were set up, in whole hours."""
-        query = "SELECT file, min(hour), max(hour) + 1 FROM source_hour WHERE file GROUP BY file"
+        query = "SELECT file, min(hour), max(hour) + 1 FROM switch_hour WHERE file GROUP BY file"
         with self._vault.read_connection() as db:
             return {file: (first * HOUR_MS, end * HOUR_MS) for file, first, end in db.execute(query)}
 
     def count_calls(self, file: int) -> HourCount:
         """Return the sum of a file's hours."""
-        query = "SELECT total(rows), total(calls), total(seconds) FROM source_hour WHERE file = ?"
+        query = "SELECT total(rows), total(calls), total(seconds) FROM switch_hour WHERE file = ?"
         with self._vault.read_connection() as db:
             return HourCount(*map(int, db.execute(query, (file,)).fetchone()))
 
     def forget(self, db: sqlite3.Connection, file: int) -> None:
         """Forget a file whose import was undone."""
         self._cached = 0, {}
-        for table in ("source_rows", *_HOURLY_TABLES):
+        for table in ("source_rows", "switch_hour"):
             db.execute(f"DELETE FROM {table} WHERE file = ?", (file,))  # noqa: S608 - constants
 
     @staticmethod
     def prune(db: sqlite3.Connection, before_ms: int) -> None:
         """Forget old hours and files."""
-        for table in _HOURLY_TABLES:
-            db.execute(f"DELETE FROM {table} WHERE hour < ?", (before_ms // HOUR_MS,))  # noqa: S608 - constants
+        db.execute("DELETE FROM switch_hour WHERE hour < ?", (before_ms // HOUR_MS,))
         old_files = "SELECT file FROM source_rows WHERE file GROUP BY file HAVING max(read_ms) < ?"
         db.execute(f"DELETE FROM source_rows WHERE file IN ({old_files})", (before_ms,))  # noqa: S608 - a constant

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
 from typing import Final
@@ -22,6 +22,7 @@ from ledgerd.agent.routing.sorter import SortedCalls
 from ledgerd.agent.routing.sources.dropped_copies import DroppedCopies
 from ledgerd.agent.routing.sources.file_log import FileLog
 from ledgerd.agent.routing.sources.source_counts import SourceCounts
+from ledgerd.agent.routing.sources.switch_names import SwitchNames
 from ledgerd.agent.routing.sources.unmarked_rows import NO_FILE, UnmarkedRows
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, FILE_BITS, export_number
@@ -69,9 +70,22 @@ class SourceLog:
     def __init__(self, vault: Vault, delivered: DeliveredCalls, manifests: ManifestLog, now_ms: int) -> None:
         self._vault, self.counts, self.files = vault, SourceCounts(vault, manifests, now_ms), FileLog(vault)
         self.unmarked, self.dropped = UnmarkedRows(vault, delivered), DroppedCopies(vault, delivered.keys)
-        self.senders, self._pruned_day = Senders(), 0
+        self.senders, self._switches, self._pruned_day = Senders(), SwitchNames(), 0
         with vault.transaction() as db:
             db.execute(_SCHEMA)
+
+    def read_titles(self) -> Callable[[str], str]:
+        """Return a function that names a source for a person: exports by their first file, or by their watch."""
+        files = sorted(self.files.files().values(), key=lambda file: -file.changed_ms)
+        first = {file.source: file for file in files if file.name}
+        titles, taken = dict[str, str](), Counter[str]()
+        sources = {file.source for file in files if file.number >> FILE_BITS} | self.counts.read_exports()
+        for source in sorted(sources, key=lambda name: (first[name].changed_ms if name in first else 0, name)):
+            sender = self.counts.read_switch(source).rpartition(" via ")[2] or "a watch"
+            title = f"exports like {first[source].name}" if source in first else f"exports from {sender}"
+            taken[title] += 1
+            titles[source] = title if taken[title] == 1 else f"{title} (format {taken[title]})"
+        return lambda source: titles.get(source, source)
 
     def name_sources(self, frames: Sequence[Frame], result: SortedCalls) -> None:
         """Add the mapping and the imported file to the sources of a step's rows, which are those of ``frames``."""
@@ -112,7 +126,9 @@ class SourceLog:
             for call in new:
                 by_sender[self.senders.take(call.documents[0][1])].append(call)
             for sender, own in by_sender.items():
-                self.counts.add_hours(db, source, sender, own)
+                for name, written in self._switches.split(own).items():
+                    self.counts.add_hours(db, source, " via ".join(filter(None, (name, sender))), written)
+            self.counts.add_partners(db, source, calls)
             if len(new) < len(calls):
                 self.counts.add_rows(db, _later_fates(source, calls, result.table.carrier), 0)
             if source.export >> FILE_BITS:

@@ -82,7 +82,7 @@ def test_the_missing_file_of_one_of_two_switches_stops_the_closing(tmp_path):
             alpha.deliver([call for back in days_back for call in make_day(back, switch)], "file")
         with pytest.raises(RefusedError, match=r"an estimated \d+ calls .* worth about"):
             alpha.close_day()
-        assert "have arrived from switch 2 of export-" in alpha.command("sources", "list")
+        assert "have arrived from switch 2 of exports like calls.csv," in alpha.command("sources", "list")
         alpha.deliver(make_day(0, 1), "file")
         assert alpha.close_day() == amounts_of(make_day(0) + make_day(0, 1))
 

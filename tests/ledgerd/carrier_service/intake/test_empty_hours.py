@@ -97,3 +97,18 @@ def test_an_office_may_close_for_easter():
     hours = {hour - weeks: count for hour, count in hours_of(office, range(11 * 24, 15 * 24)).items()}
     span = range(MONDAY - weeks, MONDAY - weeks + END)
     assert find_gaps({"office": hours}, span, now_hour=span.stop, quiet={}) == []
+
+
+@pytest.mark.parametrize(
+    ("rate", "missing", "gaps"),
+    [
+        pytest.param(steady, range(48, END), [(48, END)], id="it stops after two days"),
+        pytest.param(office, range(24, END), [(18, END)], id="it stops after one working day"),
+        pytest.param(steady, range(3, END), [], id="a trial"),
+        pytest.param(steady, [*range(END - 24), END - 9], [(END - 9, END - 8)], id="an hour of its first day"),
+        pytest.param(steady, [*range(END - 48), END - 9], [(END - 9, END - 8)], id="an hour of its second day"),
+        pytest.param(office, range(END - 96), [], id="its first night and weekend"),
+    ],
+)
+def test_gaps_of_a_new_source(rate, missing, gaps):
+    assert gaps_in(hours_of(rate, missing)) == gaps

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from ledgerd.agent.routing.sources.source_counts import HourCount
+from ledgerd.agent.routing.sources.source_counts import Coverage, HourCount
 from ledgerd.carrier_service.intake.short_gaps import find_short_gaps
 
 DAY_SLOTS, DAYS = 288, 14
@@ -21,7 +21,9 @@ def count(calls):
 
 
 def gaps_in(calls, *others):
-    return [gap.slots for gap in find_short_gaps(*count(calls), [count(own)[1] for own in others], range(24 * DAYS))]
+    return [
+        gap.slots for gap in find_short_gaps(*count(calls), [Coverage(*count(own)) for own in others], range(24 * DAYS))
+    ]
 
 
 @pytest.mark.parametrize("burst", [1, 5, 50])
@@ -39,3 +41,15 @@ def test_a_gap_across_two_hours_is_found_unless_an_unusual_source_fills_it():
 
 def test_a_daily_pause_asks_nothing():
     assert gaps_in([slot for slot in range(DAYS * DAY_SLOTS) if not 144 <= slot % DAY_SLOTS < 150] * 8) == []
+
+
+def test_a_gap_on_the_first_day_is_found_unless_another_switch_took_over():
+    steady = [*range(5 * DAY_SLOTS, 6 * DAY_SLOTS)] * 20
+    calls = [slot for slot in steady if slot not in LOST]
+    assert (gaps_in(calls), gaps_in(calls, steady), gaps_in(calls, steady + [*LOST] * 20)) == ([LOST], [LOST], [])
+
+
+@pytest.mark.parametrize("burst", [1, 5, 50])
+@pytest.mark.parametrize("calls", [1_000, 5_000, 20_000])
+def test_random_calls_of_one_day_ask_nothing(calls, burst):
+    assert gaps_in(Random(burst).choices(range(DAY_SLOTS), k=calls // burst) * burst) == []

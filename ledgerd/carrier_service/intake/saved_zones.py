@@ -1,0 +1,105 @@
+"""Decides whether a saved time zone applies to a file, because two switches may write the same columns.
+
+Source: docs/connect/import.md, "Columns and profiles".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.sources.file_log import ZoneUse, without_numbers
+from ledgerd.carrier_service.intake.import_messages import ZONE_QUESTION, Batch, ImportJob, ImportReport
+from ledgerd.carrier_service.rereading.imported_rows import ImportedRows
+from ledgerd.cdr.identity.same_call import ZONE_SHIFTS_MS
+from ledgerd.file_checks.web.messages import Question
+
+RECENT_IMPORTS: Final = 20
+"""Once so many have had one zone, an earlier one is no longer a reason to ask."""
+_VARYING: Final = re.compile(
+    r"[\d*]{4,}(?:[-_.:t ]?[\d*]{2,})*|\(\d+\)|(?<![a-z])(?:jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?"
+    r"|july?|aug(?:ust)?|sep(?:tember)?|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?)(?![a-z])|[\W_]"
+)
+_REASON: Final = (
+    "The saved time zone was not used, because files with these columns seem to come from several switches. "
+    "Check that the earlier ones were read in the right zone too."
+)
+
+
+def series_of(name: str) -> str:
+    """Return a file's name without what changes from one export of a switch to the next."""
+    return _VARYING.sub("", without_numbers(name).lower())
+
+
+class SavedZones:
+    """The zones of earlier imports, as they concern one file. Methods block, and raise StoreError.
+
+    Attributes:
+        job: the file's, in which each saved profile has the zone for this file, or none if that is in doubt.
+    """
+
+    def __init__(self, job: ImportJob, is_doubted: bool, router: Router) -> None:
+        """is_doubted: no saved zone is to be used."""
+        files = sorted(router.sources.files.files().values(), key=lambda file: file.changed_ms)
+        self._series, self._saved = series_of(job.file), job.saved_profiles
+        self._uses = [file.zone for file in files if file.zone and not file.undo]
+        profiles = {
+            layout: replace(saved, timezone="" if is_doubted else self._zone_for(layout, saved.timezone))
+            for layout, saved in job.saved_profiles.items()
+        }
+        self.job = replace(job, saved_profiles=profiles)
+
+    def _uses_of(self, layout: str) -> Sequence[ZoneUse]:
+        """Return the imports that may be from this file's switch. A series whose zone was chosen is one switch's."""
+        uses = [use for use in self._uses if use.layout == layout]
+        chosen = {use.series for use in uses if use.is_chosen}
+        others = chosen - {self._series} if self._series in chosen else ()
+        return [use for use in uses if use.series not in others]
+
+    def _zone_for(self, layout: str, saved: str) -> str:
+        uses = self._uses_of(layout)
+        own = [use for use in uses if use.series == self._series]
+        zones = {use.zone for use in (own or uses)[-RECENT_IMPORTS:]} or {saved}
+        return zones.pop() if len(zones) == 1 else ""
+
+    def shows_other_switch(self, first: Batch, router: Router) -> bool:
+        """Return whether a file's first batch was read in a saved zone, and an earlier file has other calls then."""
+        saved = self.job.saved_profiles.get(first.layout)
+        if saved is None or not saved.timezone or self.job.choices.timezone:
+            return False
+        is_covered = any(_covers(use, first.begin_ms) for use in self._uses_of(first.layout))
+        return is_covered and not ImportedRows(router.vault).count_repeated(list(filter(None, first.rows)))
+
+    def finish(self, report: ImportReport, number: int, router: Router) -> None:
+        """Remember the zone of a file that was imported, or explain why it is asked for again."""
+        layout, log = report.source.layout, router.sources.files
+        if report.is_imported and report.choices.timezone and (file := log.files().get(number)):
+            use = ZoneUse(
+                layout=layout,
+                series=self._series,
+                zone=report.choices.timezone,
+                is_chosen=bool(self.job.choices.timezone or (file.zone and file.zone.is_chosen)),
+                first_ms=report.first_ms,
+                last_ms=report.last_ms,
+                begin_ms=report.begin_ms,
+            )
+            log.save(replace(file, zone=use))
+        elif layout in self._saved and self._saved[layout].timezone and not self.job.saved_profiles[layout].timezone:
+            report.questions = [
+                Question(f"{each.text} {_REASON}", []) if each.text == ZONE_QUESTION else each
+                for each in report.questions
+            ]
+
+
+def _covers(use: ZoneUse, begin_ms: int) -> bool:
+    """Return whether a file begins during an earlier one, or with it in another zone. Their edges may overlap."""
+    half_ms = (use.last_ms - use.first_ms) // 2
+    if half_ms < HOUR_MS:
+        return use.begin_ms <= begin_ms < (use.begin_ms + use.last_ms) // 2
+    is_within = use.first_ms + HOUR_MS < begin_ms < use.last_ms - HOUR_MS
+    return is_within or abs(begin_ms - use.begin_ms) < min(half_ms, max(ZONE_SHIFTS_MS))

@@ -1,0 +1,76 @@
+"""Switches that share a sender or a format have their own gaps, partners and time zones."""
+
+import pytest
+
+from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources
+from tests.integration.carrier_service.intake.test_unread_calls import make_busy_hour, make_day
+from tests.integration.legs.kit import DAY, amounts_of
+from tests.integration.service.whole_way_kit import RefusedError
+
+
+def deliver(alpha, way, **calls_by_switch):
+    calls = sorted((call, name) for name, own in calls_by_switch.items() for call in own)
+    if way == "live":
+        alpha.post_cdrs(call.cdr() | {"hostname": name} for call, name in calls)
+    else:
+        rows = "".join(f"{name},{call.row()}" for call, name in calls)
+        alpha.import_file(f"NAS-Identifier,{export([])}{rows}", choices={"timezone": "UTC"})
+    alpha.wait_until_idle()
+
+
+@pytest.mark.parametrize("way", ["live", "file"])
+def test_a_dead_switch_behind_a_shared_sender_stops_the_closing(tmp_path, way):
+    first, second = ([call for back in (2, 1, 0) for call in make_day(back, switch)] for switch in (0, 1))
+    with carrier(tmp_path) as alpha:
+        deliver(alpha, way, sbc1=first, sbc2=second[:-42])
+        with pytest.raises(RefusedError, match=r"an estimated \d+ calls"):
+            alpha.close_day()
+        assert [" at sbc2" in each["text"] for each in list_sources(alpha)["questions"] if " at " in each["text"]] == [
+            True
+        ]
+        deliver(alpha, way, sbc2=second[-42:])
+        assert alpha.close_day() == amounts_of(make_day(0) + make_day(0, 1))
+
+
+def test_a_short_gap_at_one_switch_stops_the_closing_on_its_first_day(tmp_path):
+    hour = make_busy_hour(0)
+    busy = [call._replace(setup_s=call.setup_s + 12.5 * at) for at, call in enumerate(hour)]
+    with carrier(tmp_path) as alpha:
+        deliver(alpha, "live", sbc1=make_day(0, 5), sbc2=busy[:144] + busy[192:])
+        with pytest.raises(RefusedError, match=r"an estimated \d+ calls"):
+            alpha.close_day()
+        (question,) = list_sources(alpha)["questions"]
+        assert f"11:00 and {DAY} 11:20 UTC have arrived from kamailio at sbc2" in question["text"]
+        alpha.deliver(busy, "file")
+        assert alpha.close_day() == amounts_of(make_day(0, 5) + busy)
+
+
+def test_an_export_that_has_ended_stops_only_its_own_partners(tmp_path):
+    lines = export([call for back in (4, 3, 2) for call in make_day(back, 1)]).splitlines()
+    text = "".join(line.rsplit(",", 2)[0] + "\n" for line in lines)
+    with carrier(tmp_path) as alpha:
+        alpha.import_file(text, "gamma.csv", choices={"timezone": "UTC"}, partner="gamma")
+        alpha.deliver([call for back in range(5) for call in make_day(back)], "live")
+        span = f"from_ms={int(1000 * make_day(0)[0].setup_s)}&until_ms={int(1000 * make_day(0)[-1].setup_s)}"
+        items = [
+            alpha.request("GET", f"/v1/reconciliation?partner={name}&{span}")["items"] for name in ("beta", "gamma")
+        ]
+        assert [[item["kind"] for item in own] for own in items] == [[], ["silent_days"]]
+        assert {each["name"] for each in list_sources(alpha)["sources"]} == {"kamailio", "exports like gamma.csv"}
+
+
+@pytest.mark.parametrize(("other", "later_zones"), [("sbc2", ["UTC", "Asia/Tokyo"]), ("sbc1", ["", ""])])
+def test_a_saved_time_zone_is_not_used_for_another_switch(tmp_path, other, later_zones):
+    def load(name, days_back, switch, **choices):
+        return alpha.import_file(
+            export(make_day(days_back, switch)[::4]), f"{name}-2030-01-0{9 - days_back}.csv", choices=choices
+        )
+
+    with carrier(tmp_path) as alpha:
+        load("sbc1", 3, 0, timezone="UTC")
+        assert [load("sbc1", back, 0)["is_imported"] for back in (3, 2)] == [True, True]
+        report = load(other, 2, 1)
+        assert (report["is_imported"], "several switches" in report["questions"][0]["text"]) == (False, True)
+        load(other, 2, 1, timezone="Asia/Tokyo")
+        reports = load("sbc1", 1, 0), load(other, 1, 1)
+        assert [each["choices"]["timezone"] if each["is_imported"] else "" for each in reports] == later_zones
