@@ -323,7 +323,7 @@ class SourceQuestions:
     def _describe_gap(self, switch: Switch, when: str) -> str:
         return (
             f"No calls that began {when} UTC have arrived from {switch.describe(self._title_of(switch.source))}, "
-            "although it is usually busy then. Import the calls of that time, or send them again."
+            "although that time is usually busy. Import the calls of that time, or send them again."
         )
 
     def _about_gap(self, switch: Switch, gap: Gap, span: range, is_recorded: Callable[[range], bool]) -> Question:

@@ -78,8 +78,8 @@ def confirm(
     Example: ledgerctl sources confirm 5c1f09ab
     """
     path = f"/v1/sources/questions/{quote(question_id, safe='')}/confirmation"
-    question = connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
-    print_line(f"Confirmed that {question['source'] + ' is no longer used' if is_retired else 'no calls are missing'}.")
+    connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
+    print_line(f"Confirmed that {'the source is no longer used' if is_retired else 'no calls are missing'}.")
 
 
 @sources_app.command("import")

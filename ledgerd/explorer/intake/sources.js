@@ -99,7 +99,7 @@ function calendar({ name, hours }, gaps, { from, until }) {
   const days = Array.from({ length: (until - from) / DAY_MS }, (_, index) => from + index * DAY_MS);
   const cell = (dayMs, hour) => {
     const [ms, calls] = [dayMs + hour * HOUR_MS, hours[f.utcDay(dayMs)]?.[hour] ?? 0];
-    const isMissing = !calls && gaps.some((gap) => gap.from_ms <= ms && ms < gap.until_ms);
+    const isMissing = gaps.some((gap) => gap.from_ms < ms + HOUR_MS && ms < gap.until_ms);
     return h("i", { class: isMissing ? "missing" : `level-${Math.ceil(LEVELS * calls / (busiest || 1))}`, title: `${f.utcHour(ms)} UTC: ${f.plural(calls, "call")}` });
   };
   const covered = Object.values(hours).flat().filter(Boolean).length;
