@@ -24,6 +24,7 @@ from ledgerd.agent.routing.open_moves import MoveGroup
 from ledgerd.agent.routing.open_sides import NUMBER_FORMAT, OpenSideGroup
 from ledgerd.agent.routing.quotes import Quote
 from ledgerd.agent.routing.recent_deliveries import RECENT_MS
+from ledgerd.agent.routing.router import COLLECT_MAX_S
 from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
 from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.reconciliation import OUTCOMES, ItemKind, Outcome, ReconciledDay, Size
@@ -40,6 +41,10 @@ _ROUTER_OUTCOMES: Final[dict[str, Outcome]] = {
     call_counts.EXPIRED: "expired",
     call_counts.ERASED: "erased",
 }
+SYNC_WAIT_S: Final = 2.0
+"""How long to wait for a chain's settlement to read the latest final block."""
+DELIVERY_MS: Final = round(2_000 * COLLECT_MAX_S)
+"""How long a delivered call may take until its agent knows its age."""
 
 
 class ChainCalls(NamedTuple):

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from ledgerd.agent.http_api import AgentHttpApi
 from ledgerd.agent.intake.watches import Watches
 from ledgerd.agent.routing.chain_vaults import ChainVault
+from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader
 from ledgerd.agent.routing.quotes import PriceCalls
 from ledgerd.agent.routing.router import Router, RouterSettings
 from ledgerd.agent.routing.table import RoutingTable
@@ -20,7 +21,7 @@ from ledgerd.backup.files_to_copy import BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.intake.recorded_parties import has_caught_up, read_parties
+from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up, read_parties
 from ledgerd.carrier_service.rereading.row_filter import RereadRowFilter
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import parse_sensitive
@@ -54,8 +55,7 @@ def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: boo
         accounts=accounts,
         is_spooling=lambda: agent is not None and agent.unrecorded_count > 0,
         read_transaction=lambda tx_id: None if running is None else running.node.store.body(tx_id),
-        read_parties=partial(read_parties, runner),
-        has_caught_up=partial(has_caught_up, runner),
+        parties=None if is_retired else PartyReader(partial(read_parties, runner), partial(has_caught_up, runner)),
     )
 
 

@@ -27,6 +27,7 @@ from ledgerd.carrier.reconciliation import ItemKind, Reconciliation, Size, Unmat
 from ledgerd.carrier.trunks_file import format_trunk
 from ledgerd.carrier_service.call_flow import (
     PASSING_MS,
+    SYNC_WAIT_S,
     CallFlow,
     ChainCalls,
     Missing,
@@ -38,7 +39,7 @@ from ledgerd.carrier_service.call_flow import (
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.erased_calls import find_erased
-from ledgerd.carrier_service.intake.chain_counts import SYNC_WAIT_S, count_chain
+from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
 from ledgerd.carrier_service.intake.source_questions import (
     ESTIMATED,

@@ -22,6 +22,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.agent.building.build_results import content_hash_input
 from ledgerd.agent.call_counts import DELIVERED, read_call_counts
 from ledgerd.agent.routing.overlaps.erased_sides import ErasedSides
+from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader
 from ledgerd.agent.routing.shared_vaults import shared_vault
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.cdr.account_tags import commitment_in_account
@@ -30,14 +31,6 @@ from ledgerd.cdr.joining import ANSWERED_CSEQ
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.vault.vault import Vault
-
-
-class RecordedParties(NamedTuple):
-    """The parties of a record, as its CDR had them."""
-
-    setup_ms: int
-    caller: str
-    callee: str
 
 
 class ChainVault(NamedTuple):
@@ -55,10 +48,8 @@ class ChainVault(NamedTuple):
     """Returns whether the chain has calls that are not in its vault yet."""
     read_transaction: Callable[[bytes], bytes | None] = lambda _tx_id: None
     """Returns an encoded transaction if the chain runs and its node has it. Raises StoreError."""
-    read_parties: Callable[[Collection[int]], list[RecordedParties]] = lambda _setups_ms: []
-    """Returns those of the records with some setup times that are in an account. Raises StoreError."""
-    has_caught_up: Callable[[int], bool] = lambda _time_ms: True
-    """Returns whether the accounts have the calls that the chain had been given by a time."""
+    parties: PartyReader | None = None
+    """None if the chain is retired."""
 
     @property
     def exists(self) -> bool:
@@ -140,6 +131,10 @@ class ChainVaults:
             counts = read_call_counts(self._own, day, day)
             self._earlier_by_day[day] = chains & {count.chain for count in counts if count.outcome == DELIVERED}
         return self._earlier_by_day[day]
+
+    def party_readers(self) -> list[PartyReader]:
+        """Return those of the chains that take calls."""
+        return [vault.parties for vault in self.by_chain.values() if vault.parties]
 
     def is_retired(self, chain: str) -> bool:
         """Return whether a chain takes no more calls, or is gone."""

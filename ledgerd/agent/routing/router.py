@@ -171,7 +171,7 @@ class Router(SpoolService):
             with self.vault.transaction() as db:
                 self._note_gap(db)
         self._forgotten = ForgottenCalls(self.vault, vaults, delivered, recovery, self.erased_cdrs)
-        self.review = Review(self.vault, delivered, vaults)
+        self.review = Review(self.vault, delivered, vaults.party_readers)
         self.earlier = EarlierCalls(
             delivered=delivered,
             interrupted=InterruptedSteps(self.vault),

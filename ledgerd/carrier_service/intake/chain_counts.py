@@ -6,20 +6,13 @@ Source: docs/operate/service.md, "Reconciliation".
 from __future__ import annotations
 
 import asyncio
-from typing import Final
 
 from ledger.errors import LedgerError
 from ledgerd.agent.call_counts import read_call_counts
-from ledgerd.agent.routing.router import COLLECT_MAX_S
-from ledgerd.carrier_service.call_flow import ChainCalls
+from ledgerd.carrier_service.call_flow import DELIVERY_MS, SYNC_WAIT_S, ChainCalls
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.rating.periods import Days
 from ledgerd.runtime.clock import now_ms
-
-SYNC_WAIT_S: Final = 2.0
-"""How long to wait for a chain's settlement to read the latest final block."""
-DELIVERY_MS: Final = round(2_000 * COLLECT_MAX_S)
-"""How long a delivered call may take until its agent knows its age."""
 
 
 async def count_chain(runner: ChainRunner, days: Days) -> ChainCalls:

@@ -10,25 +10,19 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from ledger.cdr import read_records
-from ledger.codec import decode
 from ledger.errors import StoreError
-from ledger.state.validation import record_keys
-from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.agent.routing.fingerprints import FingerprintKeys, hash_call_ids
 from ledgerd.agent.routing.sightings import Sighting
 from ledgerd.agent.routing.sources.file_release import UndoneRecord
 from ledgerd.billing.formats.account_parts import SHIFT_DAYS
-from ledgerd.billing.legs.rereading import reread_height
 from ledgerd.billing.service.follower import AccountFollower
 from ledgerd.billing.terms.partner_terms import Amendment
 from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.rereading.recorded_parties import locate_records, query_calls
 from ledgerd.cdr.call_routes import decode_routes
-from ledgerd.programs.ledgerd import RunningNode
-from ledgerd.vault.vault import RecordPosition
 
 _QUERY: Final = """SELECT * FROM (
         SELECT partner, place, start_ms - coalesce(shift_ms, 0) AS setup_ms, (talk_ms + 999) // 1000 AS seconds
@@ -78,37 +72,6 @@ def follower_of(runners: Mapping[str, ChainRunner], chain: str) -> AccountFollow
     if runner is None or runner.agent is None or (follower := runner.settlement.follower) is None:
         raise StoreError(f"the chain {chain} is not running")
     return follower
-
-
-def query_calls(follower: AccountFollower, chain: str, query: str, values: Mapping[str, object]) -> list[Any]:
-    """Return the result of a query on the calls of a chain. Blocks; raises StoreError."""
-    import duckdb
-
-    try:
-        with follower.tables.snapshot() as tables:
-            if reread_height(tables) is not None:
-                raise StoreError(f"the calls of the chain {chain} are being read again")
-            return tables.fetch_rows(query, values)
-    except duckdb.Error:
-        raise StoreError(f"the calls of the chain {chain} cannot be read") from None
-
-
-def locate_records(running: RunningNode, places: Iterable[str]) -> dict[str, RecordPosition]:
-    """Return by place the records whose transactions the node still has. Blocks; raises StoreError."""
-
-    @cache
-    def keys_in(tx_id: str) -> list[bytes]:
-        if (encoded := running.node.store.body(bytes.fromhex(tx_id))) is None:
-            return []
-        transaction = decode(encoded, Transaction)
-        return record_keys(transaction.envelope.member_id, read_records(transaction.items))
-
-    return {
-        place: RecordPosition(keys[int(index)], bytes.fromhex(tx_id), int(index))
-        for place in places
-        for tx_id, index in [place.split("/")]
-        if (keys := keys_in(tx_id))
-    }
 
 
 class RecordFinder:

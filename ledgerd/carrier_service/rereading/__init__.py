@@ -1,1 +1,1 @@
-"""Keeps the rows of a file that is read again with other settings from becoming new calls."""
+"""Reads again what has arrived: rows that other settings would make new calls, and the parties of records."""

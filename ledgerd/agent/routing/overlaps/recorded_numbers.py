@@ -6,16 +6,32 @@ Source: docs/operate/duplicates.md, "The review".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from ledger.errors import StoreError
-from ledgerd.agent.routing.chain_vaults import ChainVault, ChainVaults, RecordedParties
 from ledgerd.agent.routing.fingerprints import Digits, FingerprintKeys, hash_numbers
 from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, Fingerprint
 from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.trunks.number_formats import dial_string
 from ledgerd.runtime.clock import now_ms
+
+
+class RecordedParties(NamedTuple):
+    """The parties of a record, as its CDR had them."""
+
+    setup_ms: int
+    caller: str
+    callee: str
+
+
+class PartyReader(NamedTuple):
+    """Reads the parties of one chain's records."""
+
+    read_parties: Callable[[Collection[int]], list[RecordedParties]]
+    """Returns those of the records with some setup times that are in an account. Raises StoreError."""
+    has_caught_up: Callable[[int], bool]
+    """Returns whether the accounts have the calls that the chain had been given by a time."""
 
 
 class FoundNumbers(NamedTuple):
@@ -29,14 +45,14 @@ class FoundNumbers(NamedTuple):
 class RecordedNumbers:
     """A record has the numbers of a CDR if it has its setup time, and they give its hashes. Methods block."""
 
-    def __init__(self, vaults: ChainVaults, keys: FingerprintKeys) -> None:
-        self._vaults, self._keys = vaults, keys
+    def __init__(self, readers: Callable[[], list[PartyReader]], keys: FingerprintKeys) -> None:
+        self._readers, self._keys = readers, keys
         self._missed_ms: dict[int, int] = {}
         """By the hash of a set of CDRs, when it was first looked for in vain."""
 
     def find(self, cdrs: Collection[Fingerprint]) -> FoundNumbers:
         """Return the numbers of those CDRs whose records still have them."""
-        chains = [chain for chain in self._vaults.by_chain.values() if not chain.is_retired]
+        chains = self._readers()
         digits = self._read(chains, cdrs).digits
         if not (missing := frozenset(cdrs).difference(digits)):
             return FoundNumbers(digits, is_final=True)
@@ -46,7 +62,7 @@ class RecordedNumbers:
         is_final = len(late.digits) == len(missing) or (late.is_final and len(ready) == len(chains))
         return FoundNumbers(digits | late.digits, is_final)
 
-    def _read(self, chains: Sequence[ChainVault], cdrs: Collection[Fingerprint]) -> FoundNumbers:
+    def _read(self, chains: Sequence[PartyReader], cdrs: Collection[Fingerprint]) -> FoundNumbers:
         digits, is_final = dict[Fingerprint, Digits](), True
         for chain in chains:
             if wanted := [cdr for cdr in cdrs if cdr not in digits]:

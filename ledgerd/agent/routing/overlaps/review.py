@@ -15,14 +15,13 @@ from typing import Final
 
 from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.agent.routing.chain_vaults import ChainVaults
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SLOTS_PER_SPAN, SPAN_BITS, Unreviewed, keys_of_span
 from ledgerd.agent.routing.fingerprints import hash_numbers
 from ledgerd.agent.routing.known_overlaps import Alignment
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
-from ledgerd.agent.routing.overlaps.recorded_numbers import RecordedNumbers
+from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader, RecordedNumbers
 from ledgerd.agent.routing.overlaps.skipped_search import SkippedSearch
 from ledgerd.agent.routing.sightings import name_of
 from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX, SHIFT_SLOTS
@@ -66,14 +65,14 @@ _EDGE_KEYS: Final = first_key_at(1 << NUMBER_SLOT_BITS)
 class Review:
     """Carries out the review and the look-backs in pieces, for any thread. Methods block, and raise StoreError."""
 
-    def __init__(self, vault: Vault, delivered: DeliveredCalls, vaults: ChainVaults) -> None:
+    def __init__(self, vault: Vault, delivered: DeliveredCalls, readers: Callable[[], list[PartyReader]]) -> None:
         self._vault, self._delivered, self._state = vault, delivered, delivered.reviews
         self._hindsight, self._lock, self._due = Hindsight(vault, delivered), Lock(), list[Unreviewed]()
         self._landmarks, self._begun = Landmarks(), set[tuple[int, Alignment, int]]()
         """The look-backs that the present piece has begun."""
         self._unread_slots: list[tuple[int, int]] | None = None
         """With their writers, those whose landmarks are still to be read; None until there are several writers."""
-        self._numbers, self._postponed = RecordedNumbers(vaults, delivered.keys), set[int]()
+        self._numbers, self._postponed = RecordedNumbers(readers, delivered.keys), set[int]()
         """The spans that the next request reviews again, because some of their calls are not in an account yet."""
         self._search, self._unsearched = SkippedSearch(delivered, self._numbers), list[Unreviewed]()
         """The spans for which only that search is left."""

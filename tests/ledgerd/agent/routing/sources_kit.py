@@ -11,7 +11,8 @@ from typing import NamedTuple
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, letters_file
-from ledgerd.agent.routing.chain_vaults import ChainVault, RecordedParties
+from ledgerd.agent.routing.chain_vaults import ChainVault
+from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader, RecordedParties
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.agent.spool.frames import detach_slip
@@ -157,9 +158,7 @@ class Carrier(Installation):
         def read_parties(setups_ms):
             return [each for each in self.parties if each.setup_ms in setups_ms and not self.is_behind]
 
-        chain = ChainVault(
-            self.folder, self.folder, read_parties=read_parties, has_caught_up=lambda _: not self.is_behind
-        )
+        chain = ChainVault(self.folder, self.folder, parties=PartyReader(read_parties, lambda _: not self.is_behind))
         vaults = self.router.earlier.vaults
         vaults.by_chain = {**vaults.by_chain, "accounts": chain}
         self.router.review.request(now_ms() + DAY_MS)

@@ -5,21 +5,60 @@ Source: docs/operate/duplicates.md, "The review".
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from typing import Final
+from collections.abc import Collection, Iterable, Mapping
+from functools import cache
+from typing import Any, Final
 
+from ledger.cdr import read_records
+from ledger.codec import decode
 from ledger.errors import StoreError
+from ledger.state.validation import record_keys
+from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.routing.chain_vaults import RecordedParties
+from ledgerd.agent.routing.overlaps.recorded_numbers import RecordedParties
 from ledgerd.billing.formats.account_parts import SHIFT_DAYS
+from ledgerd.billing.legs.rereading import reread_height
+from ledgerd.billing.service.follower import AccountFollower
+from ledgerd.carrier_service.call_flow import DELIVERY_MS, SYNC_WAIT_S
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.intake.chain_counts import DELIVERY_MS, SYNC_WAIT_S
-from ledgerd.carrier_service.intake.undone_records import locate_records, query_calls
+from ledgerd.programs.ledgerd import RunningNode
 from ledgerd.runtime.clock import now_ms
+from ledgerd.vault.vault import RecordPosition
 
 _QUERY: Final = """SELECT place, start_ms - coalesce(shift_ms, 0) AS setup_ms FROM book.seen
     WHERE is_ours AND start_ms BETWEEN $low AND $high
         AND setup_ms IN (SELECT unnest(string_split($setups, ' '))::BIGINT)"""
+
+
+def query_calls(follower: AccountFollower, chain: str, query: str, values: Mapping[str, object]) -> list[Any]:
+    """Return the result of a query on the calls of a chain. Blocks; raises StoreError."""
+    import duckdb
+
+    try:
+        with follower.tables.snapshot() as tables:
+            if reread_height(tables) is not None:
+                raise StoreError(f"the calls of the chain {chain} are being read again")
+            return tables.fetch_rows(query, values)
+    except duckdb.Error:
+        raise StoreError(f"the calls of the chain {chain} cannot be read") from None
+
+
+def locate_records(running: RunningNode, places: Iterable[str]) -> dict[str, RecordPosition]:
+    """Return by place the records whose transactions the node still has. Blocks; raises StoreError."""
+
+    @cache
+    def keys_in(tx_id: str) -> list[bytes]:
+        if (encoded := running.node.store.body(bytes.fromhex(tx_id))) is None:
+            return []
+        transaction = decode(encoded, Transaction)
+        return record_keys(transaction.envelope.member_id, read_records(transaction.items))
+
+    return {
+        place: RecordPosition(keys[int(index)], bytes.fromhex(tx_id), int(index))
+        for place in places
+        for tx_id, index in [place.split("/")]
+        if (keys := keys_in(tx_id))
+    }
 
 
 def read_parties(runner: ChainRunner | None, setups_ms: Collection[int]) -> list[RecordedParties]:
