@@ -27,6 +27,7 @@ from ledgerd.carrier.reconciliation import ItemKind, Reconciliation, Size, Unmat
 from ledgerd.carrier.trunks_file import format_trunk
 from ledgerd.carrier_service.call_flow import (
     PASSING_MS,
+    SYNC_WAIT_S,
     CallFlow,
     ChainCalls,
     Missing,
@@ -38,7 +39,7 @@ from ledgerd.carrier_service.call_flow import (
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.erased_calls import find_erased
-from ledgerd.carrier_service.intake.chain_counts import SYNC_WAIT_S, count_chain
+from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
 from ledgerd.carrier_service.intake.source_questions import (
     ESTIMATED,
@@ -237,7 +238,7 @@ def _find_at_sources(
     if scope.partner and scope.from_ms is not None:
         span_ms = scope.from_ms, scope.until_ms or now_ms()
     settled_days = {calls.day for chain in chains for calls in chain.settled if calls.priced}
-    questions = unread + SourceQuestions(router).unrecorded(span_ms, settled_days)
+    questions = unread + SourceQuestions(router).unrecorded(span_ms, settled_days, scope.partner)
     missing = [calls for question in questions if span_ms or question.is_task for calls in question.missing]
     if scope.from_ms is None:
         # A file that failed long ago stops only the periods of its time.

@@ -12,20 +12,16 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Final, NamedTuple
 
-from ledger.cdr import read_records
-from ledger.codec import decode
 from ledger.errors import StoreError
-from ledger.state.validation import record_keys
-from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.agent.routing.fingerprints import FingerprintKeys, hash_call_ids
 from ledgerd.agent.routing.sightings import Sighting
 from ledgerd.agent.routing.sources.file_release import UndoneRecord
 from ledgerd.billing.formats.account_parts import SHIFT_DAYS
-from ledgerd.billing.legs.rereading import reread_height
 from ledgerd.billing.service.follower import AccountFollower
 from ledgerd.billing.terms.partner_terms import Amendment
 from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.rereading.recorded_parties import locate_records, query_calls
 from ledgerd.cdr.call_routes import decode_routes
 
 _QUERY: Final = """SELECT * FROM (
@@ -125,8 +121,6 @@ class RecordFinder:
 
     def _read_candidates(self, chain: str, wanted: Sequence[_Wanted]) -> dict[tuple[str, int, int], list[UndoneRecord]]:
         """Return the records that have the partner and about the times of any side, by ``place_in_time``."""
-        import duckdb
-
         cdrs, margin_ms = [each.sighting.cdr for each in wanted], SHIFT_DAYS * DAY_MS
         setups_ms = {cdr.setup_ms for cdr in cdrs}
         values = {
@@ -136,13 +130,7 @@ class RecordFinder:
             "minute": MINUTE_MS,
             "minutes": " ".join({str(cdr.setup_ms // MINUTE_MS) for cdr in cdrs if not cdr.called}),
         }
-        try:
-            with follower_of(self._runners, chain).tables.snapshot() as tables:
-                if reread_height(tables) is not None:
-                    raise StoreError(f"the calls of the chain {chain} are being read again")
-                rows = tables.fetch_rows(_QUERY, values)
-        except duckdb.Error:
-            raise StoreError(f"the calls of the chain {chain} cannot be read") from None
+        rows = query_calls(follower_of(self._runners, chain), chain, _QUERY, values)
         candidates: dict[tuple[str, int, int], list[UndoneRecord]] = {each.place_in_time: [] for each in wanted}
         for partner, place, setup_ms, seconds in rows:
             if (own := candidates.get((partner, setup_ms // MINUTE_MS, seconds))) is not None:
@@ -154,20 +142,8 @@ class RecordFinder:
         running = self._runners[chain].running
         if running is None or running.agent is None:
             raise StoreError(f"the chain {chain} is not running")
-
-        @cache
-        def keys_in(tx_id: str) -> list[bytes]:
-            if (encoded := running.node.store.body(bytes.fromhex(tx_id))) is None:
-                return []
-            transaction = decode(encoded, Transaction)
-            return record_keys(transaction.envelope.member_id, read_records(transaction.items))
-
-        places = {
-            keys[int(index)]: record.place
-            for record in records
-            for tx_id, index in [record.place.split("/")]
-            if (keys := keys_in(tx_id))
-        }
+        positions = locate_records(running, (record.place for record in records))
+        places = {position.record_key: place for place, position in positions.items()}
         routes, _, call_ids = running.agent.vault.routed_records(list(places))
         texts = [call_id.decode("utf-8", "surrogatepass") for call_id in call_ids.values()]
         hashes = dict(zip(call_ids, hash_call_ids(self._keys, texts), strict=True))
