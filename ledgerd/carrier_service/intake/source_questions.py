@@ -144,9 +144,9 @@ class SourceQuestions:
         calls. Another machine may have recorded them. partner: leave out the gaps that do not concern it.
         """
         gaps = [] if span_ms is None else self._about_gaps(span_ms, settled_days)
-        # A partner that no source has had may get its calls from any.
-        if gaps and any(partner in own for own in self._partners.values()):
-            gaps = [gap for gap in gaps if partner in (self._partners.get(gap.source) or {partner})]
+        if gaps and partner:
+            unrelated = self._sources.counts.read_unrelated(partner, self._router.table)
+            gaps = [gap for gap in gaps if gap.source not in unrelated]
         return [*map(self._about_skipped, self._log.skipped()), *self._about_dropped(), *gaps]
 
     def _about_run(self, run: ImportRun) -> Question:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from hashlib import sha256
 from operator import add
 from typing import Final, NamedTuple
 
@@ -19,6 +20,7 @@ from ledgerd.agent.dead_letters.queue import kind_name
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.routing.manifests import ManifestLog, RowCount, RowFate, RowSource
+from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.cdr.identity.export_ids import FILE_BITS
 from ledgerd.vault.vault import Vault
 
@@ -38,7 +40,9 @@ _SCHEMA: Final = (
         PRIMARY KEY (source, hour, file, switch)
     ) WITHOUT ROWID""",
     """CREATE TABLE IF NOT EXISTS source_partner (
-        source TEXT, partner TEXT, PRIMARY KEY (source, partner)
+        source TEXT, partner TEXT,
+        trunks BLOB,    -- a digest of all assignments at its latest call
+        PRIMARY KEY (source, partner)
     ) WITHOUT ROWID""",
 )
 _ADD_ROWS: Final = """INSERT INTO source_rows VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
@@ -141,16 +145,30 @@ class SourceCounts:
         self._cached = 0, {}
 
     @staticmethod
-    def add_partners(db: sqlite3.Connection, source: RowSource, calls: Iterable[RoutedCall]) -> None:
+    def add_partners(
+        db: sqlite3.Connection, source: RowSource, calls: Iterable[RoutedCall], table: RoutingTable
+    ) -> None:
         """Note whose calls a source has."""
         name, partners = source_name(source), {route.partner for call in calls for route in call.routes}
-        db.executemany("INSERT OR IGNORE INTO source_partner VALUES (?, ?)", [(name, each) for each in partners])
+        trunks = sha256(table.assignments).digest()
+        db.executemany("REPLACE INTO source_partner VALUES (?, ?, ?)", [(name, each, trunks) for each in partners])
+
+    def read_unrelated(self, partner: str, table: RoutingTable) -> set[str]:
+        """Return the sources that have only other partners' calls, on trunks that cannot have passed to this one."""
+        if any(rule.since_ms for rule in table.references.matcher.rules if rule.partner == partner):
+            return set()
+        # A partner that no source has had may get its calls from any.
+        query = """SELECT source FROM source_partner WHERE :partner IN (SELECT partner FROM source_partner)
+            GROUP BY source HAVING max(trunks = :trunks) AND NOT max(partner = :partner)"""
+        values = {"partner": partner, "trunks": sha256(table.assignments).digest()}
+        with self._vault.read_connection() as db:
+            return {source for (source,) in db.execute(query, values)}
 
     def read_partners(self) -> defaultdict[str, set[str]]:
         """Return by source the partners whose calls it has ever had."""
         partners = defaultdict[str, set[str]](set)
         with self._vault.read_connection() as db:
-            for source, partner in db.execute("SELECT * FROM source_partner"):
+            for source, partner in db.execute("SELECT source, partner FROM source_partner"):
                 partners[source].add(partner)
         return partners
 

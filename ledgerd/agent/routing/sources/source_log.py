@@ -128,7 +128,7 @@ class SourceLog:
             for sender, own in by_sender.items():
                 for name, written in self._switches.split(own).items():
                     self.counts.add_hours(db, source, " via ".join(filter(None, (name, sender))), written)
-            self.counts.add_partners(db, source, calls)
+            self.counts.add_partners(db, source, calls, result.table)
             if len(new) < len(calls):
                 self.counts.add_rows(db, _later_fates(source, calls, result.table.carrier), 0)
             if source.export >> FILE_BITS:

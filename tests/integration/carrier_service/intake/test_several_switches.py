@@ -58,6 +58,12 @@ def test_an_export_that_has_ended_stops_only_its_own_partners(tmp_path):
         assert [[item["kind"] for item in own] for own in items] == [[], ["silent_days"]]
         assert {each["name"] for each in list_sources(alpha)["sources"]} == {"kamailio", "exports like gamma.csv"}
 
+        # A new trunk may take over calls that the export had.
+        alpha.request("PUT", "/v1/declared-trunks/new", {"partner": "beta", "address": ["198.51.100.77"]})
+        alpha.wait_until_idle()
+        items = alpha.request("GET", f"/v1/reconciliation?partner=beta&{span}")["items"]
+        assert [item["kind"] for item in items] == ["silent_days"]
+
 
 @pytest.mark.parametrize(("other", "later_zones"), [("sbc2", ["UTC", "Asia/Tokyo"]), ("sbc1", ["", ""])])
 def test_a_saved_time_zone_is_not_used_for_another_switch(tmp_path, other, later_zones):
