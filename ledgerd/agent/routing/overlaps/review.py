@@ -128,9 +128,19 @@ class Review:
                 calls += own
         if self._unread_slots is not None and self._review_offsets(calls, spans, leg):
             return
-        self._finish([each for each in spans if not each.is_unsearched])
-        self._unsearched += (each for each in spans if each.is_unsearched)
+        to_search = [each for each in spans if each.is_unsearched or self._has_parallel_sources(each.span)]
+        self._finish([each for each in spans if each not in to_search])
+        self._unsearched += to_search
         del self._due[: len(spans)]
+
+    def _has_parallel_sources(self, span: int) -> bool:
+        """Return whether the sources around a span are more than the successive files of one switch."""
+        first, last = span * SLOTS_PER_SPAN - SHIFT_SLOTS, (span + 1) * SLOTS_PER_SPAN + SHIFT_SLOTS
+        around = self._delivered.sources_between(first, last, other_than=None)
+        writers = {writer for _, writer in around}
+        # Each file may share a slot with the next one.
+        shared_slots = len(around) - len({slot for slot, _ in around})
+        return len(set(map(layout_of, writers))) > 1 or shared_slots > len(writers)
 
     def _finish(self, spans: Iterable[Unreviewed]) -> None:
         with self._vault.transaction() as db:

@@ -1,4 +1,4 @@
-"""Looks for calls at other times by their numbers and duration, where the budget on arrival did not allow that.
+"""Looks for calls at other times by their numbers and duration. The search on arrival skips most calls.
 
 The marks of about two days are kept in memory, and never stored.
 

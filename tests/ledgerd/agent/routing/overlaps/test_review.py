@@ -239,6 +239,17 @@ async def test_a_few_copies_that_the_budget_skipped_are_found_by_their_numbers(
         assert not alpha.router.earlier.delivered.reviews.unreviewed(now_ms())
 
 
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("shift_ms", [437_000, -5 * HOUR_MS])
+async def test_three_copies_among_many_separate_calls_are_listed(tmp_path, seed, shift_ms):
+    calls, separate = draw_answered(140, seed=seed), draw_answered(100, seed=seed + 1_000)
+    repeated = calls[10::15][:3]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        await alpha.send(*changed(repeated + separate, other_leg, later(shift_ms)), platform="opensips")
+        assert await alpha.review() == sides_of(repeated)
+
+
 @pytest.mark.usefixtures("no_budget")
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_redials_and_hourly_jobs_through_another_switch_list_nothing(tmp_path, seed):
