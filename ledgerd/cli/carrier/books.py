@@ -363,7 +363,7 @@ def close(
             payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in due]
             details = "; ".join(row["obstacles"] or payments)
             print_line(escape_unprintable(f"{row['partner']} {row['period']} {row['state']}: {details}"))
-        if not report["periods"]:
+        if not report["periods"] and not report["problems"]:
             print_line("There are no open periods to close.")
         warn_of(report["problems"])
     if report["problems"] or any(row["obstacles"] for row in report["periods"]):

@@ -28,6 +28,14 @@ def close_all(alpha):
     return result.output
 
 
+def test_damaged_books_are_not_reported_as_having_no_open_periods(alpha):
+    log = alpha.carrier.path / "books.log"
+    log.write_bytes(log.read_bytes().replace(b'"time_ms":', b'"time_ms": ', 1))
+    output = close_all(alpha)
+    assert "line 1 was changed" in output
+    assert "no open periods" not in output
+
+
 def start_page(alpha, column):
     positions = alpha.request("GET", "/v1/money")["partners"]
     return {
