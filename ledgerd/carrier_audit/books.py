@@ -72,6 +72,11 @@ class _Period(msgspec.Struct, frozen=True):
     cost: int
     superseded_day: int | None = None
 
+    @property
+    def turnover(self) -> dict[str, int]:
+        """Its revenue and cost together, by currency."""
+        return {self.currency: abs(self.revenue) + abs(self.cost)}
+
 
 class _Share(msgspec.Struct, frozen=True):
     amount: int
@@ -144,6 +149,8 @@ class Books:
         if head.exists() and head.read_text(errors="replace") not in self.hashes:
             raise StoreDamaged(f"the log ends before the line that {BOOKS_HEAD_FILE} names", where=BOOKS_LOG_FILE)
         if (files.root / EARLIER_BOOKS_FILE).exists() and not any(self.of_kind("conversion")):
+            if any(self.of_kind("period", "record")):
+                findings.fail("books", EARLIER_BOOKS_FILE, f"the file does not belong to the present {BOOKS_LOG_FILE}")
             self._add_earlier((files.root / EARLIER_BOOKS_FILE).read_bytes())
         self._note_earlier(findings)
 
@@ -155,8 +162,7 @@ class Books:
             texts[entry.line] = f"Earlier changes of the entries that were {copied}"
         for entry in (each for each in self.of_kind("period", "record") if each.line in texts):
             if entry.kind == "period":
-                period = entry.decode(_Period)
-                amounts = {period.currency: abs(period.revenue) + abs(period.cost)}
+                amounts = entry.decode(_Period).turnover
             elif entry.decode(_Record).type == "entry":
                 amounts = {(posting := entry.decode(Posting)).currency: abs(posting.amount)}
             else:
@@ -276,11 +282,11 @@ def check_periods(
         elif period.superseded_day is not None:
             continue
         elif period.digest in agreed:
-            findings.skip("The booked amounts of agreed statements whose lines cannot be read", 1)
+            findings.skip("The booked amounts of agreed statements whose lines cannot be read", 1, period.turnover)
         elif period.partner in accounts and not any(step.handover for step in accounts[period.partner].steps):
             findings.fail("books", where, "the books have a period that no statement has closed")
         else:
-            findings.skip("Booked periods whose chain or account is not among the files", 1)
+            findings.skip("Booked periods whose chain or account is not among the files", 1, period.turnover)
 
 
 def check_postings(books: Books, findings: Findings) -> None:

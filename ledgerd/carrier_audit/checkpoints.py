@@ -182,6 +182,9 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
     findings.skip(what, len(books.lines) - anchored_lines)
     what = "The payments, notes, fees and reversals in those lines, which the balances include"
     findings.skip(what, *_sum_postings(books, after_line=anchored_lines))
+    for entry, period in books.periods().values():
+        if entry.line > anchored_lines and period.superseded_day is not None:
+            findings.skip("The periods that those lines take out of the balances", 1, period.turnover)
     _check_seals(books, range(anchored_lines, len(books.lines)), files, findings)
 
 

@@ -59,8 +59,8 @@ _ACCOUNT_FILES: Final = (
 _COLUMNS: Final = {
     "leg": """partner, outcome, tx, index, call_key, number_key, height, start_ms, recorded_ring_ms, recorded_talk_ms,
         corrected_talk_ms, shift_ms, is_corrected, direction, product, origin, prefix, destination, price, currency,
-        if(facts IS NULL, NULL,
-            {'mos_milli': facts.mos_milli, 'energy_mj': facts.energy_mj, 'co2_ug': facts.co2_ug}) AS facts""",
+        if(facts IS NULL, NULL, {'mos_milli': facts.mos_milli, 'energy_mj': facts.energy_mj, 'co2_ug': facts.co2_ug,
+            'is_withdrawn': facts.is_withdrawn, 'is_failover': facts.is_failover}) AS facts""",
     "settled": """partner, outcome, direction, start_ms, talk_ms_ours, talk_ms_theirs, price_ours, price_theirs,
         currency, record_ours, record_theirs, is_corrected, prefix, product, shift_ms""",
     "record": """partner, is_ours, place, start_ms, talk_ms, direction, price, currency, standing, is_corrected,

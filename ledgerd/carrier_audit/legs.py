@@ -61,7 +61,7 @@ _LEGS: Final = f"""CREATE TABLE leg AS
         direction, coalesce(product, '') AS product, origin, prefix, coalesce(destination, '') AS destination,
         units_of(price) AS units, currency, call_key, number_key, facts IS NOT NULL AS has_facts,
         coalesce(facts.mos_milli, 0) AS mos_milli, coalesce(facts.energy_mj, 0) AS energy_mj,
-        coalesce(facts.co2_ug, 0) AS co2_ug
+        coalesce(facts.co2_ug, 0) AS co2_ug, facts.is_withdrawn, facts.is_failover
     FROM book.leg WHERE (start_ms IS NULL OR {{is_read}}) AND {IS_OTHER_LEG} ORDER BY key;
 CREATE TABLE assigned AS
     SELECT * EXCLUDE (place, mos_scale, is_further, unknown_tag) FROM record
@@ -111,7 +111,8 @@ _DIFFERENCE: Final = f"""CASE
         OR l.direction <> coalesce(c.direction, r.direction)
         THEN difference('the direction differs from the route', coalesce(c.direction, r.direction), l.direction)
     WHEN l.product <> r.product THEN difference('the product differs from the route', r.product, l.product)
-    WHEN NOT is_as_marked AND c.correction_height IS NULL AND is_answered AND l.units IS NOT NULL
+    WHEN NOT is_as_marked AND c.correction_height IS NULL AND is_answered
+        AND (l.units IS NOT NULL OR r.product IS NOT NULL)
         THEN fault('the direction, product or LRN is not the one that the record commits to')
     WHEN r.is_renumbered AND c.direction IS NULL AND NOT coalesce(r.is_former, false)
         THEN fault('the route changes the called number, but no correction is logged')
@@ -120,6 +121,8 @@ _DIFFERENCE: Final = f"""CASE
     WHEN (talk_ms > 0 OR l.units > 0) AND l.currency IS DISTINCT FROM currency
         THEN difference('the currency differs from the terms', currency, l.currency)
     WHEN NOT is_answered AND l.units <> 0 THEN difference('an unanswered call has a price', 0, l.units / 10000)
+    WHEN l.is_withdrawn AND talk_ms > 0 OR l.is_failover AND r.talk_ms > 0
+        THEN fault('an answered call is marked as withdrawn or as a failed attempt')
     WHEN l.has_facts AND l.mos_milli <> coalesce(r.mos_milli, 0)
         THEN difference('the MOS differs from the record', r.mos_milli / 1000, l.mos_milli / 1000)
     WHEN l.has_facts AND (l.energy_mj <> coalesce(r.energy_mj, 0) OR l.co2_ug <> coalesce(r.co2_ug, 0))
@@ -186,6 +189,9 @@ _IS_BILLABLE: Final = "has_leg AND is_answered AND NOT is_duplicate"
 _IS_OPEN_AND_LOST: Final = (
     f"{_IS_BILLABLE} AND in_vault = '{ABSENT}' AND units IS NOT NULL AND NOT (is_listed OR is_kept)"
 )
+_MAY_HAVE_LOST_PRICE: Final = (
+    f"{_IS_BILLABLE} AND units IS NULL AND NOT (is_route_proven AND (number IS NOT NULL OR is_kept))"
+)
 _SKIPPED: Final = {
     "The destinations, routes and Call-IDs of calls that were not compared with the vault": (
         f"{_IS_BILLABLE} AND in_vault IS NULL"
@@ -226,6 +232,10 @@ def check_legs(work: Workspace, accounts: Sequence[Account], states: Sequence[Ac
         work.findings.count(text, number)
     for text, condition in _SKIPPED.items():
         work.skip_calls(text, f"{in_period} AND {condition}")
+    work.findings.skip(
+        "That unpriced calls with an unchecked destination or route have no rate; no amount includes them",
+        work.value(f"SELECT count(*) {in_period} AND {_MAY_HAVE_LOST_PRICE}"),
+    )
 
 
 def check_lost_numbers(work: Workspace, scope: Scope, resent_ms: int) -> None:

@@ -409,7 +409,18 @@ def add_earlier_books(home):
     return "Entries in books.json", 1, Decimal("2.50")
 
 
-UNPROVABLE_CHANGES = [change_destination_without_vault, add_earlier_books]
+def append_period(home, **fields):
+    period = {"partner": "delta", "days": [1, 1], "digest": "00", "currency": "EUR", "revenue": 70_000, "cost": 0}
+    write_books(home, [*read_books(home), [{"kind": "period", "time_ms": 0, "actor": "", "data": period | fields}]])
+    return "Booked periods whose chain or account is not among the files", 1, Decimal(7)
+
+
+def supersede_period(home):
+    append_period(home, superseded_day=2)
+    return "The periods that those lines take out", 1, Decimal(7)
+
+
+UNPROVABLE_CHANGES = [change_destination_without_vault, add_earlier_books, append_period, supersede_period]
 """Changes of what nothing has anchored. Each returns a line that the report must have, with its count and amount."""
 
 

@@ -130,6 +130,33 @@ def test_a_change_of_what_nothing_anchors_is_reported_with_its_count_and_amount(
     assert line.endswith(f": {count} ({amount:.2f} EUR)")
 
 
+def test_earlier_books_beside_a_log_with_entries_fail_the_audit(export):
+    kit.add_earlier_books(export)
+    assert [problem.where for problem in audit_carrier(export).problems] == ["books.json"]
+
+
+@pytest.mark.parametrize("mark", ["is_withdrawn", "is_failover"])
+def test_a_mark_that_hides_a_billed_call_from_the_traffic_fails_the_audit(home, mark):
+    place = kit.on_leg(f"UPDATE leg SET facts = struct_update(facts, {mark} := true)")(home, random.Random(1))
+    assert [place in problem.where for problem in audit_carrier(home).problems] == [True]
+
+
+def test_calls_cannot_lose_their_prices_unnoticed_to_a_product_without_rates(home):
+    kit.run_sql(
+        home / kit.VAULT / "vault.sqlite",
+        """UPDATE route_list SET routes = replace(routes, '"gamma","",', '"gamma","free",')""",
+    )
+    kit.run_sql(
+        home / kit.DATABASE,
+        "UPDATE leg SET product = 'free', price = NULL, destination = NULL WHERE partner = 'gamma'",
+        "DELETE FROM closed_day WHERE partner = 'gamma'",
+    )
+    problems = {problem.what for problem in audit_carrier(home).problems}
+    assert problems == {"the direction, product or LRN is not the one that the record commits to"}
+    report = audit_carrier(home, uses_vault=False)
+    assert [each.count for each in report.not_checked if "unpriced" in each.what] == [report.accounts[1].calls]
+
+
 def test_an_emptied_vault_is_not_taken_for_erasures(home):
     with closing(sqlite3.connect(home / "chains/alpha-own/data/vault/vault.sqlite")) as db, db:
         db.execute("DELETE FROM piece")
