@@ -58,6 +58,7 @@ TOLERATED_SQL: Final = f"""count(*) FILTER ({IS_TOLERATED} AND worth > 0),
 """SQL of the fields of ``Tolerated``."""
 FINGERPRINTS: Final = 2**63
 """Fingerprints of calls are added up modulo this."""
+_CALENDARS: Final = "SELECT partner, first_day, zone FROM book.calendar ORDER BY agreement"
 _IS_BILLABLE: Final = f"partner = $partner AND outcome <> 'duplicate' AND {IS_ANSWERED}"
 
 
@@ -65,8 +66,7 @@ def read_calendar(tables: DatabaseReader, partner: str) -> Calendar:
     """Return when the billing days with a partner begin."""
     if not tables.is_current_format:
         return Calendar()
-    query = "SELECT partner, first_day, zone FROM book.calendar ORDER BY agreement"
-    return Calendar(tuple(tables.fetch_by_partner(query).get(partner, ())))
+    return Calendar(tuple(tables.fetch_by_partner(_CALENDARS).get(partner, ())))
 
 
 def billable_sql(tables: DatabaseReader, partner: str, days: Days) -> str:
@@ -111,6 +111,21 @@ def days_sql(tables: DatabaseReader, partners: Collection[str], today: int) -> s
     *others, (usual, _) = sorted(alike.items(), key=lambda item: len(item[1]))
     cases = [f"WHEN partner IN ({', '.join(map(text_sql, names))}) THEN {sql}" for sql, names in others]
     return f"CASE {' '.join(cases)} ELSE {usual} END" if cases else usual
+
+
+def billing_day_sql(tables: DatabaseReader, partner: str, last_day: int) -> str:
+    """Return the SQL of the billing day of a call up to ``last_day``. partner: empty for all."""
+    if not tables.is_current_format:
+        return f"start_ms // {DAY_MS}"
+    partners = [partner] if partner else list(tables.fetch_by_partner(_CALENDARS))
+    return days_sql(tables, partners or [""], last_day)
+
+
+def period_sql(tables: DatabaseReader, partner: str, days: Days) -> str:
+    """Return the SQL condition for all calls of some billing days in ``call_row``. partner: empty for all."""
+    in_days = f"{billing_day_sql(tables, partner, days[1])} BETWEEN {days[0]} AND {days[1]}"
+    condition = f"{in_days} AND {_near_sql((days[0] - 1) * DAY_MS, (days[1] + 2) * DAY_MS)}"
+    return f"{condition} AND partner = {text_sql(partner)}" if partner else condition
 
 
 def text_sql(text: str) -> str:

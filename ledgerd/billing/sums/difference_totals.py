@@ -12,9 +12,8 @@ from typing import Any, Final
 
 import msgspec
 
-from ledger.util.time_units import DAY_MS
 from ledgerd.billing.legs.call_database import DatabaseReader
-from ledgerd.billing.sums.account_calls import HAS_CLOCK_OFFSET
+from ledgerd.billing.sums.account_calls import HAS_CLOCK_OFFSET, period_sql
 from ledgerd.billing.sums.billing_totals import CHARGES_SQL, Balance, make_balances
 from ledgerd.rating.money import round_to_total, to_call_units
 from ledgerd.rating.periods import Days
@@ -59,9 +58,9 @@ def read_balances_by_partner(tables: DatabaseReader, days: Days, partner: str = 
     rows = tables.fetch_rows(
         f"""SELECT partner, coalesce(currency, '') AS money, {REASON_SQL} AS reason, count(*),
                 count(*) FILTER (outcome <> 'duplicate' AND ({unpriced})), {CHARGES_SQL}
-            FROM book.call_row WHERE start_ms >= ? AND start_ms < ? AND (? = '' OR partner = ?)
+            FROM book.call_row WHERE {period_sql(tables, partner, days)}
             GROUP BY partner, money, reason ORDER BY partner, money, reason""",
-        [days[0] * DAY_MS, (days[1] + 1) * DAY_MS, partner, partner],
+        [],
     )
     return [_make_period_balance(*key, list(found)) for key, found in groupby(rows, key=lambda row: (row[0], row[1]))]
 

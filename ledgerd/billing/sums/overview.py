@@ -18,11 +18,11 @@ from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.billing.legs.call_database import FOREVER_MS, DatabaseReader
 from ledgerd.billing.legs.database_schema import PUBLIC_COLUMNS
-from ledgerd.billing.sums.account_calls import IS_ANSWERED, LACKS_PRICE
+from ledgerd.billing.sums.account_calls import IS_ANSWERED, LACKS_PRICE, billing_day_sql, period_sql
 from ledgerd.billing.sums.billing_totals import CHARGES_SQL, Balance, make_balances
 from ledgerd.billing.sums.difference_totals import GAIN_SQL, REASON_SQL
 from ledgerd.rating.money import format_total, to_call_units
-from ledgerd.rating.periods import Days, format_period, period_of
+from ledgerd.rating.periods import Days, format_period, parse_period_days, period_of
 
 TOP_DIFFERENCES_MAX: Final = 10
 """Number of trunks and of destinations that are shown."""
@@ -141,14 +141,19 @@ def read_partner_totals(tables: DatabaseReader, since_ms: int) -> PartnerTotals:
 def read_month_balances(tables: DatabaseReader, day: int, partner: str = "") -> list[MonthBalance]:
     """Return the balances of the whole month of a day and of later months, the latest first. partner: empty for all."""
     first_day, _ = period_of(day, "month")
+    if (latest_month := read_latest_month(tables)) is None:
+        return []
+    # The latest call may be billed in the following month.
+    _, last_day = period_of(parse_period_days(latest_month)[1] + 1, "month")
+    date = f"DATE '1970-01-01' + CAST({billing_day_sql(tables, partner, last_day)} AS INTEGER)"
     rows = tables.fetch_rows(
-        f"""SELECT partner, strftime(start, '%Y-%m') AS month, coalesce(currency, '') AS money, count(*),
+        f"""SELECT partner, strftime({date}, '%Y-%m') AS month, coalesce(currency, '') AS money, count(*),
                 count(*) FILTER ({_DIFFERS}), coalesce(sum(abs(worth)) FILTER ({_DIFFERS}), 0), {_UNKNOWN_SQL},
                 {CHARGES_SQL}
             FROM book.call_row
-            WHERE start_ms >= ? AND (? = '' OR partner = ?) AND outcome <> 'duplicate' AND {IS_ANSWERED}
+            WHERE {period_sql(tables, partner, (first_day, last_day))} AND outcome <> 'duplicate' AND {IS_ANSWERED}
             GROUP BY partner, month, money ORDER BY month DESC, partner, money""",
-        [first_day * DAY_MS, partner, partner],
+        [],
     )
     found = []
     for name, month, currency, calls, differing, apart, unpriced, *charged in rows:
@@ -166,10 +171,10 @@ def read_top_differences(
         rows = tables.fetch_rows(
             f"""SELECT partner, {name} AS name, coalesce(max(currency), ''), count(*), count(*) FILTER ({_DIFFERS}),
                     coalesce(sum(abs(worth)) FILTER ({_DIFFERS}), 0) AS apart, {_UNKNOWN_SQL}
-                FROM book.call_row WHERE {_IN_PERIOD} AND {name} IS NOT NULL
+                FROM book.call_row WHERE {period_sql(tables, partner, days)} AND {name} IS NOT NULL
                 GROUP BY partner, name, currency HAVING count(*) FILTER ({_DIFFERS}) > 0
                 ORDER BY apart DESC, 5 DESC, partner, name LIMIT {TOP_DIFFERENCES_MAX}""",
-            _period_values(days, partner),
+            [],
         )
         found.append(
             [
@@ -184,8 +189,9 @@ def read_partner_differences(tables: DatabaseReader, days: Days, partner: str = 
     """Return the differences of a period by partner and currency."""
     rows = tables.fetch_rows(
         f"""SELECT partner, coalesce(currency, '') AS money, count(*), coalesce(sum(abs(worth)), 0), {_UNKNOWN_SQL}
-            FROM book.call_row WHERE {_IN_PERIOD} AND {_DIFFERS} GROUP BY partner, money ORDER BY partner, money""",
-        _period_values(days, partner),
+            FROM book.call_row WHERE {period_sql(tables, partner, days)} AND {_DIFFERS}
+            GROUP BY partner, money ORDER BY partner, money""",
+        [],
     )
     return [
         PartnerDifference(who, money, calls, _format_amount(amount), unpriced)
@@ -195,8 +201,8 @@ def read_partner_differences(tables: DatabaseReader, days: Days, partner: str = 
 
 def count_outcomes(tables: DatabaseReader, days: Days, partner: str = "") -> dict[str, int]:
     """Return the number of calls in a period by outcome."""
-    query = f"SELECT outcome, count(*) FROM book.call_row WHERE {_IN_PERIOD} GROUP BY outcome"
-    return dict(tables.fetch_rows(query, _period_values(days, partner)))
+    query = f"SELECT outcome, count(*) FROM book.call_row WHERE {period_sql(tables, partner, days)} GROUP BY outcome"
+    return dict(tables.fetch_rows(query, []))
 
 
 def count_ignored_records(tables: DatabaseReader, days: Days) -> dict[str, int]:
@@ -250,15 +256,16 @@ def read_differences(
     parts.append("coalesce(record_theirs, '')")
     order, beyond, down = ", ".join(parts), *(("<", " DESC") if by.startswith("-") else (">", ""))
     listed = "outcome = 'matched'" if reason in {"tolerated", "clock"} else _DIFFERS
-    chosen = f"""FROM book.call_row WHERE {_IN_PERIOD} AND {listed} AND (? = '' OR trunk = ?)
+    chosen = f"""FROM book.call_row WHERE {period_sql(tables, partner, days)} AND {listed}
+        AND (? = '' OR trunk = ?)
         AND (? = '' OR {_NAME} = ?) AND (? = '' OR {REASON_SQL} = ?) AND (? = '' OR direction = ?)"""
     wanted = (trunk, destination, reason, direction)
-    values = [*_period_values(days, partner), *(text for text in wanted for _ in range(2))]
+    values = [text for text in wanted for _ in range(2)]
     ((total,),) = tables.fetch_rows(f"SELECT count(*) {chosen}", values)
     first = 0
     if after:
-        previous = f"SELECT {order} FROM book.call_row WHERE {_IN_PERIOD} AND {_HAS_RECORD}"
-        (place,) = tables.fetch_rows(previous, [*_period_values(days, ""), after, after]) or [None]
+        previous = f"SELECT {order} FROM book.call_row WHERE {period_sql(tables, '', days)} AND {_HAS_RECORD}"
+        (place,) = tables.fetch_rows(previous, [after, after]) or [None]
         if place is None:
             raise ConfigError("this record does not belong to any call with a partner", where="after", actual=after)
         chosen += f" AND ({order}) {beyond} ({', '.join('?' * len(place))})"
@@ -331,11 +338,6 @@ def find_call(tables: DatabaseReader, record: str) -> dict[str, Any] | None:
 
 
 _HAS_RECORD: Final = "(record_ours = ? OR record_theirs = ?) ORDER BY outcome = 'duplicate' LIMIT 1"
-_IN_PERIOD: Final = "start_ms >= ? AND start_ms < ? AND (? = '' OR partner = ?)"
-
-
-def _period_values(days: Days, partner: str) -> list[Any]:
-    return [days[0] * DAY_MS, (days[1] + 1) * DAY_MS, partner, partner]
 
 
 def _format_amount(amount: Any) -> str:

@@ -69,7 +69,7 @@ function periodChoice({ owed }, { period, partner }, tools) {
     if (target.value) location.hash = viewUrl("settlement", { period: target.value, partner });
   } });
   return h("div", { class: "tools" },
-    choiceLinks("Period, UTC", all.map(([value, text]) => [text, viewUrl("settlement", { period: value, partner }), value === period])),
+    choiceLinks("Period", all.map(([value, text]) => [text, viewUrl("settlement", { period: value, partner }), value === period])),
     h("label", { class: "day" }, h("span", null, "Other day"), field),
     partner ? h("a", { href: `#/${statementPath(partner, period)}` }, "Statement") : null, tools);
 }
@@ -180,7 +180,7 @@ function amountsDue({ owed: rows }, partner, ifCompared) {
         ...ifCompared(!row.currency ? "–" : row.unpriced ? `unknown: ${f.plural(row.unpriced, "unpriced call")}` : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("same") : whoPaysText(row.partner, row.theirs)),
         money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), ...ifCompared(f.count(row.differing)),
       ]), { hidden: true }),
-    h("p", { class: "note" }, "Covers answered calls that started in each month (UTC), before ", ifCompared("disputes and "),
+    h("p", { class: "note" }, "Covers answered calls that started in each month, in the account's time zone, before ", ifCompared("disputes and "),
       "adjustments. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
 }
 

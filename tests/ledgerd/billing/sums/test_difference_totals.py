@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from decimal import Decimal
+
+import pytest
 
 from ledgerd.billing.sums.billing_totals import balances_by_currency, line_amounts, read_destination_lines
 from ledgerd.billing.sums.difference_totals import read_balances_by_partner
-from ledgerd.billing.sums.overview import count_outcomes
+from ledgerd.billing.sums.overview import count_outcomes, read_month_balances
+from ledgerd.rating.periods import parse_period_days
+from tests.ledgerd.billing.accounts.kit import start_with
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
+from tests.ledgerd.settlement.carriers_kit import Carriers, at
 from tests.ledgerd.settlement.live_days import follow
 
 TODAY = MIDNIGHT_MS // DAY_MS
@@ -47,3 +53,19 @@ def test_reasons_and_lines_add_up_to_the_balances() -> None:
     assert [one.partner for one in balances] == ["bravo", "charlie"]
     for one in balances:
         assert [one.ours] == balances_by_currency(read_destination_lines(ours.tables, one.partner, *DAYS), "ours")
+
+
+@pytest.mark.slow
+def test_all_totals_follow_the_time_zone_of_the_account(tmp_path):
+    with closing(Carriers(tmp_path, at(34))) as pair:
+        start_with(pair, zone="Europe/Vienna")
+        pair.call("noon", at(31), 60)
+        pair.call("after local midnight", at(32, -1_800), 120)
+        pair.sync()
+        tables, february = pair.alpha.tables, parse_period_days("2027-02")
+        by_lines = balances_by_currency(read_destination_lines(tables, "beta", *february), "ours")
+        for partner in "beta", "":
+            months = read_month_balances(tables, february[0] - 1, partner)
+            assert {each.month: each.ours.they_charge for each in months} == {"2027-01": "1.00", "2027-02": "2.00"}
+            assert [each.ours for each in read_balances_by_partner(tables, february, partner)] == by_lines
+            assert count_outcomes(tables, february, partner) == {"matched": 1}
