@@ -1,17 +1,18 @@
-"""Finds the rate that priced one call of an own account, as its statement will list it."""
+"""Finds the rate that priced one call."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
-from ledgerd.billing.journal.own_schedule import OwnSchedule
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.used_rates import UsedRates
 from ledgerd.billing.sums.account_calls import OwnCall
+from ledgerd.billing.terms.call_prices import account_rates
 from ledgerd.rating.money import to_call_units
 
 _PRODUCT: Final = """SELECT coalesce(product, '') FROM book.call_row
@@ -35,7 +36,7 @@ class CallRate(msgspec.Struct, frozen=True):
 
 
 class CallRates(msgspec.Struct, frozen=True):
-    """The rates that give a call its price; none if it has no price, or the partner runs ledgerd."""
+    """The rates that give a call its price; none if it has no price by your record."""
 
     rates: list[CallRate]
 
@@ -43,7 +44,7 @@ class CallRates(msgspec.Struct, frozen=True):
 def read_call_rates(log: AccountLog, tables: DatabaseReader, call: Mapping[str, Any]) -> CallRates:
     """Return the rates of a call that ``find_call`` has returned. Raises LedgerError."""
     partner, start_ms = call["partner"], round(call["start"].timestamp() * 1000)
-    if (journal := log.journal_of(partner)) is None or call["price_ours"] is None or not call["seconds_ours"]:
+    if call["price_ours"] is None or not call["seconds_ours"]:
         return CallRates([])
     priced = [
         OwnCall(
@@ -62,6 +63,6 @@ def read_call_rates(log: AccountLog, tables: DatabaseReader, call: Mapping[str, 
         )
         for (product,) in tables.fetch_rows(_PRODUCT, [partner, start_ms, call["record_ours"]])
     ]
-    used = UsedRates(log.member_id, partner, OwnSchedule(journal, log.member_id, partner).read())
+    used = UsedRates(log.member_id, partner, partial(account_rates, log.list_terms(partner)))
     used.identify(priced)
     return CallRates(msgspec.convert(list(used.list_rows()), list[CallRate]))

@@ -36,6 +36,9 @@ class Alone:
         assert path == "/v1/members"
         return {"members": [{"member_id": "alfa"}, {"member_id": "bravo"}]}
 
+    def list_terms(self, _partner: str) -> list[object]:
+        return []
+
     def partners(self) -> set[str]:
         return set()
 

@@ -43,7 +43,7 @@ def store_closed_files(journal: OwnJournal, schedule: Schedule, account: Account
     """Store the files of a statement that is about to close its period. Raises LedgerError."""
     statement, details = pending.statement, pending.details
     digest, period, own = pending.digest.hex(), statement.period, account.members[account.own]
-    rates = UsedRates(own, account.partner, schedule)
+    rates = UsedRates(own, account.partner, schedule.rates)
     calls, records, leaves = _TableWriter(files.CALL_COLUMNS), _TableWriter(_RECORD_COLUMNS), list[bytes]()
     with closing(calls), closing(records):
         for row, call in _list_calls(account, (period.first_day, period.last_day), details.entries, rates):

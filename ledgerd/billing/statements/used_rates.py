@@ -6,7 +6,7 @@ Source: docs/spec/statement-file.md, "Amounts".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from functools import cache
 
@@ -19,7 +19,6 @@ from ledgerd.rating.rate_layers import FOREVER_MS
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import charge_for
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Rate, Tariff
-from ledgerd.rating.schedule.store import Schedule
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 from ledgerd.tables.workbooks import escape_formula
 
@@ -27,9 +26,9 @@ from ledgerd.tables.workbooks import escape_formula
 class UsedRates:
     """Numbers rates in the order in which calls first use them."""
 
-    def __init__(self, own: str, partner: str, schedule: Schedule) -> None:
+    def __init__(self, own: str, partner: str, rates_of: Callable[[Tariff], TariffRates]) -> None:
         self._own, self._partner = own, partner
-        self._rates_of = cache(schedule.rates)
+        self._rates_of = cache(rates_of)
         self._ids: dict[tuple[Tariff, str, Rate, CallRounding], int] = {}
 
     def identify(self, calls: Sequence[OwnCall]) -> dict[str, list[int]]:

@@ -27,7 +27,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
   const isAlone = Boolean(session.own_records);
   const places = [call.record_ours, isAlone ? null : call.record_theirs];
   const [choices, ...records] = await Promise.all([loadChoices(signal), ...places.map((place) => place && fetchJson(`v1/records/${place}`, { signal }))]);
-  const { rates } = isAlone ? await requestSettlement(`/calls/${tx}/${index}/rates`, { signal }) : { rates: [] };
+  const { rates } = await requestSettlement(`/calls/${tx}/${index}/rates`, { signal });
   const attempts = serviceUrl() && places[0] ? await attemptsPanel(call, signal) : null;
   const source = serviceUrl() && records[0] ? await sourceView(call, records[0], signal) : null;
   const known = records.filter(Boolean);
