@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import replace
+
 from ledger.errors import LedgerError
 from ledgerd.billing.accounts.obstacles import is_lifted
 from ledgerd.billing.accounts.views import MISSING_CALLS, Approval, Obstacle
@@ -32,6 +34,14 @@ def raise_first(obstacles: Iterable[Obstacle]) -> None:
     """Raise Obstructed if there are obstacles."""
     if found := list(obstacles):
         raise Obstructed(found)
+
+
+def add_missing_counts(further: Sequence[Obstacle], earlier: Sequence[Obstacle]) -> list[Obstacle]:
+    """Return further obstacles with counts that include the earlier ones, since one number accepts them all."""
+    counted = max((int(each.value) for each in earlier if each.accept == "missing"), default=0)
+    return [
+        replace(each, value=str(counted + int(each.value))) if each.accept == "missing" else each for each in further
+    ]
 
 
 def apply_approval(obstacles: Sequence[Obstacle], approval: Approval) -> list[str]:

@@ -31,7 +31,7 @@ from ledgerd.billing.formats.statement import (
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_log import AccountLog, open_period
 from ledgerd.billing.statements.account_state import AccountState
-from ledgerd.billing.statements.refusals import StatementMismatch, apply_approval, raise_first
+from ledgerd.billing.statements.refusals import StatementMismatch, add_missing_counts, apply_approval, raise_first
 from ledgerd.billing.statements.statement_history import SentStatement
 from ledgerd.billing.sums.day_trees import sum_calls
 from ledgerd.rating.currencies import has_unusual_places
@@ -63,9 +63,10 @@ def send_draft(
 ) -> SentStatement:
     """Sign our statement of a period, even if it has gaps: they are stated on it. Raises LedgerError."""
     draft, partner = account.draft(days, Basis(account.own)), account.partner
-    raise_first(each for each in account.find_obstacles(days, draft) if each.code in {"overlap", "terms"})
+    obstacles = account.find_obstacles(days, draft)
+    raise_first(each for each in obstacles if each.code in {"overlap", "terms"})
     further = account.check_signable(days, draft, is_overridden=bool(overrides))
-    overrides = [*apply_approval(further, approval), *overrides][:OVERRIDES_MAX]
+    overrides = [*apply_approval(add_missing_counts(further, obstacles), approval), *overrides][:OVERRIDES_MAX]
     is_iso = account.has_iso_totals and has_unusual_places(entry.currency for entry in draft.entries)
     details = (IsoStatementDetails if is_iso else StatementDetails)(
         height=account.height,

@@ -168,7 +168,7 @@ const ACCEPTANCES = {
   difference: (value, currency) => `Accept differences of up to ${money(value, currency)}`,
   unpriced: (value) => `Continue without ${f.plural(Number(value), "unpriced call")}`,
   missing: (value, _, kind) => kind === "rate_by" ? "Rate ported calls by the dialled number for now"
-    : kind === "lost_numbers" ? `Bill ${f.plural(Number(value), "call")} at the stored price` : `Continue without ${f.plural(Number(value), "call")} that may be missing`,
+    : kind === "lost_numbers" ? "Bill these calls at the stored price" : `Continue without ${f.plural(Number(value), "call")} that may be missing`,
   unexplained: (value, currency) => `Accept an unexplained difference of up to ${money(value, currency)}`,
 };
 

@@ -7,7 +7,9 @@ import pytest
 
 from ledger.errors import StoreDamaged
 from ledgerd.billing.statements import chain_comparison
+from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.refusals import Obstructed
+from ledgerd.carrier.reconciliation import OpenItem, Size
 from ledgerd.rating.schedule.deck_files import checksum_of
 from ledgerd.rating.schedule.store import ScheduleStore
 from tests.ledgerd.settlement.accounts_kit import InBooks
@@ -105,6 +107,16 @@ def test_calls_whose_numbers_are_gone_are_priced_by_their_stored_digits_only_if_
     with pytest.raises(Obstructed, match="the vault has lost the numbers of 2 calls"):
         account.bill(1)
     assert account.bill(1, missing=2) == 150
+
+
+def test_accepting_missing_calls_does_not_accept_lost_numbers(account, monkeypatch):
+    rejected = OpenItem("dead_letters", "beta", Size(5, 300), at(1), None, "5 rejected calls", "Retry them", "")
+    monkeypatch.setattr(AccountState, "read_open_items", lambda *_: [rejected])
+    account.alpha.vault.clear()
+    with pytest.raises(Obstructed, match="the vault has lost the numbers of 2 calls") as refusal:
+        account.bill(1, missing=5)
+    assert refusal.value.obstacles[0].value == "7"
+    assert account.bill(1, missing=7) == 150
 
 
 @pytest.mark.parametrize(
