@@ -61,7 +61,7 @@ function uploadForm({ partner, path, uploads, firstDay, done }) {
     const shared = { first_day: values.first_day, product: values.product.trim(), notice_days: values.notice_days ? Number(values.notice_days) : null };
     const request = { ...shared, direction: values.direction, mode: values.mode || null, file: await readUpload(values.file) };
     const save = async (fields) => done((await fetchJson(path, { body: { ...shared, ...fields } })).notes);
-    setContent(warning, await productWarning(partner, shared.product));
+    setContent(warning, shared.product ? productWarning(Object.values((await fetchJson("v1/trunks")).declared), partner, shared.product) : null);
     await reviewDecks(area, { partner, requests: [request], label: "Apply the rates", save });
   });
   const products = [...new Set(uploads.map((upload) => upload.product))].filter(Boolean);
@@ -91,8 +91,8 @@ function uploadForm({ partner, path, uploads, firstDay, done }) {
 }
 
 /** Return a warning if a deck is for a product that none of a partner's trunks has. */
-async function productWarning(partner, product) {
-  const trunks = product ? Object.values((await fetchJson("v1/trunks")).declared).filter((trunk) => trunk.partner === partner) : [];
+export function productWarning(allTrunks, partner, product) {
+  const trunks = allTrunks.filter((trunk) => trunk.partner === partner);
   const products = [...new Set(trunks.map((trunk) => trunk.product).filter(Boolean))];
   return !product || products.includes(product.toLowerCase()) ? null : h("p", { class: "banner warn", role: "alert" },
     `No trunk of ${partner} has the product “${product}”, so these rates would price no calls.${products.length ? ` Its trunks have ${products.map((name) => `“${name}”`).join(", ")}.` : ""}`);

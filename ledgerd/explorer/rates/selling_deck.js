@@ -7,7 +7,7 @@ import * as f from "../lib/format.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { capitalised, listing, section } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
-import { usualStart } from "./partner_rates.js";
+import { productWarning, usualStart } from "./partner_rates.js";
 
 const MODES = [["replace", "Full deck: close other codes"], ["amend", "Amendment: keep other codes"]];
 
@@ -36,7 +36,9 @@ export async function mountSellingDeck(page, { chains }, mayEdit) {
     // Empty settings keep one customer's remembered answers from reaching the others.
     const request = { ...shared, first_day: await startOf(partners[0]), direction: "incoming", settings: {}, file: await readUpload(values.file) };
     const save = (fields) => applyToAll(page, partners, { ...fields, ...shared }, startOf);
-    await reviewDecks(area, { partner: partners[0], requests: [request], label: `Apply to ${f.plural(partners.length, "customer")}`, save });
+    const review = h("div");
+    setContent(area, partners.map((partner) => productWarning(trunks, partner, shared.product)), review);
+    await reviewDecks(review, { partner: partners[0], requests: [request], label: `Apply to ${f.plural(partners.length, "customer")}`, save });
   });
   const form = signingForm("What you charge", preview,
     h("div", { class: "fields-grid wide" },
