@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Collection, Iterable
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.bookkeeping.balances import AccountKey, compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
-from ledgerd.bookkeeping.records import Entry, Party, Reversal, Share
+from ledgerd.bookkeeping.records import FEES_AND_NOTES, Entry, Party, Reversal, Share
 from ledgerd.bookkeeping.requests import (
     FIRST_DATE,
     Author,
@@ -87,6 +88,19 @@ def make_adjustment(books: CarrierBooks, request: EntryRequest, author: Author, 
         request_id=request.request_id,
         actor=author.actor,
         time_ms=author.time_ms,
+    )
+
+
+def warn_of_duplicate(books: CarrierBooks, entry: Entry) -> str:
+    """Return a warning if a fee or note may repeat another, e.g. one that restored books regained from a statement."""
+    charge_of = attrgetter("partner", "kind", "creditor", "currency", "face_amount")
+    alike = [each for each in books.entries_in_force if each.id != entry.id and charge_of(each) == charge_of(entry)]
+    if entry.kind not in FEES_AND_NOTES or entry.id in books.reversals or not alike:
+        return ""
+    other = max(alike, key=lambda each: each.day)
+    return (
+        f"“{other.reference}” of {format_day(other.day)} has the same amount. "
+        "Both count, so reverse the new entry if it is a duplicate."
     )
 
 

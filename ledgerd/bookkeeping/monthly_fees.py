@@ -52,6 +52,7 @@ def start_fee(
     is_repeat = any(replace(other, id=fee.id, actor=fee.actor, time_ms=fee.time_ms) == fee for other in running)
     if is_repeat:
         return []
+    _refuse_restored_months(books, fee)
     if fee.creditor == "partner":
         _refuse_invoiced_months(books, fee)
     return [fee]
@@ -99,20 +100,38 @@ def due_fees(books: CarrierBooks, today: int) -> list[Entry]:
                     actor=fee.actor,
                     time_ms=fee.time_ms,
                 )
-                if not _is_restored(books, entry):
+                if not any(
+                    each.reference == fee.reference and each.periods == [month] for each in _restored(books, fee)
+                ):
                     entries.append(entry)
     return entries
 
 
-def _is_restored(books: CarrierBooks, due: Entry) -> bool:
-    """Return whether a statement has billed an entry under a monthly fee that was lost, and has been added again."""
-    fee_ids = {fee.id for fee in books.records(MonthlyFee)}
+def _restored(books: CarrierBooks, fee: MonthlyFee) -> Iterator[Entry]:
+    """Yield the entries of a fee's amount that statements have billed under a monthly fee which a restore has lost."""
+    fee_ids = {each.id for each in books.records(MonthlyFee)}
+    charge = fee.partner, fee.currency, charge_by(fee.creditor, fee.face_amount)
     for entry in books.entries.values():
-        if (entry.partner, entry.currency, entry.shares) == (due.partner, due.currency, due.shares):
-            fee_id, _, month = entry.id.partition("-")
-            if month and fee_id not in fee_ids and entry.reference == due.reference:
-                return True
-    return False
+        fee_id, _, month = entry.id.partition("-")
+        if (
+            entry.kind == "fee"
+            and month
+            and fee_id not in fee_ids
+            and (entry.partner, entry.currency, entry.amount) == charge
+        ):
+            yield entry
+
+
+def _refuse_restored_months(books: CarrierBooks, fee: MonthlyFee) -> None:
+    """A lost fee is recognised by its description, so under another one it would be billed twice."""
+    billed = [each for each in _restored(books, fee) if each.day >= fee.first_day and each.id not in books.reversals]
+    if billed and all(each.reference != fee.reference for each in billed):
+        last = max(billed, key=lambda each: each.day)
+        raise ConfigError(
+            f"a statement has already billed this amount for {format_period(last.periods[0])}, as “{last.reference}”",
+            where=_FIRST_MONTH,
+            hint="Use that description if it is the same fee. Otherwise enter those months as one-off fees",
+        )
 
 
 def _whole_months(first_day: int, last_day: int) -> Iterator[Days]:

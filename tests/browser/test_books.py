@@ -67,6 +67,8 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     await enter(page, "Monthly fee", "You owe gamma 125.00", first_month=LAST_MONTH, **fee)
     await enter(page, "End", "The fee ends with", last_month=LAST_MONTH)
     await enter(page, "Note or fee", "You owe gamma 150.00", kind="fee", **fee)
+    await expect(page.get_by_role("dialog")).to_contain_text("has the same amount")
+    await page.get_by_role("dialog").get_by_role("button").click()
     await enter(page, "Reverse", "You owe gamma 50.00", reason="Wrong partner")
     assert (await analyst.download("Download as CSV")).endswith(b",-50.00\r\n")
 

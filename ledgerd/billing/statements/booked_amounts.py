@@ -160,6 +160,24 @@ def with_total(review: StatementReview, journal: OwnJournal | None) -> Statement
     return review
 
 
+def after_drafts(review: StatementReview, earlier: Sequence[StatementReview], books: CarrierBooks) -> StatementReview:
+    """Return an own account's draft with the amounts that it will have once some earlier drafts are closed.
+
+    Those bill the adjustments, the late fees, and the offsets for accepted invoices, which are not in the books yet.
+    """
+    if not (earlier and review.is_own_records):
+        return review
+    billed = {line.reference for draft in earlier for line in draft.entry_lines}
+    unbilled = with_due_fees(books, parse_period_days(review.period)[1]).entries.keys() - billed
+    lines = [line for line in review.lines if line.period == review.period]
+    entry_lines = [line for line in review.entry_lines if line.reference in unbilled]
+    if (lines, entry_lines) == (review.lines, review.entry_lines):
+        return review
+    payments = [_payment_of(lines, each.currency, review) for each in review.payments]
+    total = [_payment_of(lines + entry_lines, each.currency, review) for each in review.total] if entry_lines else []
+    return replace(review, lines=lines, entry_lines=entry_lines, payments=payments, total=total)
+
+
 def find_fee_days(books: CarrierBooks, partner: str) -> set[int]:
     """Return the days on which our fees and notes to a partner count, up to yesterday."""
     yesterday = now_ms() // DAY_MS - 1

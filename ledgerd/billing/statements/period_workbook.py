@@ -65,20 +65,21 @@ def render_period_workbook(
     booked = [add_booked_amounts(review, journals[review.partner]).review for review, _ in statements]
     charges = {review.partner: read_closed_charges(journals[review.partner], review) for review, _ in statements}
     closed = {name: own for name, own in charges.items() if own is not None}
+    stated = {review.partner: review for review in booked if review.partner in closed or _has_own_adjustments(review)}
     with xlsxwriter.Workbook(file, {**TEXT_STAYS_TEXT, "remove_timezone": True, "in_memory": True}) as book:
         if statements:
             write_sheet(book, "Amount to pay", LINES, (row for review in booked for row in _line_rows(review)))
             book.worksheets()[0].set_column(3, 3, 50)
             write_sheet(book, "Signatures", SIGNATURES, _signature_rows(statements))
         balance_rows, statement_rows = list[Sequence[Any]](), list[Sequence[Any]]()
-        for name in sorted({*closed, *(balance.partner for balance in balances)}):
-            if name in closed:
-                balance_rows += [
-                    row for review in booked if review.partner == name for row in _closed_balance_rows(review)
-                ]
-                statement_rows += _closed_statement_rows(name, closed[name])
+        for name in sorted({*stated, *(balance.partner for balance in balances)}):
+            if name in stated:
+                balance_rows += _stated_balance_rows(stated[name])
             else:
                 balance_rows += [row for each in balances if each.partner == name for row in _balance_rows(each)]
+            if name in closed:
+                statement_rows += _closed_statement_rows(name, closed[name])
+            else:
                 statement_rows += _statement_rows(tables, name, days)
         calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
         for title, columns, rows in (
@@ -148,7 +149,11 @@ def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:
         yield *names, f"not included: {count_calls(unpriced)} whose price is unknown"
 
 
-def _closed_balance_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
+def _has_own_adjustments(review: StatementReview) -> bool:
+    return review.is_own_records and any(line.causes != ["calls"] for line in review.lines)
+
+
+def _stated_balance_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
     """Yield the rows that lead from the period's calls to the amount to pay."""
     partner = review.partner
     for payment in review.payments:

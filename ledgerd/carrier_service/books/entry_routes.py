@@ -14,7 +14,7 @@ from aiohttp import web
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.account_statement import STATEMENT_COLUMNS, make_statement, statement_rows
-from ledgerd.bookkeeping.adjustments import make_adjustment
+from ledgerd.bookkeeping.adjustments import make_adjustment, warn_of_duplicate
 from ledgerd.bookkeeping.balances import compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.monthly_fees import end_fee, last_days, start_fee
@@ -46,6 +46,8 @@ class RecordedEntry(msgspec.Struct, frozen=True):
     """How much the entry adds to what the partner owes; negative if it is in the partner's favour."""
     is_new: bool
     """False if this had already been done."""
+    warning: str = ""
+    """Set if another fee or note has the same amount."""
 
 
 class MonthlyFees(msgspec.Struct, frozen=True):
@@ -80,6 +82,7 @@ def _describe_entry(books: CarrierBooks, entry: Entry, *, is_new: bool) -> Recor
         currency=entry.currency,
         amount=format_money(entry.amount, entry.currency),
         is_new=is_new,
+        warning=warn_of_duplicate(books, entry) if is_new else "",
     )
 
 

@@ -6,6 +6,7 @@ Source: docs/settle/books.md, "Close the period for all partners".
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Sequence
 from datetime import date
 from typing import Final, Literal, TypeVar, cast
@@ -22,7 +23,7 @@ from ledgerd.account_pages.stated_balances import StatedBalance
 from ledgerd.billing.accounts.lines import UNREAD_GAP
 from ledgerd.billing.accounts.views import Account, AccountPeriod, Payment, StatementReview
 from ledgerd.billing.statements.account_state import EMPTY_PERIOD
-from ledgerd.billing.statements.booked_amounts import find_fee_days
+from ledgerd.billing.statements.booked_amounts import after_drafts, find_fee_days
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.requests import ShortText
@@ -83,6 +84,7 @@ class _ChainCloser:
 
     def __init__(self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str) -> None:
         self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
+        self._previewed = defaultdict[str, list[StatementReview]](list)
 
     def add_to(self, report: ClosingReport, removed: set[str], books: CarrierBooks) -> None:
         """Close the periods of each partner that was not removed, the earliest first. Raises LedgerError."""
@@ -101,12 +103,14 @@ class _ChainCloser:
             is_awaiting_partner, periods = False, _with_fee_periods(account, books)
             due = [each for each in periods if each.last_day <= last_day and each.state not in {"agreed", "superseded"}]
             for period in due or _find_period_for_late_items(account, books, last_day):
-                outcome = self._close(account.partner, period, is_awaiting_partner=is_awaiting_partner)
+                outcome = self._close(account.partner, period, books, is_awaiting_partner=is_awaiting_partner)
                 is_awaiting_partner |= outcome.state == "sent"
                 if due or outcome.obstacles != [EMPTY_PERIOD]:
                     report.periods.append(outcome)
 
-    def _close(self, partner: str, period: AccountPeriod, *, is_awaiting_partner: bool) -> PeriodOutcome:
+    def _close(
+        self, partner: str, period: AccountPeriod, books: CarrierBooks, *, is_awaiting_partner: bool
+    ) -> PeriodOutcome:
         blocked = PeriodOutcome(
             partner=partner,
             chain=self._chain.name_for(partner),
@@ -117,11 +121,13 @@ class _ChainCloser:
         )
         try:
             review = self._ask(WebPageRequest("review", partner, parse_period_days(period.period)), StatementReview)
+            review = after_drafts(review, self._previewed[partner], books)
             blocked = replace(blocked, total=review.total)
             if obstacles := _list_obstacles(review, is_awaiting_partner=is_awaiting_partner):
                 return replace(blocked, obstacles=obstacles)
             if review.state == "draft":
                 if self._request.is_preview:
+                    self._previewed[partner].append(review)
                     return replace(blocked, state="ready", payments=review.payments)
                 step = BalanceRequest(partner, period.period, "send", review.digest)
                 self._ask(WebPageRequest("state", balance=step, actor=self._actor), StatedBalance)

@@ -70,6 +70,8 @@ def print_entry(entry: dict[str, Any]) -> None:
     favoured = "your" if size == entry["amount"] else f"{entry['partner']}'s"
     effect = f"changes by {size} {entry['currency']} in {favoured} favour" if size.strip("0.") else "is unchanged"
     print_line(f"{verb} entry {entry['id']}: {entry['description']}. The balance {effect}.")
+    if warning := entry.get("warning"):
+        typer.echo(escape_unprintable(f"Warning: {warning}"), err=True)
 
 
 def warn_of(problems: Iterable[dict[str, str]]) -> None:

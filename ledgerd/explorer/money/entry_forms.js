@@ -3,7 +3,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
-import { h } from "../lib/dom.js";
+import { h, notify } from "../lib/dom.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { headlineMoney, isZero, periodName } from "../settlement/settlement_api.js";
 import { amountField, dateField, grid, localToday, newRequestId, note, saveOrCancel, textField } from "./book_forms.js";
@@ -29,6 +29,7 @@ function entryForm({ title, fixed, fields, remark }, { partner }, done) {
     const entry = await fetchJson("v1/books/entries", { body: { ...values, ...heldBack, ...fixed, partner, request_id: requestId } });
     const change = `changes by ${headlineMoney(entry.amount.replace("-", ""), entry.currency)} in ${entry.amount.startsWith("-") ? `${partner}'s` : "your"} favour`;
     await done(`${entry.is_new ? "Recorded" : "Already recorded"}: ${entry.description}. The balance ${isZero(entry.amount) ? "is unchanged" : change}.`);
+    if (entry.warning) await notify(entry.warning);
   });
   return signingForm(title, submit, grid(...fields, dateField(), textField("Reference", "reference")), note(remark), saveOrCancel("Save the entry"));
 }

@@ -15,6 +15,7 @@ from ledgerd.carrier_service import money_routes
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.test_own_records import check
 from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.service.whole_way_kit import RefusedError
 from tests.integration.statements.kit import get
 from tests.ledgerd.billing.statements.test_balance_pdf import text_of
 
@@ -97,6 +98,7 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     alpha.request("POST", f"/v1/books/entries/{mistake['id']}/reversal", {"reason": "internal remark"})
     total = first["beta"] + 150 - 5
     assert f"Total {total}" in alpha.pdf("beta", DAY)
+    assert alpha.sheets("beta", DAY)["Balance"][-1][3] == float(total)
     preview = alpha.request("POST", "/v1/books/closing", {"last_day": str(DAY), "partner": "beta", "is_preview": True})
     assert [Decimal(each["amount"]) for period in preview["periods"] for each in period["total"]] == [total]
     alpha.close(DAY)
@@ -272,8 +274,10 @@ def test_restored_books_get_back_the_fees_of_closed_statements_and_bill_later_on
     alpha.restart()
     alpha.wait_until_idle()
 
-    alpha.enter("fee", "beta", 150, "Porting", creditor="us")
-    alpha.enter("fee", "beta", 9, "Test call", creditor="us")
+    assert f"“Set-up” of {DAY} has the same" in alpha.enter("fee", "beta", 150, "Porting", creditor="us")["warning"]
+    assert not alpha.enter("fee", "beta", 9, "Test call", creditor="us")["warning"]
+    with pytest.raises(RefusedError, match="has already billed this amount"):
+        alpha.request("POST", "/v1/books/monthly-fees", rental | {"reference": "Trunk rental"})
     alpha.request("POST", "/v1/books/monthly-fees", rental)
     alpha.request("POST", "/v1/books/confirmation", {})
     alpha.advance(90)
@@ -282,3 +286,25 @@ def test_restored_books_get_back_the_fees_of_closed_statements_and_bill_later_on
     assert alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{NEXT_DAY}")["state"] == "agreed"
     assert f"Total {150 + 40 * ends_month}.00" in alpha.pdf("beta", NEXT_DAY)
     assert (alpha.pdf("beta", DAY), alpha.balance("beta")) == (pdf, balance + 150)
+
+
+def test_the_preview_of_several_periods_has_the_amounts_that_are_then_closed(alpha):
+    calls, third_day = make_calls(12), NEXT_DAY + timedelta(1)
+    alpha.deliver(calls[:4], "live")
+    alpha.close(DAY)
+    alpha.enter("invoice", "gamma", amounts_of(calls[:5])["gamma"], "I-1")
+    alpha.deliver(calls[4:], "live")
+    for partner in "beta", "gamma":
+        for amount, day in enumerate([DAY, NEXT_DAY, third_day], 1):
+            alpha.enter("fee", partner, amount, "Porting", day, creditor="us")
+    alpha.wait_until_idle()
+
+    def amounts(state):
+        report = alpha.request(
+            "POST", "/v1/books/closing", {"last_day": str(third_day), "is_preview": state == "ready"}
+        )
+        return [each["total"][0]["amount"] for each in report["periods"] if each["state"] == state]
+
+    previewed = amounts("ready")
+    assert previewed[1::2] == ["3.00", "3.00"]
+    assert amounts("closed") == previewed
