@@ -13,6 +13,7 @@ import msgspec
 
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.sums.account_calls import billable_sql, is_answered_sql
+from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import format_total, round_to_total, to_call_units
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 
@@ -91,7 +92,9 @@ def line_amounts(lines: Sequence[DestinationLine], side: str) -> list[str]:
     for group in {(line.direction, line.currency) for line in lines}:
         places = [place for place, line in enumerate(lines) if (line.direction, line.currency) == group]
         units = [getattr(lines[place], side).units for place in places]
-        for place, amount in zip(places, round_to_total(units, format_total(sum(units))), strict=True):
+        decimals = iso_places(group[1])
+        amounts = round_to_total(units, format_total(sum(units), decimals), decimals)
+        for place, amount in zip(places, amounts, strict=True):
             found[place] = amount
     return found
 
@@ -114,7 +117,7 @@ def make_balances(currency: str, charges: Sequence[int]) -> tuple[Balance, Balan
 
 def make_balance(currency: str, incoming: int, outgoing: int) -> Balance:
     """Return the balance of two carriers. incoming, outgoing: total prices in 10^-4 of the currency."""
-    we, they = Decimal(format_total(incoming)), Decimal(format_total(outgoing))
+    we, they = (Decimal(format_total(units, iso_places(currency))) for units in (incoming, outgoing))
     return Balance(currency, str(we), str(they), str(we - they))
 
 

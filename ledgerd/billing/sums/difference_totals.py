@@ -15,6 +15,7 @@ import msgspec
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.sums.account_calls import HAS_CLOCK_OFFSET, period_sql
 from ledgerd.billing.sums.billing_totals import CHARGES_SQL, Balance, make_balances
+from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import round_to_total, to_call_units
 from ledgerd.rating.periods import Days
 from ledgerd.rating.schedule.rates import INCOMING
@@ -73,7 +74,9 @@ def _make_period_balance(partner: str, currency: str, rows: Sequence[Sequence[An
     sums = [[to_call_units(amount) for amount in row[5:]] for row in rows]
     ours, theirs = make_balances(currency, [sum(column) for column in zip(*sums, strict=True)])
     difference = str(Decimal(ours.owed_to_us) - Decimal(theirs.owed_to_us))
-    parts = round_to_total([we - they - (we2 - they2) for we, they, we2, they2 in sums], difference)
+    parts = round_to_total(
+        [we - they - (we2 - they2) for we, they, we2, they2 in sums], difference, iso_places(currency)
+    )
     reasons = [
         ReasonTotal(reason, calls, unpriced, amount)
         for (_, _, reason, calls, unpriced, *_), amount in zip(rows, parts, strict=True)

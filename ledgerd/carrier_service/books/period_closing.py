@@ -104,7 +104,8 @@ class _ChainCloser:
             due = [each for each in periods if each.last_day <= last_day and each.state not in {"agreed", "superseded"}]
             for period in due or _find_period_for_late_items(account, books, last_day):
                 outcome = self._close(account.partner, period, books, is_awaiting_partner=is_awaiting_partner)
-                is_awaiting_partner |= outcome.state == "sent"
+                would_be_sent = outcome.state == "ready" and not account.is_own_records
+                is_awaiting_partner |= outcome.state == "sent" or would_be_sent
                 if due or outcome.obstacles != [EMPTY_PERIOD]:
                     report.periods.append(outcome)
 

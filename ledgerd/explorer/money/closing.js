@@ -72,8 +72,9 @@ const confirmationForm = (gap, confirm) => signingForm("Confirm the restored boo
 
 function reportList(reports, own) {
   const rows = reports.flatMap((report) => report.periods).toSorted((one, other) => Number(other.state === "blocked") - Number(one.state === "blocked"));
-  return [missingBanners(reports.flatMap((report) => report.problems)),
+  const problems = reports.flatMap((report) => report.problems);
+  return [missingBanners(problems),
     listing("Periods", [["Partner"], ["Period", "long"], ["Amount", "long"], ["State"], ["Obstacles", "long"]], rows.map((row) => [row.partner,
       h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(row.total.length ? row.total : row.payments, own),
-      tag(STATES[row.state][0], STATES[row.state][1]), row.obstacles.map((text) => `${capitalised(text)}.`).join(" ") || emptyCell()]), "There are no open periods to close.")];
+      tag(STATES[row.state][0], STATES[row.state][1]), row.obstacles.map((text) => `${capitalised(text)}.`).join(" ") || emptyCell()]), problems.length ? "No period can be closed yet." : "There are no open periods to close.")];
 }

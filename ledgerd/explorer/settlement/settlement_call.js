@@ -47,7 +47,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
         h("a", { href: `v1/records/${place}/receipt`, download: `receipt-${side ? call.partner : "ours"}.json` }, side ? `${call.partner}'s` : "yours")]),
       muted(" Anyone can verify a record with its receipt.")]],
       ["Dispute", allows("dispute") ? disputeLink(call) : null],
-      ["Same day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
+      ["See also", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
   return `Call with ${call.partner}`;
 });

@@ -17,7 +17,14 @@ from ledgerd.billing.accounts.books import Basis, Sums
 from ledgerd.billing.legs.call_database import FILE_NAME
 from ledgerd.billing.legs.partner_records import RecordToMatch
 from ledgerd.billing.sums.account_calls import ChargedCalls
-from ledgerd.billing.sums.billing_totals import Balance, balances_by_currency, read_destination_lines
+from ledgerd.billing.sums.billing_totals import (
+    Balance,
+    CarrierTotals,
+    DestinationLine,
+    balances_by_currency,
+    line_amounts,
+    read_destination_lines,
+)
 from ledgerd.billing.sums.call_sums import Breakdown, make_call_groups, read_call_sums
 from ledgerd.billing.sums.overview import count_ignored_records
 from ledgerd.cli.settle.settle import app
@@ -134,3 +141,11 @@ def test_statement_command_shows_the_balance_and_the_excluded_calls(tmp_path: Pa
     assert sum(Decimal(line["ours"]["amount"]) for line in told["lines"]).quantize(Decimal("0.01")) == Decimal(
         balance.they_charge
     )
+
+
+@pytest.mark.parametrize(("currency", "total"), [("EUR", "2.47"), ("JPY", "2"), ("KWD", "2.469")])
+def test_totals_have_the_decimals_of_their_currency(currency, total):
+    call = CarrierTotals(calls=1, seconds=60, units=12_346, unpriced=0)
+    lines = [DestinationLine("incoming", name, currency, call, call) for name in ("France", "Spain")]
+    assert [balance.owed_to_us for balance in balances_by_currency(lines, "ours")] == [total]
+    assert sum(map(Decimal, line_amounts(lines, "ours"))) == Decimal(total)

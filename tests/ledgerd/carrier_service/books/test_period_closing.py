@@ -37,3 +37,22 @@ def test_statement_is_sent_once_and_a_received_one_is_listed(tmp_path):
         assert close() == (["blocked", "sent"], True)
         assert close() == (["blocked", "sent"], False)
         assert steps.agree(pair, pair.beta, "2027-01-02") == "alpha pays beta 2.00 EUR."
+
+
+@pytest.mark.slow
+def test_the_preview_bills_a_late_call_once_as_the_closing_does(tmp_path):
+    with closing(Carriers(tmp_path, at(34))) as pair:
+        start_with(pair, cycle="day")
+        for day in (1, 2, 3):
+            pair.call(f"call-{day}", at(day), 60 * day)
+        steps.send(pair, pair.alpha, "2027-01-01")
+        steps.agree(pair, pair.beta, "2027-01-01")
+        pair.call("late", at(1) + 600_000, 600)
+        chain = Chain(Carrier(Path(), CarrierSettings(name="alpha")), "beta")
+        for state in ("ready", "sent"):
+            steps.sync(pair)
+            report, pages = ClosingReport([], []), PageService(pair.alpha.tables, pair.alpha.client, tmp_path)
+            request = ClosingRequest(date(2027, 1, 3), is_preview=state == "ready")
+            _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set(), books=CarrierBooks())
+            outcomes = [(period.state, period.payments[0].amount) for period in report.periods]
+            assert outcomes == [(state, "12.00"), ("blocked", "3.00")]
