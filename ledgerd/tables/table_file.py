@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import csv
 import re
 import tempfile
 from collections.abc import Collection, Iterator, Sequence
@@ -96,12 +97,25 @@ class TableFile:
             are_figures = [bool(_FIGURE.fullmatch(cell)) for cell in cells if cell]
             return not any(are_figures) or (are_figures == [False, True] and len(self.names) > 2)
 
-        with self.path.open("rb") as stream:
-            start = stream.seek(max(self.path.stat().st_size - FOOTNOTE_BYTES, 0))
-            lines = stream.read().decode(errors="replace").splitlines()[1 if start else self.head_lines :]
+        lines = "".join(self._read_last_lines()).splitlines()
         rows = ([cell.strip('" ') for cell in line.split(self.delimiter)] for line in reversed(lines))
         notes = takewhile(is_text, rows)
         return [text for cells in notes if (text := self.delimiter.join(filter(None, cells)))][::-1]
+
+    def ends_within_row(self) -> bool:
+        """Return whether the last row lacks its line end, and cells that the rows before it have."""
+        if self.others:
+            return self.others[-1].ends_within_row()
+        lines = self._read_last_lines()
+        if not lines or lines[-1].endswith(("\n", "\r")):
+            return False
+        *earlier, last = csv.reader(lines, delimiter=self.delimiter)
+        return bool(earlier and last[0]) and len(last) < min(map(len, [self.names, *earlier]))
+
+    def _read_last_lines(self) -> list[str]:
+        with self.path.open("rb") as stream:
+            start = stream.seek(max(self.path.stat().st_size - FOOTNOTE_BYTES, 0))
+            return stream.read().decode(errors="replace").splitlines(keepends=True)[1 if start else self.head_lines :]
 
     def describe_parts(self) -> list[str]:
         """Return texts for the user that name the sheets or files that were read, and those that were not."""

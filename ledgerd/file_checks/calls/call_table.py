@@ -233,7 +233,10 @@ def _talk_sql(*, is_by_column: bool) -> str:
 def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool) -> None:
     """Move rows that are unreadable, not selected or internal to ``ours_excluded``. Raises InputError."""
     name, has_no_number = file.name, f"coalesce(number, 0) < {10**EXTENSION_DIGITS_MAX}"
-    why = f"""CASE WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
+    # A short last line without a time may be a total.
+    is_last_call = f"rowid = (SELECT max(rowid) FROM {name}_text) AND coalesce(start_read, answer_read, end_read) > 0"
+    why = f"""CASE WHEN {is_last_call if file.sheet.ends_within_row() else "FALSE"} THEN 'at which the file is cut off'
+        WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
         WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN '{WITHOUT_NUMBER}'
         WHEN is_talk_invalid THEN 'with an invalid duration' END"""
     # Two files that have nothing but extensions can still be compared.
