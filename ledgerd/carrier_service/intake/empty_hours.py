@@ -195,7 +195,7 @@ class _Silence:
         if calls < WHOLE_DAY_SHARE * self.usual(_whole_day(busiest)):
             # A change to summer time moves a source's day by an hour.
             usual = [min(self.usual(each.hours, shift=shift) for shift in (-1, 0, 1)) for each in days]
-        elif self._level >= HOLIDAY_SHARE and _is_too_busy_for_days_off(filterfalse(self._may_rest, days)):
+        elif _is_too_busy_for_days_off(filterfalse(self._may_rest, days), self._level):
             return has_pattern or self._hours.start != self._series.end
         else:
             usual = [0 if self._may_rest(each) else int(HOLIDAY_SHARE * self._quietest(each.hours)) for each in days]
@@ -284,9 +284,10 @@ def find_gaps(
     return gaps
 
 
-def _is_too_busy_for_days_off(days: Iterable[EmptyHours]) -> bool:
+def _is_too_busy_for_days_off(days: Iterable[EmptyHours], level: float) -> bool:
+    """A quiet day beside the gap lowers the calls to expect, but excuses nothing: a feed may fade before it stops."""
     usual = [each.calls for each in days if each.calls >= BUSY_CALLS and not _is_holiday(each.hours.start // DAY_HOURS)]
-    return sum(usual) >= DAY_OFF_CALLS
+    return sum(usual) * (level if level < HOLIDAY_SHARE else 1) >= DAY_OFF_CALLS
 
 
 def _is_holiday(day: int) -> bool:

@@ -61,6 +61,18 @@ def test_gaps(rate, missing, gaps):
     assert gaps_in(hours_of(rate, missing)) == gaps
 
 
+@pytest.mark.parametrize(("stop", "resumed"), [(END, END), (25 * 24, 25 * 24 + 8)], ids=["for good", "for two days"])
+def test_a_feed_that_fades_before_it_stops_is_questioned(stop, resumed):
+    hours = hours_of(lambda day, hour: office(day, hour) // (3 if day == 22 else 1), range(23 * 24, stop))
+    assert gaps_in(hours) == [(22 * 24 + 18, resumed)]
+
+
+def test_a_stray_call_does_not_hide_a_dead_week():
+    stray = 16 * 24 + 12
+    hours = hours_of(office, range(14 * 24, 21 * 24)) | {MONDAY + stray: HourCount(1, 1, 0)}
+    assert gaps_in(hours) == [(282, stray), (stray + 1, 512)]
+
+
 def test_another_source_stands_in_only_with_more_than_its_usual_calls():
     live = hours_of(steady, range(240, 264))
     assert gaps_in(live, hours_of(steady)) == [(240, 264)]
