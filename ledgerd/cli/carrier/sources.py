@@ -24,7 +24,7 @@ from ledgerd.runtime.clock import format_time
 from ledgerd.runtime.count_format import format_count
 
 POLL_S: Final = 0.5
-_COUNTS: Final = ("read", "recorded", "repeated", "rejected", "held", "skipped")
+_COUNTS: Final = ("read", "recorded", "repeated", "rejected", "held", "skipped", "other")
 
 sources_app = typer.Typer(
     cls=CommandGroup, no_args_is_help=True, help="List the sources of calls, import a file, or undo an import."

@@ -12,7 +12,7 @@ const PATH = "v1/sources";
 const [HOUR_MS, DAY_MS, BUSY_POLL_MS, IDLE_POLL_MS] = [3_600_000, 86_400_000, 2_000, 15_000];
 const [DEFAULT_DAYS, LEVELS] = [35, 3];
 const HOURS = [...Array(24).keys()];
-const COUNTS = ["Read", "Recorded", "Repeated", "Rejected", "Held", "Skipped"];
+const COUNTS = ["Read", "Recorded", "Repeated", "Rejected", "Held", "Skipped", "Other"];
 /** @type {Record<string, string>} */
 const STATES = { importing: "Importing", interrupted: "Interrupted", finished: "Finished", read: "Read", undoing: "Undoing", undone: "Undone" };
 
@@ -70,7 +70,7 @@ function listView({ sources, files, questions }, view) {
 }
 
 function totalsText({ rows, read_ms: readMs }) {
-  const parts = COUNTS.slice(1).map((name) => name.toLowerCase()).filter((name) => rows[name]).map((name) => `${f.count(rows[name])} ${name}`);
+  const parts = COUNTS.slice(1, -1).map((name) => name.toLowerCase()).filter((name) => rows[name]).map((name) => `${f.count(rows[name])} ${name}`);
   if (rows.other) parts.push(`${f.count(rows.other)} without a partner or joined into calls`);
   return `${f.plural(rows.read, "row")} read${parts.length ? `: ${parts.join(", ")}` : ""}.${readMs ? ` The last was read at ${utcMinute(readMs)}.` : ""}`;
 }

@@ -137,6 +137,8 @@ def test_old_calls_move_before_the_agent_has_the_new_trunks(alpha, monkeypatch):
     alpha.stop()
     alpha.start()
     expect(alpha, gamma=100)
+    (source,) = alpha.request("GET", "/v1/sources")["sources"]
+    assert {fate: rows for fate, rows in source["rows"].items() if rows} == {"read": 1, "recorded": 1}
 
 
 def test_no_route_or_command_shows_or_signs_a_move_that_is_half_done(alpha, monkeypatch):

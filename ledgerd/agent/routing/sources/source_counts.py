@@ -128,6 +128,12 @@ class SourceCounts:
         rows = [(count.source.export, source_name(count.source), count.fate, count.rows, read_ms) for count in counts]
         db.executemany(_ADD_ROWS, rows)
 
+    @staticmethod
+    def count_held(db: sqlite3.Connection, source: RowSource) -> int:
+        """Return how many rows of a source's file count as held."""
+        query = "SELECT total(rows) FROM source_rows WHERE file = ? AND source = ? AND fate = 'held' AND rows > 0"
+        return int(db.execute(query, (source.export, source_name(source))).fetchone()[0])
+
     def add_hours(self, db: sqlite3.Connection, source: RowSource, switch: str, calls: Sequence[RoutedCall]) -> None:
         """Count the calls of a source that a step has read for the first time. switch: empty if unknown."""
         seconds_by_hour = defaultdict[int, list[int]](list)

@@ -130,7 +130,8 @@ class SourceLog:
                     self.counts.add_hours(db, source, " via ".join(filter(None, (name, sender))), written)
             self.counts.add_partners(db, source, calls, result.table)
             if len(new) < len(calls):
-                self.counts.add_rows(db, _later_fates(source, calls, result.table.carrier), 0)
+                held = self.counts.count_held(db, source)
+                self.counts.add_rows(db, _later_fates(source, calls, result.table.carrier, held), 0)
             if source.export >> FILE_BITS:
                 unmarked += [(source.export, call) for call in new if _EXPORT_MARK not in call.documents[0][1]]
             elif source.export:
@@ -191,9 +192,13 @@ class SourceLog:
         self._pruned_day = now_ms // DAY_MS
 
 
-def _later_fates(source: RowSource, calls: Sequence[RoutedCall], carrier: str) -> list[RowCount]:
-    """Return the changes for the rows that were counted as held, and no longer are."""
+def _later_fates(source: RowSource, calls: Sequence[RoutedCall], carrier: str, held_rows: int) -> list[RowCount]:
+    """Return the changes for the rows that were counted as held, and no longer are.
+
+    At most ``held_rows`` change, because a call that moves to another partner is held again without being counted.
+    """
     held = (call for call in calls if call.counted_as in {WAITING, UNASSIGNED} and len(call.documents) == 1)
-    changes = Counter[RowFate](call.row_fate(carrier) for call in held)
+    fates = [fate for call in held if (fate := call.row_fate(carrier)) != "held"]
+    changes = Counter[RowFate](fates[:held_rows])
     changes["held"] -= changes.total()
     return [RowCount(source, fate, rows) for fate, rows in changes.items() if rows]

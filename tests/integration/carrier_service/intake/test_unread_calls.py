@@ -53,6 +53,7 @@ def test_a_file_that_a_watch_leaves_stops_the_closing_until_it_is_imported_or_di
         alpha.wait_until_idle()
         listed = alpha.command("sources", "list")
         assert "does not read prices.xlsx," in listed
+        assert set(list_sources(alpha)["files"][0]["rows"]) <= set(listed.splitlines()[0].split())
         alpha.command(*re.search(r"run: ledgerctl (.*)", listed)[1].split())
         assert alpha.close_day() == amounts_of(CALLS)
         (file,) = list_sources(alpha)["files"]
