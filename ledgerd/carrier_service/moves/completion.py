@@ -147,8 +147,9 @@ class _Progress:
         if move.chain != self.table.own_chain or (move.key in self.unshifted and move.leaves is None):
             return False
         if move.leaves is not None:
+            is_taken_back = move.partner == move.new_partner and move.call.standing != "turns"
             # Otherwise, the trunks have yet to be applied to the partner at the call's other side.
-            return move.partner in {move.leaves[1], move.new_partner}
+            return move.partner == move.leaves[1] or is_taken_back
         destination = self.table.destinations.get(move.new_partner)
         if destination is None or covers is None:
             return bool(move.new_partner)
@@ -184,8 +185,16 @@ def _advance(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove], prog
     own = runners.get(progress.table.own_chain)
     is_delayed = progress.delay_for(_find_outdated(own))
     finished, covers = set(progress.finished), _read_covers(own)
-    unfinished = (move for move in moves if move.key not in finished)
+    unfinished = _without_blocked([move for move in moves if move.key not in finished])
     progress.is_under_way = is_delayed or any(progress.is_imminent(move, covers) for move in unfinished)
+
+
+def _without_blocked(moves: Sequence[OpenMove]) -> list[OpenMove]:
+    """Leave out the moves to a partner whose record stays at the call's other side until a person corrects it."""
+    uncorrected = {
+        (move.call.record_key, move.leaves[1]) for move in moves if move.leaves and move.leaves[1] != move.partner
+    }
+    return [move for move in moves if move.leaves or (move.call.record_key, move.new_partner) not in uncorrected]
 
 
 def _advance_alike(

@@ -1,10 +1,12 @@
 """However the partners at the two sides of recorded calls change, each account ends right or cannot be closed."""
 
 import random
+import time
 from itertools import permutations, product
 
 import pytest
 
+from ledgerd.carrier.move_gate import WAIT_S
 from tests.integration.carrier_service.trunks.transit_kit import (
     OWN,
     PARTNERS,
@@ -89,3 +91,13 @@ def test_a_half_corrected_call_stops_the_closing_until_it_is_undone_or_completed
         for partner in partners:
             alpha.apply_trunks(partner)
         assert (alpha.cents(), alpha.stopped()) == (model(outcome), set())
+
+
+@pytest.mark.parametrize("first", ["beta", "gamma"])
+def test_a_move_that_awaits_the_other_partners_correction_keeps_no_reader_waiting(alpha, first):
+    record(alpha, [Transit("beta", "gamma", 100)])
+    set_trunks(alpha, [Transit("gamma", "delta", 100)])
+    began_s = time.monotonic()  # on virtual time
+    alpha.apply_trunks(first)
+    assert "gamma" in alpha.stopped()
+    assert time.monotonic() - began_s < WAIT_S
