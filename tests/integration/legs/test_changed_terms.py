@@ -1,5 +1,6 @@
 """A new cycle, time zone or rounding leaves closed periods as they are, and every call stays on one statement."""
 
+import time
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
@@ -31,12 +32,17 @@ def call_at(serial, setup_s):
     return Call(serial, setup_s, 60 * 2**serial, f"+442079460{serial:03}")
 
 
-def test_a_new_zone_and_cycle_leave_earlier_periods_as_they_are(alpha):
+# At 16:00 UTC, the first period in the new zone has already begun.
+@pytest.mark.parametrize(("utc_hour", "days_to_next_period"), [(9, 1), (18, 2)])
+def test_a_new_zone_and_cycle_leave_earlier_periods_as_they_are(alpha, utc_hour, days_to_next_period):
+    alpha.restart(after_s=(utc_hour * 3_600 - time.time()) % 86_400)
+    today = datetime.fromtimestamp(time.time(), UTC).date()
     late = call_at(0, MIDNIGHT_S + 23 * 3_600)
     alpha.deliver([late], "live")
     saved = alpha.request("POST", SETTINGS, {"billing_timezone": "Asia/Singapore"})
-    first_day = datetime.fromisoformat(saved["next_period"]).replace(tzinfo=UTC)
-    assert saved["calendar_from"] == saved["next_period"]
+    assert saved["calendar_from"] == str(today + timedelta(1))
+    assert saved["next_period"] == str(today + timedelta(days_to_next_period))
+    first_day = datetime.fromisoformat(saved["calendar_from"]).replace(tzinfo=UTC)
     # This states the terms again from an earlier day.
     earlier_rates = {"prices": deck(CENTS_A_MINUTE["beta"]), "first_day": str(DAY - timedelta(9))}
     alpha.request("POST", "/v1/partners/beta/rates", earlier_rates)
