@@ -249,8 +249,12 @@ class CallMatcher:
         leaders = self._leaders_among(list(similar))
         self._learn_shared_call_ids(similar)
         candidates = {index: self._candidates_of(index, similar[index]) for index in similar if index not in leaders}
-        for direction in _DIRECTIONS:
-            same = {index: _closest_that_are_same(own[direction]) for index, own in candidates.items()}
+        for direction in (OUTGOING, INCOMING):
+            same = {
+                index: _closest_that_are_same(own[direction])
+                for index, own in candidates.items()
+                if direction == OUTGOING or not self._repeats_failed_attempt(index)
+            }
             matched = match_one_to_one(
                 {index: {original: each.distance for original, each in own.items()} for index, own in same.items()}
             )
@@ -265,6 +269,11 @@ class CallMatcher:
             for each in own[direction]
             if each.verdict.is_doubt
         ]
+
+    def _repeats_failed_attempt(self, index: int) -> bool:
+        """Return whether the supplier's side of a CDR shows that another CDR has the customer's call."""
+        match = self._matches.get(index, {}).get(OUTGOING)
+        return match is not None and match.earlier.cdr.is_attempt
 
     def _learn_shared_call_ids(self, similar: Mapping[int, Sequence[Sighting]]) -> None:
         for index, sightings in similar.items():

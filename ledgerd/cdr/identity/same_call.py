@@ -228,7 +228,15 @@ def _compare_unanswered(new: Fingerprint, earlier: Fingerprint, sides: Sides) ->
     # The only time of a row may be the setup in one kind of export, and the end in another.
     have_one_time = new.layout != earlier.layout and not (new.ring_s or earlier.ring_s)
     is_same = are_simultaneous(new, earlier) or (have_one_time and apart_ms(new, earlier) <= NEAR_MS)
-    return Verdict.SAME if is_same else Verdict.DIFFERENT
+    # After a failover, a platform has the setup of the call, and an export that of the last attempt.
+    is_last_attempt = _agree(new.caller, earlier.caller) and (_is_within(new, earlier) or _is_within(earlier, new))
+    return Verdict.SAME if is_same or is_last_attempt else Verdict.DIFFERENT
+
+
+def _is_within(row: Fingerprint, call: Fingerprint) -> bool:
+    """Return whether the only time of an unanswered row is one at which an unanswered call was still ringing."""
+    is_comparable = not (row.ring_s or row.is_attempt or call.is_attempt or call.is_answered)
+    return is_comparable and call.setup_ms <= row.setup_ms < call.answer_ms
 
 
 def _compare_answered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
