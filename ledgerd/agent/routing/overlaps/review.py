@@ -18,7 +18,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SLOTS_PER_SPAN, SPAN_BITS, Unreviewed, keys_of_span
-from ledgerd.agent.routing.fingerprints import hash_numbers
+from ledgerd.agent.routing.fingerprints import Digits, hash_numbers
 from ledgerd.agent.routing.known_overlaps import Alignment
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
 from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader, RecordedNumbers
@@ -225,7 +225,7 @@ class Review:
 
     def _review_parts(self, span: int, leg: Leg) -> None:
         """List the later parts of the calls in progress during a span whose first part was a possible duplicate."""
-        keys, recorded, copies = keys_of_span(span), self._delivered.recorded, list[RecordedCopy]()
+        keys, recorded, pairs = keys_of_span(span), self._delivered.recorded, list[tuple[RecordedCall, RecordedCall]]()
         wholes = recorded.claimed(
             range(keys.start - first_key_at(WHOLE_CALL_MS_MAX), keys.stop), span << SPAN_BITS, leg
         )
@@ -234,10 +234,19 @@ class Review:
             during = range(first_key_at(min(whole.cdr.setup_ms for whole in own)), first_key_at(end_ms) + _EDGE_KEYS)
             # The parts of a call may be in successive files.
             calls = self._undecided([call for call in recorded.read(during, leg) if _is_like(call.cdr, writer)])
-            copies += (side for part, whole in find_recorded_parts(calls, own) for side in _sides_of(part, whole))
-        if copies:
-            with self._vault.transaction() as db:
-                self._delivered.copies.save(db, copies)
+            pairs += find_recorded_parts(calls, own)
+        if not pairs:
+            return
+        # In heavy traffic, some other call ends together with nearly every call.
+        digits, is_final = self._numbers.find({call.cdr for pair in pairs for call in pair})
+        if not is_final:
+            self._postponed.add(span)
+            pairs = [pair for pair in pairs if all(call.cdr in digits for call in pair)]
+        parts = [
+            (part, whole) for part, whole in pairs if _may_share_number(digits.get(part.cdr), digits.get(whole.cdr))
+        ]
+        with self._vault.transaction() as db:
+            self._delivered.copies.save(db, [side for part, whole in parts for side in _sides_of(part, whole)])
 
     def _review_offsets(self, calls: Sequence[RecordedCall], spans: Sequence[Unreviewed], leg: Leg) -> bool:
         """Return whether a look-back has begun, after which the calls are to be reviewed again."""
@@ -291,6 +300,11 @@ class Review:
 def _sides_of(copy: RecordedCall, original: RecordedCall) -> list[RecordedCopy]:
     shared = (own for own, other in zip(copy.partners, original.partners, strict=True) if own and own == other)
     return [RecordedCopy.of(copy.cdr, partner, original.cdr) for partner in shared]
+
+
+def _may_share_number(digits: Digits | None, other: Digits | None) -> bool:
+    """Return whether two calls have the same called number or caller, or the numbers of one are unknown."""
+    return not (digits and other) or any(own and own == theirs for own, theirs in zip(digits, other, strict=True))
 
 
 def _is_like(cdr: Fingerprint, writer: int) -> bool:

@@ -136,6 +136,20 @@ async def test_unmarked_parts_are_found_whatever_their_timer(tmp_path, timer_ms)
         assert (listed - sides_of(parts)).total() <= sides_of(others[:1]).total()
 
 
+@pytest.mark.parametrize("is_part", [False, True])
+async def test_a_call_that_ends_with_a_doubtful_one_is_its_part_only_with_one_of_its_numbers(tmp_path, is_part):
+    whole = CALL._replace(ring_ms=0, talk_ms=530_000)
+    last = whole._replace(setup_ms=whole.setup_ms + 290_000, talk_ms=240_000)
+    last = last if is_part else translated(screened(last))
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(whole)
+        await alpha.load(whole._replace(talk_ms=290_000), last, without=NO_ID + NO_ANSWER)
+        alpha.is_behind = True
+        assert not await alpha.review()
+        alpha.is_behind = False
+        assert await alpha.review() == sides_of([last] * is_part)
+
+
 @pytest.mark.usefixtures("no_budget")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("fixed", [{}, {"caller": CALL.caller}, {"caller": CALL.caller, "called": CALL.called}])
