@@ -15,6 +15,7 @@ from ledgerd.cdr.identity.chance_matches import MatchTally
 from ledgerd.cdr.identity.export_ids import FILE_BITS
 from ledgerd.cdr.identity.fingerprint import PRESETS
 from ledgerd.cdr.identity.overlap_evidence import Tally
+from ledgerd.cdr.identity.time_evidence import TimeTally
 from ledgerd.vault.vault import Vault
 
 MATCHING: Final = 0
@@ -89,6 +90,8 @@ class Suspicions:
     """By likeness, evidence that is not sufficient yet. A step of live traffic may have only one call."""
     match_tallies: dict[int, MatchTally] = field(default_factory=dict)
     """By the other writer."""
+    time_tallies: dict[int, TimeTally] = field(default_factory=dict)
+    """By the other layout."""
     date_probes: Counter[int] = field(default_factory=Counter)
     """By period, how many CDRs have been looked for on other dates."""
     shift_budget: Budget = field(default_factory=Budget)

@@ -28,8 +28,8 @@ from ledgerd.cdr.identity.fingerprint import (
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 # From the lowest bit, the column ``identity`` has that hash, release 1.3's flag for an export, and these three.
-_RING_SHIFT: Final = IDENTITY_BITS + 1
-CALLER_SHIFT: Final = _RING_SHIFT + RING_BITS
+RING_SHIFT: Final = IDENTITY_BITS + 1
+CALLER_SHIFT: Final = RING_SHIFT + RING_BITS
 CALLED_SHIFT: Final = CALLER_SHIFT + CALLER_BITS
 # Above the offset, the column ``offset_ms`` has the form of the Call-ID in two bits, and these flags.
 _FORMS: Final = tuple(CallIdForm)
@@ -107,7 +107,7 @@ def pack_sighting(sighting: Sighting, platforms: Sequence[int], *, has_long_iden
     platforms: the tags by number. has_long_identity: spend two bytes on ``Fingerprint.last_identity``.
     """
     cdr, origin = sighting.cdr, None
-    identity = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << _RING_SHIFT | cdr.identity
+    identity = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << RING_SHIFT | cdr.identity
     flags = _KNOWN_SOURCE_FLAG | cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG
     flags |= cdr.has_whole_minutes * _MINUTES_FLAG | cdr.is_ported * _PORTED_FLAG
     flags |= platforms.index(cdr.platform) << _PLATFORM_SHIFT
@@ -144,7 +144,7 @@ def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
         trunks=trunks % (1 << TRUNKS_BITS),
         called=parties >> CALLED_SHIFT,
         caller=(parties >> CALLER_SHIFT) % (1 << CALLER_BITS),
-        ring_s=(parties >> _RING_SHIFT) % (1 << RING_BITS),
+        ring_s=(parties >> RING_SHIFT) % (1 << RING_BITS),
         source=source,
         call_id_form=_FORMS[flags % len(_FORMS)],
         is_attempt=bool(flags & _ATTEMPT_FLAG),

@@ -13,7 +13,13 @@ from typing import Final, NamedTuple
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.cdr.identity.one_to_one import Distance, match_one_to_one
-from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS, apart_ms, are_equally_long, are_simultaneous
+from ledgerd.cdr.identity.same_call import (
+    START_TOLERANCE_MS,
+    apart_ms,
+    are_equally_long,
+    are_simultaneous,
+    may_be_same_duration,
+)
 
 CALLED: Final = 1
 CALLER: Final = 2
@@ -22,6 +28,8 @@ DURATION: Final = 4
 EVERYTHING: Final = CALLED | CALLER | DURATION
 LIKENESSES: Final = (EVERYTHING, CALLED | DURATION, CALLER | DURATION, CALLED | CALLER, CALLED, DURATION, CALLER)
 """The respects in which two CDRs may agree, those first that are least likely to be chance."""
+TIMES: Final = 8
+"""A further likeness: the durations are equal, apart from billing increments or the ringing."""
 _BUCKET_MS: Final = 2 * START_TOLERANCE_MS
 _SIDES: Final = (0, 1)
 
@@ -133,6 +141,16 @@ class LookAlikes:
             and self.is_free(row, call)
         ]
 
+    def simultaneous(self, row: Row) -> list[Fingerprint]:
+        """Return the free calls with the result of a row that began with it. Times without seconds do not show that."""
+        return [
+            call.cdr
+            for call in self._near(row.cdr, TIMES)
+            if not call.cdr.has_whole_minutes
+            and apart_ms(row.cdr, call.cdr) <= START_TOLERANCE_MS
+            and self.is_free(row, call)
+        ]
+
     def count_near(self, rows: Iterable[Row]) -> Counter[int]:
         """Return, by likeness, an upper bound of the answered rows whose ``sole`` call has their times."""
         counts = Counter[int]()
@@ -211,6 +229,8 @@ def _key(likeness: int, slot: int, numbers: tuple[int, int], talk_s: int) -> _Ke
 
 
 def _has_likeness(row: Row, cdr: Fingerprint, likeness: int) -> bool:
+    if likeness == TIMES:
+        return may_be_same_duration(row.cdr, cdr)
     called, caller = row.numbers.get(cdr.number_slot, (0, 0))
     if likeness & CALLED and not 0 != called == cdr.called:
         return False

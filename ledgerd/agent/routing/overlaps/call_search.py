@@ -7,21 +7,21 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import islice, zip_longest
 from typing import Final, TypeVar
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
-from ledgerd.agent.routing.fingerprints import CALLER_BITS, hash_called_number
+from ledgerd.agent.routing.fingerprints import CALLER_BITS, RING_BITS, hash_called_number
 from ledgerd.agent.routing.known_overlaps import Budget
 from ledgerd.agent.routing.nearby_calls import NearbyCalls
-from ledgerd.agent.routing.sightings import CALLED_SHIFT, CALLER_SHIFT, Sighting
+from ledgerd.agent.routing.sightings import CALLED_SHIFT, CALLER_SHIFT, RING_SHIFT, Sighting
 from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS, Hits
 from ledgerd.cdr.identity.fingerprint import CALL_ID_BITS, KEY_SLOT_BITS, NUMBER_SLOT_BITS, Fingerprint, slots_around
 from ledgerd.cdr.identity.look_alikes import Row
 from ledgerd.cdr.identity.parts import TIMER_STEP_MS
-from ledgerd.cdr.identity.same_call import NEAR_MS, are_equally_long
+from ledgerd.cdr.identity.same_call import NEAR_MS, START_TOLERANCE_MS, are_equally_long
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 T = TypeVar("T")
@@ -42,6 +42,7 @@ _CALLER: Final = f"(identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} {_AMONG}"
 _SECONDS: Final = f"talk_ms / 1000 {_AMONG}"
 _MINUTE: Final = f"call.key >> {CALL_ID_BITS}"
 _SETUP_MS: Final = f"({_MINUTE} << {KEY_SLOT_BITS}) + offset_ms % {1 << KEY_SLOT_BITS}"
+_ANSWER_MS: Final = f"{_SETUP_MS} + (identity >> {RING_SHIFT}) % {1 << RING_BITS} * 1000"
 
 
 class CallSearch:
@@ -68,6 +69,18 @@ class CallSearch:
             called, callers = (str([*{row.numbers[slot][at] for row in own} - {0}]) for at in (0, 1))
             keys += self._delivered.keys_in_slots([slot], condition, (called, callers, _seconds_around(own)))
         self._nearby.read(set(keys))
+
+    def read_simultaneous(self, rows: Sequence[Row], covered: Collection[int], *, is_sample: bool) -> bool:
+        """Read the answered calls that began with some rows; return False if there are too many for a sample."""
+        slots = {slot for row in rows for slot in slots_around(row.cdr) if slot in covered}
+        setups = _seconds_near(row.cdr.setup_ms for row in rows)
+        answers = _seconds_near(row.cdr.answer_ms for row in rows)
+        condition = f"talk_ms >= 0 AND (({_SETUP_MS}) / 1000 {_AMONG} OR ({_ANSWER_MS}) / 1000 {_AMONG})"
+        keys = set(self._delivered.keys_in_slots(slots, condition, (setups, answers)))
+        if is_sample and len(keys) > _HITS_MAX:
+            return False
+        self._nearby.read(keys)
+        return True
 
     def read_with_a_number(self, rows: Sequence[Row]) -> None:
         """Read the calls around rows that have one of their numbers."""
@@ -190,6 +203,11 @@ def with_rare_durations(rows: Sequence[Row], count: int) -> list[Row]:
 
 def _between(slots: Sequence[int], slot: int, before: int, after: int) -> Sequence[int]:
     return slots[bisect_left(slots, slot - before) : bisect_right(slots, slot + after)]
+
+
+def _seconds_near(times_ms: Iterable[int]) -> str:
+    reach = START_TOLERANCE_MS // 1000
+    return str([*{time_ms // 1000 + step for time_ms in times_ms for step in range(-reach, reach + 1)}])
 
 
 def _seconds_of(row: Row) -> range:

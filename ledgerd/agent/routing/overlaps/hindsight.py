@@ -20,7 +20,7 @@ from ledgerd.agent.routing.known_overlaps import ITSELF, MATCHING, Alignment, Lo
 from ledgerd.agent.routing.sightings import CdrName, Sighting, name_of
 from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS
 from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, layout_of, source_of
-from ledgerd.cdr.identity.look_alikes import CALLED, DURATION, LIKENESSES, Call, Counterpart, LookAlikes, Row
+from ledgerd.cdr.identity.look_alikes import CALLED, DURATION, LIKENESSES, TIMES, Call, Counterpart, LookAlikes, Row
 from ledgerd.cdr.identity.overlap_evidence import is_large_share
 from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS
 from ledgerd.cdr.identity.twins import assume_numbers_at_edges, pair_twins
@@ -141,7 +141,7 @@ def _pair_with_calls(
     if shift_ms:
         rows = [Row(row.position, row.cdr.shifted(shift_ms), row.partners) for row in rows]
     pairs: dict[int, Counterpart] = {}
-    for likeness in (each & DURATION if shift_ms else each for each in LIKENESSES if each in likenesses):
+    for likeness in (each & DURATION if shift_ms else each for each in (*LIKENESSES, TIMES) if each in likenesses):
         own = calls.take([(row, calls.coinciding(row, likeness)) for row in rows if row.position not in pairs])
         is_precise = likeness & CALLED and likeness != CALLED
         pairs |= own if is_precise else _where_frequent(rows, own)

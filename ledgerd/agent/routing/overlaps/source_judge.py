@@ -41,6 +41,7 @@ from ledgerd.cdr.identity.fingerprint import (
     UNNAMED_EXPORT,
     Fingerprint,
     layout_of,
+    slots_around,
     source_of,
 )
 from ledgerd.cdr.identity.later_parts import find_later_parts, may_be_part
@@ -49,6 +50,7 @@ from ledgerd.cdr.identity.look_alikes import (
     DURATION,
     EVERYTHING,
     LIKENESSES,
+    TIMES,
     Call,
     Counterpart,
     LookAlikes,
@@ -64,12 +66,15 @@ from ledgerd.cdr.identity.overlap_evidence import (
     is_large_share,
 )
 from ledgerd.cdr.identity.same_call import Verdict
+from ledgerd.cdr.identity.time_evidence import TimeTally
 
 _SAMPLE_ROWS: Final = 200
 """How many rows test whether sources overlap at the same times; the next, how many test a proposed shift."""
 _SHIFT_SAMPLE_ROWS: Final = 60
 _TALLY_ROWS: Final = 50
 """After so many rows, evidence that has not sufficed is dropped."""
+_TIME_SAMPLE_ROWS: Final = 100
+"""How many rows of a step are compared by their times alone. Evidence from so many that has not sufficed is dropped."""
 _SUSPICIONS_MAX: Final = 6
 _ROWS_PER_COMPARISON: Final = 2_000
 """The cost of a row under one alignment, in the units of ``Budget``; the next is that of an earlier call."""
@@ -165,9 +170,11 @@ class SourceJudge:
             self._compare_ends(other)
         for alignment in [each for each in suspicions.tallies if each.shift_ms][:-_SUSPICIONS_MAX]:
             del suspicions.tallies[alignment]
-        # Last, because the rows that it holds would be missing from the evidence.
+        # Late, because the rows that it holds would be missing from the evidence.
         for alignment, (calls, answered) in self._aligned.items():
             self._hold_strays(calls, answered, alignment)
+        for other in self._covered:
+            self._compare_times(Alignment(other, 0))
         return self._doubts
 
     def save(self, db: sqlite3.Connection) -> None:
@@ -235,6 +242,33 @@ class SourceJudge:
                 calls, sample = self._align(answered, alignment)
             self._aligned[alignment] = calls, sample
             self._hold_unanswered([row for row in rows if not row.cdr.is_answered], alignment)
+
+    def _compare_times(self, alignment: Alignment) -> None:
+        """Look for an overlap that neither numbers nor exact durations show. Only a file may differ that much."""
+        covered = self._covered[alignment.other]
+        rows = [row for row in self._open() if not covered.isdisjoint(slots_around(row.cdr))]
+        if not rows or source_of(self._writer) == source_of(alignment.other) == PLATFORM:
+            return
+        answered = [row for row in rows if row.cdr.is_answered]
+        if TIMES not in self._known.get(alignment, ()):
+            if not self._do_times_show_overlap(answered, alignment.other):
+                return
+            self._learn(alignment, TIMES)
+        self._search.read_simultaneous(answered, covered, is_sample=False)
+        self._hold(self._look_alikes(alignment.other), self._search.with_numbers(answered), alignment, TIMES)
+        self._hold_unanswered([row for row in rows if not row.cdr.is_answered], alignment)
+
+    def _do_times_show_overlap(self, answered: Sequence[Row], other: int) -> bool:
+        covered, tallies = self._covered[other], self._suspicions.time_tallies
+        rows = [row for row in answered if row.cdr.number_slot in covered and row.position not in self._rows.judged]
+        sample = spread([row for row in rows if not row.cdr.has_whole_minutes], _TIME_SAMPLE_ROWS)
+        if not (sample and self._search.read_simultaneous(sample, covered, is_sample=True)):
+            return False
+        tally = tallies.setdefault(other, TimeTally())
+        tally.add(sample, self._look_alikes(other))
+        if tally.rows >= _TIME_SAMPLE_ROWS:
+            del tallies[other]
+        return tally.shows_overlap
 
     def _compare_ends(self, other: int) -> None:
         """Look for a small overlap where another layout begins or ends. Platforms keep sending, and have no end."""
@@ -314,7 +348,7 @@ class SourceJudge:
 
     def _hold_unanswered(self, rows: Sequence[Row], alignment: Alignment) -> None:
         """Hold the unanswered rows of a source whose answered ones are doubtful, so that answer ratios stay right."""
-        likenesses = [likeness for likeness in LIKENESSES if likeness in self._known.get(alignment, ())]
+        likenesses = [likeness for likeness in (*LIKENESSES, TIMES) if likeness in self._known.get(alignment, ())]
         if rows and likenesses:
             rows = self._search.with_numbers(_shifted(rows, alignment.shift_ms))
             self._search.read_unanswered(rows, by_number=all(likeness & CALLED for likeness in likenesses))

@@ -279,6 +279,7 @@ class FileRelease:
                 db.execute(delete, (writer, layout_of(writer)))
             overlaps.suspicions_of(writer).tallies.clear()
             overlaps.suspicions_of(writer).match_tallies.clear()
+            overlaps.suspicions_of(writer).time_tallies.clear()
 
 
 def forget_joined_parts(vault: Vault, until_ms: int) -> None:

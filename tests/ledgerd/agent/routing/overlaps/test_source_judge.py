@@ -75,6 +75,8 @@ DIFFERENCES = {
     "Call-ID and duration": ([other_leg, in_minutes], []),
     "called number and start": ([translated, later(50_000)], NO_ID),
     "both numbers": ([translated, screened], NO_ID),
+    "both numbers and duration": ([translated, screened, in_minutes], NO_ID),
+    "called number and duration, without a caller": ([translated, in_minutes], NO_ID + NO_CALLER + NO_ANSWER),
 }
 
 
@@ -90,6 +92,27 @@ async def test_only_the_rows_that_repeat_a_call_are_held(tmp_path, name, is_expo
             await step()
         assert alpha.sides() == sides_of(calls[:30] + rows if is_export_first else live + rows[30:])
         assert alpha.doubts()
+
+
+async def test_single_cdrs_that_share_only_their_times_with_an_export_are_held_or_listed(tmp_path):
+    calls = [call for call in draw_calls(40) if call.talk_ms]
+    rows = changed(calls, translated, screened, in_minutes)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.load(*rows, without=NO_ID)
+        for call in calls:
+            await alpha.send(call)
+        assert set(alpha.doubts()) == {DETAILS}
+        assert alpha.sides() - alpha.recorded_copies() == sides_of(rows)
+
+
+@pytest.mark.parametrize("without", [NO_ID, NO_ID + NO_ANSWER])
+async def test_two_switches_whose_calls_begin_together_ask_nothing(tmp_path, without):
+    calls, others = ([call for call in draw_calls(120, seed=seed) if call.talk_ms] for seed in (1, 2))
+    rows = [in_minutes(row)._replace(setup_ms=call.setup_ms) for call, row in zip(calls, others, strict=False)]
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        await alpha.load(*rows, without=without)
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls + rows), [])
 
 
 async def test_a_wrong_zone_is_one_question_and_stays_known_after_a_restart(tmp_path):
