@@ -1,7 +1,7 @@
 """Decides from times alone whether a source repeats the calls of another, so that no number has to agree. No I/O.
 
-Separate calls may begin together, as a dialler's do, but they then ring and last independently. Rows are therefore paired
-with the calls that began with them, and these pairs must fit far more often than they do with their calls exchanged.
+Separate calls may begin together, as a dialler's do, but they then ring and last independently. Each row is therefore
+compared with the calls that began with it. Rows must fit these far more often than they fit the calls of other rows.
 
 Source: docs/operate/duplicates.md, "Sources that overlap".
 """
