@@ -44,11 +44,13 @@ TRUNKS_BITS: Final = 15
 CALLED_BITS: Final = 24
 CALLER_BITS: Final = 14
 RING_BITS: Final = 8
+LAST_IDENTITY_BITS: Final = 16
+LRN_BITS: Final = 16
 _UUID_CHARACTERS: Final = 36
 _KEY_SLOT_MS: Final = 1 << KEY_SLOT_BITS
 _IDENTITIES: Final = 1 << IDENTITY_BITS
 _LAST_IDENTITY_SHIFT: Final = IDENTITY_BITS + 8
-_LAST_IDENTITIES: Final = 1 << 16
+_LAST_IDENTITIES: Final = 1 << LAST_IDENTITY_BITS
 _TRUNKS: Final = 1 << TRUNKS_BITS
 _CALLED_NUMBERS: Final = 1 << CALLED_BITS
 _CALLERS: Final = 1 << CALLER_BITS
@@ -86,6 +88,9 @@ def make_fingerprints(
     numbers = hash_numbers(
         keys, [(_digits_in(*own), call.setup_ms >> NUMBER_SLOT_BITS) for call, own in zip(calls, dialled, strict=True)]
     )
+    lrns = [
+        find_lrn(call, callee) if call.answer_ms else None for call, (_, callee, _) in zip(calls, dialled, strict=True)
+    ]
     return [
         Fingerprint(
             key=first_key_at(call.setup_ms) + (call_id >> 1),
@@ -102,13 +107,14 @@ def make_fingerprints(
             call_id_form=_WITH_HOST if "@" in call.call_id else _form_of(call.call_id),
             is_attempt=call.is_attempt,
             has_whole_minutes=call.time_step_ms >= MINUTE_MS,
-            is_ported=bool(call.answer_ms and find_lrn(call, callee)),
+            is_ported=bool(lrn),
             platform=_tag_of(call.platform),
             more_identity=((identity >> IDENTITY_BITS) % BYTE_VALUES or 1) if call.answer_ms else 0,
             last_identity=((identity >> _LAST_IDENTITY_SHIFT) % _LAST_IDENTITIES or 1) if call.answer_ms else 0,
+            lrn=_hash_lrn(keys, lrn, call.setup_ms >> NUMBER_SLOT_BITS) if lrn else 0,
         )
-        for call, (_, callee, _), call_id, identity, outcome, content, end, (called, caller) in zip(
-            calls, dialled, call_ids, identities, outcomes, contents, ends, numbers, strict=True
+        for call, lrn, call_id, identity, outcome, content, end, (called, caller) in zip(
+            calls, lrns, call_ids, identities, outcomes, contents, ends, numbers, strict=True
         )
     ]
 
@@ -137,6 +143,17 @@ def hash_called_number(keys: FingerprintKeys, call: SourceCall, slots: Sequence[
     digits, _ = digits_of(call)
     hashes = _hashes(keys.numbers, [f"{slot} {digits}" for slot in slots], "I") if digits else ()
     return [value % _CALLED_NUMBERS or 1 for value in hashes]
+
+
+def hash_lrn_of(keys: FingerprintKeys, call: SourceCall, slot: int) -> int:
+    """Return the hash that a call's LRN has in a slot of time; 0 if it has none."""
+    lrn = find_lrn(call, dial_string(call.callee))
+    return _hash_lrn(keys, lrn, slot) if lrn else 0
+
+
+def _hash_lrn(keys: FingerprintKeys, lrn: str, slot: int) -> int:
+    (value,) = _hashes(keys.numbers, [f"{slot} {lrn}"], "I")
+    return value % (1 << LRN_BITS) or 1
 
 
 def _hashes(key: bytes, texts: list[str], integer_format: str) -> tuple[int, ...]:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Wanted
-from ledgerd.agent.routing.fingerprints import Digits, Numbers, digits_of, hash_numbers
+from ledgerd.agent.routing.fingerprints import Digits, Numbers, digits_of, hash_lrn_of, hash_numbers
 from ledgerd.agent.routing.sightings import CdrName, Sighting
 from ledgerd.cdr.identity.clock_shifts import SHIFT_SLOTS
 from ledgerd.cdr.identity.fingerprint import (
@@ -275,7 +275,8 @@ class NearbyCalls:
         if slot == cdr.number_slot:
             return cdr
         ((called, caller),) = self.numbers_at([(index, slot)])
-        return replace(cdr, called=called, caller=caller)
+        lrn = hash_lrn_of(self._keys, self._calls[index], slot) if cdr.lrn else 0
+        return replace(cdr, called=called, caller=caller, lrn=lrn)
 
     def originals_of(self, copy: Sighting) -> dict[str, Sighting]:
         """Return, by direction, the CDRs whose sides another repeats. Those of an import that was undone are gone."""

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ledgerd.agent.routing.fingerprints import CALLER_BITS, IDENTITY_BITS, RING_BITS, TRUNKS_BITS
+from ledgerd.agent.routing.fingerprints import CALLER_BITS, IDENTITY_BITS, LAST_IDENTITY_BITS, RING_BITS, TRUNKS_BITS
 from ledgerd.agent.routing.table import Delivery
 from ledgerd.cdr.identity.fingerprint import (
     BYTE_VALUES,
@@ -43,6 +43,8 @@ _PLATFORM_SHIFT: Final = 6
 PLATFORM_NUMBER_SHIFT: Final = KEY_SLOT_BITS + _PLATFORM_SHIFT
 _SPLIT_OUTCOME_FLAG: Final = 1 << IDENTITY_BITS
 """With _KNOWN_SOURCE_FLAG, replaces the flag for an export: the upper byte of ``outcome`` is ``more_identity``."""
+_LRN_SHIFT: Final = TRUNKS_BITS + LAST_IDENTITY_BITS
+"""From the lowest bit, the column ``trunks`` has that hash, ``last_identity``, and with _PORTED_FLAG ``lrn``."""
 SOURCE_BYTES: Final = 6
 """The column ``origin`` has the source, and then the originals. It is null for a platform's CDR that is no copy."""
 _ORIGINAL: Final = struct.Struct("<?qi")
@@ -120,6 +122,7 @@ def pack_sighting(sighting: Sighting, platforms: Sequence[int], *, has_long_iden
         identity |= _SPLIT_OUTCOME_FLAG
         outcome = (cdr.more_identity - BYTE_VALUES // 2) * BYTE_VALUES + outcome % BYTE_VALUES
     trunks = cdr.last_identity << TRUNKS_BITS | cdr.trunks if has_long_identity else cdr.trunks
+    trunks |= cdr.lrn << _LRN_SHIFT
     return cdr.key, offset, cdr.talk_ms, identity, outcome, sighting.name[1], trunks, origin
 
 
@@ -152,7 +155,8 @@ def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
         is_ported=bool(flags & _PORTED_FLAG),
         platform=platforms[flags >> _PLATFORM_SHIFT],
         more_identity=outcome // BYTE_VALUES + BYTE_VALUES // 2 if is_outcome_split else 0,
-        last_identity=trunks >> TRUNKS_BITS if is_outcome_split else 0,
+        last_identity=(trunks >> TRUNKS_BITS) % (1 << LAST_IDENTITY_BITS) if is_outcome_split else 0,
+        lrn=trunks >> _LRN_SHIFT if flags & _PORTED_FLAG else 0,
     )
     sides = _ORIGINAL.iter_unpack(origin[SOURCE_BYTES:]) if origin else ()
     originals = {INCOMING if is_incoming else OUTGOING: (key, content) for is_incoming, key, content in sides}

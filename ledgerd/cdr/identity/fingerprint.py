@@ -82,6 +82,8 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A further byte of the hash in ``identity``; 0 if the call was not answered, or an earlier release stored it."""
     last_identity: int = 0
     """Two more bytes of that hash, or 0 likewise. They are stored only once platforms have sent a copy."""
+    lrn: int = 0
+    """A hash of that LRN, which changes like ``called``; 0 if there is none, or it was not stored."""
 
     @property
     def setup_ms(self) -> int:

@@ -45,6 +45,7 @@ class Verdict(Enum):
     OTHER_PARTNER = "another partner"
     OTHER_NUMBER = "another number"
     NO_LRN = "no LRN"
+    OTHER_LRN = "another LRN"
     OTHER_CLOCK = "another clock or time zone"
     OTHER_DETAILS = "several other details"
     MISSING_NUMBER = "too few numbers to compare"
@@ -131,8 +132,7 @@ def compare(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_
         verdict = _compare_by_call_id(new, earlier, sides)
     else:
         verdict = _compare_without_call_id(new, earlier, sides, share_call_ids=share_call_ids)
-    may_have_wrong_price = new.is_answered and new.is_ported and not earlier.is_ported
-    return Verdict.NO_LRN if verdict is Verdict.SAME and may_have_wrong_price else verdict
+    return _compare_lrns(new, earlier) if verdict is Verdict.SAME else verdict
 
 
 def is_copy(new: Fingerprint, earlier: Fingerprint) -> bool:
@@ -174,6 +174,13 @@ def distance(new: Fingerprint, earlier: Fingerprint) -> tuple[int, ...]:
         new.called != earlier.called,
         abs(new.setup_ms - earlier.setup_ms) + abs(new.talk_ms - earlier.talk_ms),
     )
+
+
+def _compare_lrns(new: Fingerprint, earlier: Fingerprint) -> Verdict:
+    """Return a doubt if a copy shows that its recorded call may be rated by the wrong number."""
+    if new.is_ported and not earlier.is_ported:
+        return Verdict.NO_LRN
+    return Verdict.OTHER_LRN if _differ(new.lrn, earlier.lrn) else Verdict.SAME
 
 
 def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.agent.routing.fingerprints import make_fingerprints
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.mapping.adapter import preset_adapter
 from tests.ledgerd.agent.routing.sources_kit import ADDRESSES, NOON_MS, Call, Carrier, sides_of
@@ -222,13 +223,19 @@ async def test_call_ids_tell_redials_apart_once_two_sources_are_known_to_share_t
         assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL, failed, other, redial]), ["another Call-ID"])
 
 
-@pytest.mark.parametrize("has_lrn", [False, True])
-async def test_a_copy_that_knows_the_lrn_of_a_recorded_call_is_asked_about(tmp_path, has_lrn):
-    ported = CALL._replace(called="+17122550100", lrn="17127759999")
+@pytest.mark.parametrize("has_hash_changed", [False, True])
+@pytest.mark.parametrize(
+    ("recorded_lrn", "doubts"),
+    [("", ["no LRN"]), ("17127759999", []), ("712-775-9999", []), ("12125550000", ["another LRN"])],
+)
+async def test_a_copy_with_another_lrn_is_asked_about(tmp_path, recorded_lrn, doubts, has_hash_changed):
+    change_ms = CALL.setup_ms >> NUMBER_SLOT_BITS << NUMBER_SLOT_BITS
+    ported = CALL._replace(called="+17122550100", lrn="17127759999", setup_ms=change_ms + 1_000)
+    recorded = ported._replace(lrn=recorded_lrn, setup_ms=change_ms - 1 if has_hash_changed else change_ms)
     async with Carrier(tmp_path) as alpha:
-        await alpha.send(ported if has_lrn else ported._replace(lrn=""))
+        await alpha.send(recorded)
         await alpha.load(ported)
-        assert (alpha.sides(), alpha.doubts()) == (sides_of([ported]), [] if has_lrn else ["no LRN"])
+        assert (alpha.sides(), alpha.doubts()) == (sides_of([ported]), doubts)
 
 
 async def test_a_call_without_a_partner_keeps_its_record_key_in_an_overlapping_export(tmp_path):
