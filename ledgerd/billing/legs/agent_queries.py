@@ -101,14 +101,6 @@ class AgentQueries:
         return calls
 
 
-def look_up_locally(
-    find_destinations: FindDestinations, terms: PartnerTerms, records: Sequence[RecordToMatch]
-) -> list[HashedCalledNumber]:
-    """Return the same as ``AgentQueries.look_up_numbers``, from a function of this process."""
-    calls = find_destinations(_make_query(terms, records)).calls
-    return [UNKNOWN_NUMBER if called is None else _make_hashed_called_number(called) for called in calls]
-
-
 def _make_query(terms: PartnerTerms, records: Sequence[RecordToMatch], *, recognise: bool = False) -> DestinationQuery:
     apart_ms = min(terms.clock_tolerance_ms, CLOCK_OFFSET_MS_MAX)
     return DestinationQuery(
