@@ -39,6 +39,10 @@ from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.call_destinations import CALLS_MAX
 
+_IF_UNCHANGED: Final = (
+    "Correct the trunks first. If a trunk was assigned to your own name, or to the partner at the other side of its "
+    "calls, send their CDRs again"
+)
 _STRANDED: Final[dict[Fate, str]] = {
     "erased": "{calls} with erased CDRs cannot be compared with the trunks. If any belong to another partner, settle "
     "them with a note to each partner",
@@ -153,7 +157,7 @@ def find_rerouting(
         check_size(sum(map(len, found.changes.values())) or 1)
     if not (found.changes or may_be_empty or _release(log, found).keys() - {"unchanged"}):
         what = f"the current trunks do not change any call with {partner}"
-        hint = _describe("erased", found.erased, partner).text if found.erased else "Correct the trunks first"
+        hint = _describe("erased", found.erased, partner).text if found.erased else _IF_UNCHANGED
         raise ConfigError(what, where=format_period(days), hint=hint)
     return found
 

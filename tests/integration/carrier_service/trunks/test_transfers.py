@@ -53,6 +53,7 @@ def test_late_calls_go_to_the_partner_that_had_the_trunk(tmp_path):
         send(alpha, late := [300, HOUR_S - 0.001, HOUR_S, 2 * HOUR_S - 30, 2 * HOUR_S + 300])
         recorded, arrived = expected(early, {0: "beta"}, {0: "delta"}), expected(late, customers, suppliers)
         assert alpha.cents() == {partner: recorded[partner] + arrived[partner] for partner in PARTNERS}
+        assert alpha.stopped() == set(PARTNERS)
 
         assert [alpha.apply_trunks(partner)["withdrawn"] for partner in PARTNERS] == [2, 0, 1, 0]
         send(alpha, calls := early + late)
