@@ -9,6 +9,7 @@ Source: docs/settle/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
@@ -27,6 +28,8 @@ ADDED_AGENT_DAYS: Final = 35
 """Number of past days whose calls an added agent is asked for."""
 ROUTES_KEY: Final = "routes"
 _LAST_DAY: Final = FOREVER_MS // DAY_MS
+_STEP_KEY: Final = re.compile(r"[0-9a-f]{64}|upload .*")
+"""The key of a change that a step of a journal makes: terms, a correction, a shift or a deck."""
 
 
 class KnownNumber(NamedTuple):
@@ -60,6 +63,16 @@ def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> lis
         for change in one.changes
         if (change.key,) not in applied.get(one.partner, ())
     ]
+
+
+def forget_lost_steps(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> None:
+    """Have each own account read again whose legs reflect a step that its journal lacks, as after a restore."""
+    present = {(one.partner, change.key) for one in terms for change in one.changes}
+    readable = {one.partner for one in terms if one.schedule is not None}
+    lost = set(tables.fetch_rows("FROM book.applied")) - present
+    for partner in readable.intersection(partner for partner, key in lost if _STEP_KEY.fullmatch(key)):
+        with tables.transaction():
+            tables.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
 
 
 def with_added_agents(

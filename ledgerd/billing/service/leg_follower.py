@@ -23,6 +23,7 @@ from ledgerd.billing.legs.rereading import (
     EARLY_MS,
     days_to_reread,
     find_unapplied,
+    forget_lost_steps,
     mark_outdated,
 )
 from ledgerd.billing.legs.writer import LegWriter
@@ -158,6 +159,7 @@ class LegFollower(AccountFollower):
     @contextmanager
     def _superseding(self, terms: Sequence[PartnerTerms]) -> Iterator[None]:
         """Keep the legs of own accounts as they are until all that changed terms affect have been replaced."""
+        forget_lost_steps(self.tables, terms)
         if not find_unapplied(self.tables, terms):
             yield
             return

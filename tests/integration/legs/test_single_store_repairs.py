@@ -110,6 +110,26 @@ def test_calls_are_billed_once_after_the_agent_was_put_back_from_a_disk_snapshot
     assert "remainder" not in alpha.outcomes()
 
 
+@pytest.mark.parametrize("step", ["correction", "deck"])
+def test_a_step_that_a_restored_account_has_lost_leaves_its_legs(alpha, step):
+    alpha.deliver(calls := make_calls(2), "live")
+    backup, longer = alpha.back_up(), upload("call_id,seconds\ncall-0@example.com,1000\n")
+    if step == "correction":
+        alpha.correct("beta", "correct", file=longer)
+    else:
+        alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck({"44": 50, "447": 60}), "first_day": str(DAY)})
+    alpha.wait_until_idle()
+    alpha.put_back(backup, "chains/alpha-own/settlement/accounts/beta")
+    alpha.command("books", "confirm", "--account", "beta", "--yes")
+    alpha.restart()
+    alpha.wait_until_idle()
+    if step == "correction":
+        alpha.correct("beta", "correct", file=longer)
+        alpha.wait_until_idle()
+        calls[0] = calls[0]._replace(talk_s=1_000)
+    assert alpha.close_day("beta") == {"beta": amounts_of(calls)["beta"]}
+
+
 def test_an_older_trunks_file_stops_the_closing_until_its_calls_are_corrected(alpha):
     calls, terms = make_calls(8), {"first_day": str(DAY), "cycle": "day"}
     alpha.request("POST", "/v1/partners", {"partner": "oak", "prices": deck({"44": 5, "447": 9}), "terms": terms})
