@@ -106,7 +106,7 @@ class CarrierService:
         self._started: dict[str, _Started] = {}
         self._notices: dict[str, asyncio.Task[None]] = {}
         self._intake_stack = AsyncExitStack()
-        self._intake_lock = asyncio.Lock()
+        self._intake_lock, self._trunks_lock = asyncio.Lock(), asyncio.Lock()
         self.former = FormerChains(self)
         self.traffic = TrafficService(self)
         self.handover_lock = asyncio.Lock()
@@ -237,25 +237,35 @@ class CarrierService:
         return {file: _contents_of(file) for file in (carrier.tokens, carrier.agent_config, carrier.trunks)}
 
     async def _apply_files(self) -> None:
-        """Apply the files that have changed. If one is invalid, its earlier contents stay in use."""
-        before, self._contents = self._contents, self._read_files()
-        for file in [file for file, contents in self._contents.items() if contents != before[file]]:
-            try:
-                if file == self.carrier.tokens:
-                    self.reload_tokens()
-                elif file == self.carrier.trunks:
-                    await self._check_trunks()
-                    self.reload_trunks()
-                else:
-                    await self._reload_platform()
-            except LedgerError as error:
-                self.problems[file] = error.sentence()
-                self._log.warning(
-                    "file reload failed, keeping previous contents", what=file.name, error=error.sentence()
-                )
+        await self._apply_file(self.carrier.tokens)
+        await self._apply_file(self.carrier.agent_config)
+        await self._apply_trunks()
+
+    async def _apply_trunks(self) -> None:
+        """The router also calls this before each step, because a call keeps the trunks that it is recorded with."""
+        async with self._trunks_lock:
+            await self._apply_file(self.carrier.trunks)
+
+    async def _apply_file(self, file: Path) -> None:
+        """Apply a file if it has changed. If it is invalid, its earlier contents stay in use."""
+        if (contents := _contents_of(file)) == self._contents[file]:
+            return
+        try:
+            if file == self.carrier.tokens:
+                self.reload_tokens()
+            elif file == self.carrier.trunks:
+                await self._check_trunks()
+                self.reload_trunks()
             else:
-                self.problems.pop(file, None)
-                self._log.info("file reloaded", what=file.name, file=str(file))
+                await self._reload_platform()
+        except LedgerError as error:
+            self.problems[file] = error.sentence()
+            self._log.warning("file reload failed, keeping previous contents", what=file.name, error=error.sentence())
+        else:
+            self.problems.pop(file, None)
+            self._log.info("file reloaded", what=file.name, file=str(file))
+        # Only now, because the router's task may be cancelled meanwhile.
+        self._contents[file] = contents
 
     def reload_tokens(self) -> None:
         """Read the tokens again. Raises ConfigError."""
@@ -284,6 +294,7 @@ class CarrierService:
         )
         self.intake = await self._intake_stack.enter_async_context(intake)
         self.router.plans.builders, self.router.plans.pricing = self._builder_copies, self._pricing_copy
+        self.router.before_step = self._apply_trunks
         self.routes_changed.set()
 
     def _builder_copies(self) -> dict[str, BuilderCopy]:

@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import sqlite3
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -117,6 +117,7 @@ class Router(SpoolService):
         plans: what workers need to prepare calls.
         examined_by_workers: the calls since the start for which a worker's result was used.
         stepping: while it is locked, no call is routed.
+        before_step: may change the routes for the calls that have arrived.
     """
 
     def __init__(self, settings: RouterSettings, table: RoutingTable) -> None:
@@ -149,6 +150,7 @@ class Router(SpoolService):
         self._examined_table: RoutingTable | None = None
         self._is_behind = self._is_waiting_for_group = self._has_added_sides = False
         self.stepping = asyncio.Lock()
+        self.before_step: Callable[[], Awaitable[None]] | None = None
         self.set_routes(table, {})
 
     def _open_tables(self, carrier: str) -> None:
@@ -306,6 +308,8 @@ class Router(SpoolService):
             grown.clear()
             self._hurried.clear()
             first = self._position.sequence
+            if self.before_step is not None:
+                await self.before_step()
             try:
                 async with self.stepping:
                     is_busy = await self.step()

@@ -1,5 +1,7 @@
 """A trunk is changed after its calls were recorded."""
 
+import time
+
 import pytest
 
 from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, amounts_of, deck, make_calls
@@ -59,3 +61,13 @@ def test_calls_of_a_trunk_that_was_the_carriers_own_are_sent_again_as_advised(al
         alpha.correct("oak", "reroute")
     alpha.deliver(CALLS, "live")
     assert alpha.close_day("oak", "gamma") == amounts_of(CALLS, OAK) | {"gamma": amounts_of(CALLS)["gamma"]}
+
+
+def test_calls_that_arrive_right_after_a_command_use_its_trunks(alpha):
+    alpha.wait_until_idle()
+    # The service looks at its files on each whole second.
+    alpha.advance(1.1 - time.time() % 1)
+    alpha.command("trunks", "transfer", "oak", "beta", "--since", AFTER_TWO_CALLS)
+    alpha.deliver(CALLS, "live")
+    assert moving_calls(alpha) == {}
+    assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:2])["beta"]} | amounts_of(CALLS[2:], OAK)
