@@ -12,6 +12,7 @@ from ledgerd.carrier_audit.chains import ChainSummary, ShowProgress
 from ledgerd.carrier_audit.checkpoints import Checkpoints, check_batches, check_books
 from ledgerd.carrier_audit.context import AuditContext, Report, Unchecked
 from ledgerd.carrier_audit.evidence import AuditedHistory, BooksHead, Evidence
+from ledgerd.carrier_audit.export_signature import check_export
 from ledgerd.carrier_audit.figures import list_book_changes
 from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.manifests import check_rows, open_manifests
@@ -112,6 +113,8 @@ class _CarrierAudit:
         if self._books is not None:
             with context.reporting_damage("books"):
                 self._check_books(self._books)
+        if self._files.kind == "export":
+            check_export(self._files, context.submit_keys, self._findings)
         statements = [statement for own in self._own for statement in own.statements]
         history = AuditedHistory(self._files, context.report.chains, self._checkpoints, self._books, statements)
         context.report.evidence = context.evidence.compare(history, self._findings)

@@ -14,6 +14,7 @@ from ledger.block import BodyItem, SealedHeader, is_void
 from ledger.codec import decode
 from ledger.genesis import chain_id_of
 from ledger.state.transition import block_time_ms
+from ledger.state_entries import KeyEntry
 from ledger.transaction import Envelope, Kind
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.audit.chain.report import Progress
@@ -156,6 +157,7 @@ class ChainReader:
     Attributes:
         on_transaction: are called with each transaction.
         on_block: are called with each block, after its transactions.
+        keys: the members' keys at the end of a valid chain, once it is read.
     """
 
     chain: ChainFiles
@@ -164,6 +166,7 @@ class ChainReader:
     jobs: int | None
     on_transaction: Sequence[Callable[[FinalTransaction], None]]
     on_block: Sequence[Callable[[FinalBlock], None]]
+    keys: Sequence[KeyEntry] = ()
 
     def read(self) -> ChainSummary | None:
         """Return the summary; None if the chain is invalid. Raises LedgerError if it cannot be read."""
@@ -188,6 +191,7 @@ class ChainReader:
         if report.first_difference is not None:
             self.findings.fail("chains", f"chain {chain.name}", report.first_difference.sentence())
             return None
+        self.keys = report.keys
         if report.joined_height:
             self.findings.skip(f"Blocks of chain {chain.name} before its node joined", report.joined_height)
         self.findings.skip(f"Transactions of chain {chain.name} that its database lacks", report.lost_transactions)

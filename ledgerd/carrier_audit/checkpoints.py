@@ -12,7 +12,7 @@ import struct
 from array import array
 from bisect import bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -29,7 +29,7 @@ from ledgerd.carrier_audit.books import Books
 from ledgerd.carrier_audit.chains import FinalTransaction
 from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.pricing.rates import Schedule
-from ledgerd.carrier_audit.sources import CarrierFiles
+from ledgerd.carrier_audit.sources import CarrierFiles, read_export_info
 from ledgerd.carrier_audit.steps import Array
 from ledgerd.carrier_audit.units import format_time
 from ledgerd.vault.key_files import derive_key
@@ -159,7 +159,9 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
         findings.skip(f"That the books, the rates and the manifests are unchanged: {reason}")
         findings.skip("The payments, notes and fees in those books", *_sum_postings(books, after_line=0))
         # Until a chain anchors them, an earlier release may add lines, which have no seal.
-        _check_seals(books, [index for index, line in enumerate(books.lines) if _SEAL.match(line)], files, findings)
+        if files.kind != "export":
+            sealed = [index for index, line in enumerate(books.lines) if _SEAL.match(line)]
+            _check_seals(books, sealed, files, findings)
         return
     if anchoring.is_adopted:
         findings.skip(f"Changes of the books, rates and manifests before they were anchored at {anchoring.first_utc}")
@@ -227,8 +229,17 @@ def _check_restarts(ranges: Sequence[Anchored], books: Books, findings: Findings
 
 def _check_seals(books: Books, indexes: Sequence[int], files: CarrierFiles, findings: Findings) -> None:
     """Check lines that no checkpoint covers, which anyone could otherwise have added or changed."""
-    if files.kind == "export" or not indexes:
-        return
+    if files.kind == "export":
+        line = read_export_info(files.root).last_unsealed_line
+        line = line if line - 1 in indexes else 0
+    else:
+        line = next(find_unsealed_lines(books, indexes, files), 0) if indexes else 0
+    if line:
+        findings.fail("checkpoints", f"{BOOKS_LOG_FILE}, line {line}", "the line was added or changed without the key")
+
+
+def find_unsealed_lines(books: Books, indexes: Iterable[int], files: CarrierFiles) -> Iterator[int]:
+    """Yield the numbers of those of some lines that lack a valid seal. Raises StoreDamaged."""
     try:
         key = derive_key(bytes.fromhex((files.root / "secret").read_text()), "books")
     except (OSError, ValueError):
@@ -240,10 +251,7 @@ def _check_seals(books: Books, indexes: Sequence[int], files: CarrierFiles, find
             not seal
             or seal[1].decode() != hmac.digest(key, previous.encode() + b"[{" + line[seal.end() :], "sha256").hex()
         ):
-            findings.fail(
-                "checkpoints", f"{BOOKS_LOG_FILE}, line {index + 1}", "the line was added or changed without the key"
-            )
-            return
+            yield index + 1
 
 
 def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_ms: int, findings: Findings) -> None:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 import duckdb
 import msgspec
 
 from ledger.errors import StoreDamaged
+from ledger.genesis import Role
+from ledger.state_entries import KeyStatus
 from ledgerd.carrier_audit.books import Balance
 from ledgerd.carrier_audit.chains import ChainReader, ChainSummary, FinalTransaction, ShowProgress
 from ledgerd.carrier_audit.checkpoints import Anchoring
@@ -62,6 +64,7 @@ class AuditContext:
     Attributes:
         uses_vault: whether destinations are compared with the rated numbers.
         jobs: the processes that verify a chain; None for one on each core.
+        submit_keys: the carrier's active public keys on each valid chain that has been read, by name.
     """
 
     files: CarrierFiles
@@ -72,12 +75,18 @@ class AuditContext:
     show: ShowProgress
     findings: Findings
     report: Report
+    submit_keys: dict[str, list[bytes]] = field(default_factory=dict)
 
     def read_chain(self, chain: ChainFiles, *users: Callable[[FinalTransaction], None]) -> ChainSummary | None:
         """Verify a chain, and pass each transaction to some functions; return None if it is invalid."""
         reader = ChainReader(chain, self.findings, self.show, self.jobs, users, [self.evidence.note_block])
         if (summary := reader.read()) is not None:
             self.report.chains.append(summary)
+            self.submit_keys[chain.name] = [
+                key.public_key
+                for key in reader.keys
+                if key.member_id == self.files.name and key.roles & Role.SUBMIT and key.standing is KeyStatus.ACTIVE
+            ]
         return summary
 
     @contextmanager

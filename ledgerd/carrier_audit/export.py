@@ -1,4 +1,4 @@
-"""Writes what an audit needs to a new directory, without any key and without the vaults.
+"""Writes what an audit needs to a new directory, without any key and without the vaults, and signs it.
 
 Only listed files and columns are copied, so that data which a later release adds does not leak into an export.
 
@@ -19,16 +19,18 @@ import duckdb
 import msgspec
 
 from ledger.codec import encode
-from ledger.errors import ConfigError, StoreError
+from ledger.errors import ConfigError, StoreDamaged, StoreError
 from ledger.genesis import chain_id_of
 from ledgerd.audit.chain.export import FrameType, export_block, export_finality, make_preamble
 from ledgerd.audit.frames import make_frame
-from ledgerd.backup.books_gap import BOOKS_GAP_FILE
-from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE, SCHEDULE_FILE
+from ledgerd.backup.installation import SCHEDULE_FILE
 from ledgerd.carrier.own_chains import PARTNER_FILE
 from ledgerd.carrier_audit.accounts import Account
-from ledgerd.carrier_audit.books import EARLIER_BOOKS_FILE
+from ledgerd.carrier_audit.books import Books
+from ledgerd.carrier_audit.checkpoints import find_unsealed_lines
 from ledgerd.carrier_audit.evidence import STAMPS_DIRECTORY
+from ledgerd.carrier_audit.export_signature import BOOKS_FILES, SIGNATURES_FILE, hash_files, sign_export
+from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.manifests import open_manifests
 from ledgerd.carrier_audit.references import LinkDays, References
 from ledgerd.carrier_audit.shared.chain_audit import FIRST_READABLE_FORMAT
@@ -85,16 +87,26 @@ def write_export(source: Path, target: Path) -> None:
         try:
             for chain in files.chains:
                 _export_chain(files, chain, target / "chains" / chain.name)
-            for name in (BOOKS_LOG_FILE, BOOKS_HEAD_FILE, BOOKS_GAP_FILE, EARLIER_BOOKS_FILE):
+            for name in BOOKS_FILES:
                 if (files.root / name).exists():
                     shutil.copyfile(files.root / name, target / name)
             with open_manifests(files) as db:
                 if db is not None:
                     _copy_manifests(db, target / EXPORTED_MANIFESTS)
-            (target / EXPORT_FILE).write_bytes(msgspec.json.encode(ExportInfo(EXPORT_FORMAT, files.name)))
+            info = ExportInfo(EXPORT_FORMAT, files.name, hash_files(target), _last_unsealed_line(files))
+            (target / SIGNATURES_FILE).write_bytes(sign_export(files, data := msgspec.json.encode(info)))
+            (target / EXPORT_FILE).write_bytes(data)
         except BaseException:
             shutil.rmtree(target, ignore_errors=True)
             raise
+
+
+def _last_unsealed_line(files: CarrierFiles) -> int:
+    try:
+        books = Books(files, Findings())
+    except StoreDamaged:
+        return 0  # The audit reports the damage.
+    return next(find_unsealed_lines(books, reversed(range(len(books.lines))), files), 0) if books.lines else 0
 
 
 def _export_chain(files: CarrierFiles, chain: ChainFiles, target: Path) -> None:

@@ -9,7 +9,18 @@ from typing import Final, Literal
 import msgspec
 
 Check = Literal[
-    "chains", "rows", "legs", "prices", "sums", "statements", "billing", "accounts", "books", "checkpoints", "evidence"
+    "chains",
+    "rows",
+    "legs",
+    "prices",
+    "sums",
+    "statements",
+    "billing",
+    "accounts",
+    "books",
+    "checkpoints",
+    "export",
+    "evidence",
 ]
 LISTED_MAX: Final = 20
 """How many problems of each check are listed. All are counted."""

@@ -178,17 +178,16 @@ _REPEATED: Final = """SELECT key, any_value(partner) AS partner,
 _RECORDS: Final = """SELECT *, true AS is_ours, recorded_answer_ms - recorded_start_ms AS recorded_ring_ms
     FROM call WHERE has_record AND (has_leg OR is_dropped)"""
 
+_IS_UNREAD: Final = "has_record AND NOT is_read AND is_answered"
 _COUNTED: Final = {
-    "Calls that the service has yet to price": "has_record AND NOT is_read AND is_answered",
+    "Calls that the service has yet to price": _IS_UNREAD,
     "Calls with a corrected duration, direction or time": "changed_step IS NOT NULL",
     "Calls whose number was erased": f"is_answered AND (in_vault = '{ERASED}' OR is_kept AND in_vault IS NULL)",
     "Calls of dropped days, checked against their statements": "is_dropped AND is_answered",
     "Records that repeat another, and are not billed": "is_duplicate AND is_answered",
 }
 _IS_BILLABLE: Final = "has_leg AND is_answered AND NOT is_duplicate"
-_IS_OPEN_AND_LOST: Final = (
-    f"{_IS_BILLABLE} AND in_vault = '{ABSENT}' AND units IS NOT NULL AND NOT (is_listed OR is_kept)"
-)
+_IS_OPEN: Final = f"{_IS_BILLABLE} AND units IS NOT NULL AND NOT (is_listed OR is_kept)"
 _MAY_HAVE_LOST_PRICE: Final = (
     f"{_IS_BILLABLE} AND units IS NULL AND NOT (is_route_proven AND (number IS NOT NULL OR is_kept))"
 )
@@ -238,10 +237,27 @@ def check_legs(work: Workspace, accounts: Sequence[Account], states: Sequence[Ac
     )
 
 
-def check_lost_numbers(work: Workspace, scope: Scope, resent_ms: int) -> None:
+def check_unread_calls(work: Workspace, scope: Scope, due_heights: Mapping[str, int]) -> None:
+    """Report the calls that the figures lack, because the database says that it has yet to read their blocks.
+
+    due_heights: by partner, the last block that the database should have read by now.
+    """
+    query = f"""SELECT partner, count(*), min(recorded_height) FROM call
+        WHERE {within_sql("start_ms", scope.period)} AND {_IS_UNREAD} GROUP BY ALL ORDER BY ALL"""
+    for partner, count, first_height in work.rows(query):
+        work.findings.skip("Calls that the service has yet to price; revenue and cost do not include them", count)
+        if first_height <= due_heights[partner]:
+            work.findings.withhold_verdict(
+                f"the settlement database is behind the chain, and lacks {count:,} call{'s' * (count != 1)} of the "
+                f"account with {partner}. Run the service until it has caught up, and audit again"
+            )
+
+
+def check_lost_numbers(work: Workspace, scope: Scope, resent_ms: int, *, is_vault_missing: bool) -> None:
     """Withhold the verdict if only the database has the digits of open calls, unless a person accepted that later."""
+    is_lost = "in_vault IS NULL" if is_vault_missing else f"in_vault = '{ABSENT}'"
     is_unaccepted = f"{within_sql('start_ms', scope.period)} AND start_ms > {resent_ms}"
-    if lost := work.value(f"SELECT count(*) FROM call WHERE {is_unaccepted} AND {_IS_OPEN_AND_LOST}"):
+    if lost := work.value(f"SELECT count(*) FROM call WHERE {is_unaccepted} AND {_IS_OPEN} AND {is_lost}"):
         work.findings.withhold_verdict(
             f"the vault lacks the numbers of {lost:,} unbilled call{'s' * (lost != 1)}, but has not erased them. "
             "Restore it, send their CDRs again, or audit with --no-vault"

@@ -13,6 +13,7 @@ from typing import Final
 
 from ledger.errors import StoreDamaged
 from ledger.genesis import chain_id_of
+from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.billed_calls import check_billed_calls
@@ -24,10 +25,10 @@ from ledgerd.carrier_audit.context import AuditContext
 from ledgerd.carrier_audit.corrections import load_changes
 from ledgerd.carrier_audit.duplicates import DUPLICATE_MS
 from ledgerd.carrier_audit.figures import list_account_changes, sum_accounts, sum_records
-from ledgerd.carrier_audit.legs import LEG_PLACES, AccountState, check_legs, check_lost_numbers
+from ledgerd.carrier_audit.legs import LEG_PLACES, AccountState, check_legs, check_lost_numbers, check_unread_calls
 from ledgerd.carrier_audit.period_totals import check_period_totals
 from ledgerd.carrier_audit.pricing.destinations import VaultReader
-from ledgerd.carrier_audit.pricing.prices import check_prices
+from ledgerd.carrier_audit.pricing.prices import check_frozen_prices, check_prices
 from ledgerd.carrier_audit.pricing.rates import Upload, open_schedule, verify_schedule
 from ledgerd.carrier_audit.record_rows import RecordRow
 from ledgerd.carrier_audit.records import RecordLoader, read_moved_records
@@ -43,7 +44,10 @@ from ledgerd.cdr.account_tags import account_tag
 _TABLES: Final = frozenset(
     {"about", "leg", "record", "ported", "calendar", "applied", "reread", "closed_day", "dropped_day"}
 )
-_BILLABLE: Final = "SELECT *, NOT is_listed AS is_open FROM call WHERE (has_leg OR is_dropped) AND NOT is_duplicate"
+_BILLABLE: Final = """SELECT *, NOT is_listed AS is_open FROM call
+    WHERE (has_leg OR is_dropped OR is_frozen AND is_listed) AND NOT is_duplicate"""
+UNREAD_MS_MAX: Final = DAY_MS
+"""How far the database may be behind the chain. A backup of a running service copies them at different times."""
 
 
 @dataclass(frozen=True)
@@ -92,6 +96,7 @@ class OwnChainAudit:
         self._chain, self._findings, self._accounts = own.chain, context.findings, list(own.accounts.values())
         self._scope = Scope.of(context.period, self._accounts)
         self._references = References(own.chain)
+        self._read_height = self._first_unread_ms = 0
 
     def open_database(self) -> bool:
         """Return whether the settlement database has legs. Raises StoreDamaged, duckdb.Error."""
@@ -110,6 +115,7 @@ class OwnChainAudit:
             raise StoreDamaged(
                 "the table record has calls, which belong on a chain with a partner", where=str(database)
             )
+        self._read_height = work.value("SELECT coalesce(height, 0) FROM book.about")
         return True
 
     def read_records(
@@ -117,7 +123,7 @@ class OwnChainAudit:
     ) -> ChainSummary | None:
         """Verify the chain and the former chains of its accounts, and load their records. former: by partner."""
         self._work.load("record", RecordRow)
-        summary = self._read_chain(self._chain, *users)
+        summary = self._read_chain(self._chain, self._note_unread, *users)
         for account in (each for each in self._accounts if each.move is not None):
             if account.partner not in former:
                 self._findings.skip(f"That the calls which {account.partner} brought from its former chain are on it")
@@ -125,6 +131,11 @@ class OwnChainAudit:
             elif self._read_chain(former[account.partner]) is None:
                 return None
         return summary
+
+    def _note_unread(self, transaction: FinalTransaction) -> None:
+        block = transaction.block
+        if not self._first_unread_ms and transaction.kind is Kind.RECORDS and block.height > self._read_height:
+            self._first_unread_ms = block.time_ms
 
     def _read_chain(self, chain: ChainFiles, *users: Callable[[FinalTransaction], None]) -> ChainSummary | None:
         slots = defaultdict[str, set[int]](set)
@@ -156,14 +167,14 @@ class OwnChainAudit:
         return summary
 
     def _open_vault(self, chain: ChainFiles) -> VaultReader | None:
-        if self._context.uses_vault and (chain.vault / "vault.sqlite").exists():
+        if self._context.uses_vault and chain.has_vault:
             return VaultReader(chain, self._work.folder / "vault", self._references, self._findings)
         return None
 
     def check(self, summary: ChainSummary) -> None:
         """Check the legs, prices and statements, and add their figures to the report."""
         context, work, accounts, scope = self._context, self._work, self._accounts, self._scope
-        read_height = work.value("SELECT coalesce(height, 0) FROM book.about")
+        read_height = self._read_height
         if read_height > summary.height:
             what = f"the database has read block {read_height}, but the chain ends at block {summary.height}"
             self._findings.fail("chains", context.files.name_of(self._chain.database), what)
@@ -174,8 +185,11 @@ class OwnChainAudit:
         work.named_in += ["FROM record", "FROM billed", LEG_PLACES]
         context.show("legs", 0, 0)
         check_legs(work, accounts, [self._state_of(account, read_height) for account in accounts], scope)
-        check_lost_numbers(work, scope, self._resent_ms)
+        check_unread_calls(work, scope, {account.partner: self._due_height(account, summary) for account in accounts})
+        expects_vault = context.uses_vault and not self._chain.is_export
+        check_lost_numbers(work, scope, self._resent_ms, is_vault_missing=expects_vault and not self._chain.has_vault)
         check_prices(work, self._own.accounts, context.show)
+        check_frozen_prices(work, self._own.accounts)
         context.show("billing", 0, 0)
         check_sums(work, accounts, scope, has_views=not self._chain.is_export)
         check_billed_calls(work, self._own.statements)
@@ -183,6 +197,12 @@ class OwnChainAudit:
         context.report.accounts += sum_accounts(work, self._chain.name, _BILLABLE, context.period)
         context.report.records.append(sum_records(work, self._chain.name, context.period))
         self._findings.outdated = set()
+
+    def _due_height(self, account: Account, summary: ChainSummary) -> int:
+        """Return the last block that the database should have read, as an account counts it."""
+        if self._first_unread_ms and summary.time_ms - self._first_unread_ms > UNREAD_MS_MAX:
+            return summary.height + (account.move.height if account.move else 0)
+        return max((each.closing.details.height for each in account.closed), default=0)
 
     def _check_unassigned(self) -> None:
         """Count the records that belong to no account, and report those whose account has vanished."""

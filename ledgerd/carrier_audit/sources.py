@@ -34,10 +34,17 @@ SourceKind = Literal["directory", "backup", "export"]
 
 
 class ExportInfo(msgspec.Struct, frozen=True):
-    """The contents of EXPORT_FILE, which is written last."""
+    """The contents of EXPORT_FILE, which is written last.
+
+    Attributes:
+        files: the SHA-256 of each file, by path.
+        last_unsealed_line: the last line of the books without a valid seal; 0 if there is none.
+    """
 
     format: int
     carrier: str
+    files: dict[str, str] = {}
+    last_unsealed_line: int = 0
 
 
 @dataclass(frozen=True)
@@ -66,6 +73,11 @@ class ChainFiles:
     def vault(self) -> Path:
         """The directory with the private fields of its records."""
         return self.path / "data" / "vault"
+
+    @property
+    def has_vault(self) -> bool:
+        """Whether that directory has a vault."""
+        return (self.vault / "vault.sqlite").exists()
 
     @property
     def has_blocks(self) -> bool:
@@ -162,7 +174,7 @@ def open_source(path: Path) -> Iterator[CarrierFiles]:
     with tempfile.TemporaryDirectory(prefix="ledger-audit-") as directory:
         scratch, path = Path(directory), path.absolute()
         if (path / EXPORT_FILE).is_file():
-            yield CarrierFiles(_read_export_info(path / EXPORT_FILE).carrier, "export", path, scratch)
+            yield CarrierFiles(read_export_info(path).carrier, "export", path, scratch)
         elif path.is_file():
             root = _unpack_backup(path, scratch / "backup")
             yield CarrierFiles(read_carrier_name(root), "backup", root, scratch)
@@ -170,7 +182,9 @@ def open_source(path: Path) -> Iterator[CarrierFiles]:
             yield CarrierFiles(read_carrier_name(path), "directory", path, scratch)
 
 
-def _read_export_info(file: Path) -> ExportInfo:
+def read_export_info(root: Path) -> ExportInfo:
+    """Return what an export says about itself. Raises ConfigError, OSError."""
+    file = root / EXPORT_FILE
     try:
         info = msgspec.json.decode(file.read_bytes(), type=ExportInfo)
     except ValueError as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -9,6 +10,7 @@ from consensus.voting_set_proof import VotingProof
 from ledger.block import EMPTY_TOTALS, Certificate, Totals
 from ledger.errors import LedgerError, StoreError
 from ledger.readable_json import to_readable
+from ledger.state_entries import KeyEntry
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +84,7 @@ class AuditReport:
         final: the proof for light clients that the last block is final; None like ``head_certificate``.
         checked_rows: number of index rows that were compared with the blocks.
         lost_transactions: number of transactions on the disk that the node's database does not know.
+        keys: the members' keys after the last block; empty unless all blocks are valid.
         first_difference: None if everything is valid.
     """
 
@@ -103,6 +106,7 @@ class AuditReport:
     final: VotingProof | None = None
     checked_rows: int = 0
     lost_transactions: int = 0
+    keys: Sequence[KeyEntry] = ()
     first_difference: Difference | None = None
 
     @property
@@ -112,7 +116,7 @@ class AuditReport:
 
     def to_json(self) -> dict[str, Any]:
         """Return the report as JSON. A later audit with ``--since`` checks that the chain still has these blocks."""
-        names = [name for name in self.__slots__ if name not in {"final", "first_difference"}]
+        names = [name for name in self.__slots__ if name not in {"final", "keys", "first_difference"}]
         difference = self.first_difference
         return {
             "ok": self.ok,

@@ -142,6 +142,8 @@ class _AuditRun:
                 return Difference(1, "head", what, "1", str(source.head.first_height))
             difference = self._continue_saved(rows) or self._start_after_snapshot(rows)
             difference = difference or self._check_blocks(ahead, rows) or self._check_end()
+            if difference is None:
+                report.keys = list(auditor.chain.state.keys.values())
             if difference is None and rows is not None:
                 difference = rows.check_end(auditor.final_point(), auditor.chain.state, auditor.founders)
                 report.checked_rows = rows.checked

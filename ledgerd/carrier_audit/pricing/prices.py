@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import cache
 from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any, Final
@@ -26,6 +27,12 @@ _LEGS: Final = f"""SELECT partner, is_incoming, product, key, dialled, lrn, orig
 # After an erasure by an earlier release or by retention, a call keeps the price at which it was billed.
 _WITHOUT_NUMBER: Final = f"""FROM call WHERE {_IS_PRICED} AND units IS NOT NULL AND (dialled = '' OR lrn = '')"""
 _IS_AS_BILLED: Final = "(seconds_of(talk_ms), is_incoming) = (billed.seconds, billed.is_incoming)"
+# The service cannot read a day again without its link keys, so later uploads have not changed its prices.
+_FROZEN: Final = f"""SELECT partner, is_incoming, product, key, number,
+        coalesce(recorded_answer_ms, recorded_start_ms) + start_ms - recorded_start_ms, seconds_of(talk_ms), units
+    FROM call WHERE is_frozen AND has_leg AND is_answered AND NOT is_duplicate AND found IS NULL
+        AND number <> '' AND lrn IS NULL AND NOT coalesce({_IS_AS_BILLED} AND units = billed.units, false)
+    ORDER BY partner, is_incoming, product, number"""
 
 
 def rated_digits(tariff: Tariff, dialled: str, lrn: str | None, answer_ms: int) -> str:
@@ -58,6 +65,32 @@ def check_prices(work: Workspace, accounts: Mapping[str, Account], show: ShowPro
     )
     unknown = f"{_WITHOUT_NUMBER} AND (dialled <> '' OR NOT {_IS_AS_BILLED})"
     work.skip_calls("The prices of calls that were corrected or rated after their numbers were erased", unknown)
+
+
+def check_frozen_prices(work: Workspace, accounts: Mapping[str, Account]) -> None:
+    """Report the legs of days without link keys whose price neither a statement nor any upload has given them.
+
+    Raises StoreDamaged.
+    """
+    for partner, legs in groupby(chain.from_iterable(work.stream(_FROZEN)), itemgetter(0)):
+        account = accounts[partner]
+        if not account.rate_steps():
+            continue
+        with open_schedule(account) as schedule:
+            if any(upload.terms.conditions.depend_on_caller for upload in schedule.steps):
+                continue
+            tariff_of = cache(schedule.tariff)
+            for _, is_incoming, product, key, number, answer_ms, seconds, units in legs:
+                direction, latest_first = INCOMING if is_incoming else OUTGOING, range(account.rate_steps(), 0, -1)
+                quotes = (
+                    tariff_of(steps, direction, product).quote(
+                        number, dialled=number, origin=0, answer_ms=answer_ms, seconds=seconds
+                    )
+                    for steps in latest_first
+                )
+                if all(quote.units != units for quote in quotes):
+                    what = "the price follows neither from the present rates nor from earlier ones"
+                    work.fail("prices", key, partner, what, actual=format_amount(units))
 
 
 def _check_tariff(work: Workspace, tariff: Tariff, legs: Iterable[tuple[Any, ...]]) -> None:

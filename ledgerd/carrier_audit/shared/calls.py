@@ -107,7 +107,9 @@ SELECT coalesce(s.call, side_key) AS key, side_key, partner, has_record, is_open
     coalesce(r.answer_ms, r.start_ms) + start_ms - r.start_ms AS answer_ms, height, r.height AS recorded_height,
     r.answer_ms - r.start_ms AS recorded_ring_ms, r.talk_ms AS recorded_talk_ms,
     if(is_opened, r.call_key, NULL) AS call_key, if(is_opened, r.number_key, NULL) AS number_key,
-    if(is_opened, r.number, NULL) AS number
+    if(is_opened, r.number, NULL) AS number,
+    NOT has_side AND is_answered AND r.is_further IS NULL AND r.start_ms >= first_ms AND r.height > {{height}}
+        AS is_unread
 FROM joined LEFT JOIN account USING (partner)"""
 _REPEATED: Final = """SELECT key, partner, difference('the record is in several calls', 1, count(*)) AS found
     FROM side WHERE {part} GROUP BY key, partner HAVING count(*) > 1"""
@@ -156,6 +158,10 @@ def compare_records(work: Workspace, chain_name: str, scope: Scope) -> None:
     check_duplicates(work, _RECORDS, scope)
     unopened = "FROM pair WHERE is_duplicate AND talk_ms > 0 AND is_opened IS NOT TRUE"
     work.skip_calls(f"On chain {chain_name}: duplicates whose partner references cannot be opened", unopened)
+    work.findings.skip(
+        f"On chain {chain_name}: calls that the service has yet to price; revenue and cost do not include them",
+        work.value(f"SELECT count(*) FROM pair WHERE is_unread AND {within_sql('start_ms', scope.period)}"),
+    )
     work.sort_by_key("pair")
     for part in work.parts("pair"):
         work.fill("call", _CALLS.format(part=part))

@@ -79,7 +79,7 @@ class SharedChainAudit:
     def run(self) -> None:
         """Verify the chain, and compare it with the database."""
         context, files, work = self._context, self._chain, self._work
-        if context.uses_vault and (files.vault / "vault.sqlite").exists():
+        if context.uses_vault and files.has_vault:
             self._vault = VaultReader(files, work.folder / "vault", self._references, self._findings)
         with closing(self._vault) if self._vault else nullcontext():
             summary = context.read_chain(files, self._add, self.mail.add)

@@ -15,6 +15,7 @@ from unittest.mock import Mock, patch
 import duckdb
 import msgspec
 
+from ledgerd.vault.reference_secrets import read_reference_secrets, write_reference_secrets
 from ledgerd.vault.vault import Vault
 from tests.integration.legs.kit import (
     CENTS_A_MINUTE,
@@ -400,6 +401,15 @@ def change_destination_without_vault(home):
     change_destination_and_price(home, None)
     ((count, amount),) = run_sql(home / DATABASE, "SELECT count(*), sum(price) FROM leg WHERE recorded_talk_ms > 0")
     return "The destinations of calls that the vault lacks", count, amount
+
+
+def delete_link_keys(home):
+    """Leave no key that opens a recorded call, as the holder of the member secret can."""
+    path, secret = home / SETTLEMENT / "links", bytes.fromhex((home / "chains/alpha-own/secret").read_text())
+    day = OPEN_DAY.toordinal() - 719_163 + 3
+    write_reference_secrets(
+        path, secret, [msgspec.structs.replace(link, day=day) for link in read_reference_secrets(path, secret)]
+    )
 
 
 def add_earlier_books(home):

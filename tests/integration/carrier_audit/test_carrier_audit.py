@@ -18,16 +18,22 @@ from typer.testing import CliRunner
 
 from ledger import merkle
 from ledger.errors import LedgerError
+from ledger.util.time_units import DAY_MS
 from ledgerd.billing.service.timestamping import TimestampAuthority
+from ledgerd.carrier_audit import own_accounts
+from ledgerd.carrier_audit.accounts import Account
 from ledgerd.carrier_audit.audit import audit_carrier
 from ledgerd.carrier_audit.books import Books
 from ledgerd.carrier_audit.checkpoints import Checkpoints, check_books
+from ledgerd.carrier_audit.export import write_export
+from ledgerd.carrier_audit.export_signature import SIGNATURES_FILE, hash_files
 from ledgerd.carrier_audit.findings import Findings
-from ledgerd.carrier_audit.sources import open_source
+from ledgerd.carrier_audit.sources import EXPORT_FILE, open_source
 from ledgerd.carrier_audit.units import parse_period
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
 from ledgerd.doctor.file_findings import examine_files
+from ledgerd.runtime.keyfile import read_key
 from tests.integration.carrier_audit import kit
 from tests.integration.carrier_audit.kit import CHANGES, CLOSED_DAY, DAYS, DROPPED_DAY, OPEN_DAY
 from tests.integration.legs.kit import amounts_of
@@ -132,7 +138,62 @@ def test_a_change_of_what_nothing_anchors_is_reported_with_its_count_and_amount(
 
 def test_earlier_books_beside_a_log_with_entries_fail_the_audit(export):
     kit.add_earlier_books(export)
-    assert [problem.where for problem in audit_carrier(export).problems] == ["books.json"]
+    problems = [(problem.check, problem.where) for problem in audit_carrier(export).problems]
+    assert problems == [("books", "books.json"), ("export", "books.json")]
+
+
+def test_an_export_names_each_file_that_was_changed_added_or_removed_after_it_was_signed(export):
+    kit.change_destination_and_price(export, None)
+    kit.CHANGES["books payment added"](export, random.Random(1))
+    (export / "manifests.sqlite").unlink()
+    (export / kit.BETA / "notes").touch()
+    (export / "chains/.DS_Store").touch()
+    assert {problem.where: problem.what.split()[3] for problem in audit_carrier(export).problems} == {
+        kit.DATABASE: "changed",
+        "books.log": "changed",
+        "books.head": "changed",
+        "manifests.sqlite": "removed",
+        f"{kit.BETA}/notes": "added",
+    }
+
+
+@pytest.mark.parametrize("key", [None, "submit.pem", "node.pem"])
+def test_only_the_submit_key_can_sign_a_changed_export(alpha, export, key):
+    kit.change_destination_and_price(export, None)
+    info = json.loads((export / EXPORT_FILE).read_bytes()) | {"files": hash_files(export)}
+    (export / EXPORT_FILE).write_text(text := json.dumps(info))
+    (export / SIGNATURES_FILE).unlink()
+    if key:
+        signer = read_key(alpha.carrier.path / "chains/alpha-own" / key, is_dev=False)
+        signature = signer.sign(sha256(b"ledgerd/audit-export/1\0" + text.encode()).digest())
+        (export / SIGNATURES_FILE).write_text(json.dumps({"alpha-own": signature.hex()}))
+    assert [problem.where for problem in audit_carrier(export).problems] == [EXPORT_FILE] * (key != "submit.pem")
+
+
+def test_an_export_does_not_vouch_for_a_payment_that_was_added_without_the_key(home, tmp_path):
+    kit.CHANGES["books payment added"](home, random.Random(1))
+    write_export(home, tmp_path / "new")
+    (problem,) = audit_carrier(tmp_path / "new").problems
+    assert str(problem) == f"books.log, line {len(kit.read_books(home))}: the line was added or changed without the key"
+
+
+@pytest.mark.parametrize(
+    ("closed_days", "lag_ms_max", "verdict"),
+    [(True, DAY_MS, "undecided"), (False, 1, "undecided"), (False, DAY_MS, "consistent")],
+    ids=["behind a closing", "behind for long", "briefly behind"],
+)
+def test_calls_do_not_vanish_from_the_figures_if_the_database_says_that_it_has_yet_to_read_them(
+    home, monkeypatch, closed_days, lag_ms_max, verdict
+):
+    monkeypatch.setattr(own_accounts, "UNREAD_MS_MAX", lag_ms_max)
+    removed = "DELETE FROM leg", "DELETE FROM closed_day", "DELETE FROM dropped_day"
+    kit.run_sql(home / kit.DATABASE, "UPDATE about SET height = 0", *removed)
+    if not closed_days:
+        monkeypatch.setattr(Account, "closed", [])
+        monkeypatch.setattr("ledgerd.carrier_audit.audit.check_periods", lambda *_: None)
+    report = audit_carrier(home)
+    assert (report.verdict, report.accounts) == (verdict, [])
+    assert any("yet to price" in each.what and each.count > 20 for each in report.not_checked)
 
 
 @pytest.mark.parametrize("mark", ["is_withdrawn", "is_failover"])
@@ -162,6 +223,29 @@ def test_an_emptied_vault_is_not_taken_for_erasures(home):
         db.execute("DELETE FROM piece")
     report = audit_carrier(home)
     assert (report.verdict, ["has not erased them" in reason for reason in report.undecided]) == ("undecided", [True])
+
+
+def test_a_deleted_vault_gives_no_verdict_unless_the_auditor_skips_it(home):
+    shutil.rmtree(home / kit.VAULT)
+    report = audit_carrier(home)
+    assert (report.verdict, ["has not erased them" in reason for reason in report.undecided]) == ("undecided", [True])
+    assert audit_carrier(home, uses_vault=False).ok
+
+
+def test_calls_without_link_keys_keep_their_amounts_and_a_price_from_some_upload(alpha, home):
+    kit.delete_link_keys(home)
+    earlier_rates = "UPDATE leg SET price = price * {0} / {1} WHERE partner = 'beta' AND prefix = '447'"
+    kit.run_sql(
+        home / kit.DATABASE, earlier_rates.format(kit.CENTS_A_MINUTE["beta"]["447"], kit.NEW_RATES["beta"]["447"])
+    )
+    assert audit_carrier(home).problems == []
+    place = kit.on_leg("UPDATE leg SET price = price + 1", "partner = 'gamma' AND price > 0 AND shift_ms IS NULL")(
+        home, random.Random(1)
+    )
+    assert [place in problem.where for problem in audit_carrier(home).problems] == [True]
+    kit.run_sql(home / kit.DATABASE, "DELETE FROM leg", "DELETE FROM closed_day", "DELETE FROM dropped_day")
+    (beta,) = audit_carrier(home, parse_period(str(DROPPED_DAY))).accounts
+    assert Decimal(beta.revenue) == alpha.revenue(DROPPED_DAY)
 
 
 def test_without_checkpoints_the_seals_of_the_books_are_checked(home):
