@@ -66,6 +66,7 @@ def render_balance_pdf(
     details = details or OwnDetails(BookedStatement(review), "", (), ())
     booked = details.booked
     texts = [
+        *booked.titles.values(),
         *(row.actor for row in signatures),
         *(line.text for line in booked.review.lines),
         *(row.text for rows in booked.accounts.values() for row in rows),
@@ -74,16 +75,16 @@ def render_balance_pdf(
     page = Page(names.values(), texts, user_fonts)
     page.file.set_creation_date(datetime.fromisoformat(review.last_day).replace(tzinfo=UTC))
     page.file.set_title(f"Statement between {' and '.join(sorted(names))}, {review.first_day} to {review.last_day}")
-    _write_head(page, review, names, details.number)
+    _write_head(page, booked, names, details.number)
     for payment in booked.review.payments:
         is_prepaid = Decimal(booked.amounts_due.get(payment.currency, payment.amount)) < Decimal(payment.amount)
-        _write_payment(page, booked.review, payment, is_prepaid=is_prepaid)
+        _write_payment(page, booked, payment, is_prepaid=is_prepaid)
     if booked.due_date and any(Decimal(payment.amount) for payment in booked.review.payments):
         page.row([f"{_describe_due(booked, details.number)}. Amounts exclude tax; this is not a tax invoice."])
     for text in comparison_texts(review):
         page.row([f"{text}."], colour=WARN)
     for currency, rows in booked.accounts.items():
-        _write_account(page, review, currency, rows)
+        _write_account(page, booked.title_of(review.partner), currency, rows)
     _write_gaps(page, review)
     if details.quality:
         page.heading("Quality and emissions")
@@ -97,8 +98,10 @@ def render_balance_pdf(
         page.row([f"Digest {review.digest}\nChain {chain_id.hex()}"], size=8, colour=SOFT)
     if details.charges:
         page.file.add_page()
-    for _, charges in groupby(details.charges, lambda charge: (charge.key.charged_by, charge.key.currency)):
-        _write_charges(page, list(charges))
+    for (charged_by, _), charges in groupby(
+        details.charges, lambda charge: (charge.key.charged_by, charge.key.currency)
+    ):
+        _write_charges(page, booked.title_of(charged_by), list(charges))
     return bytes(page.file.output())
 
 
@@ -113,7 +116,8 @@ def _describe_due(booked: BookedStatement, number: str) -> str:
     return f"After deducting the credit on the account, {' and '.join(left)} is due {terms}"
 
 
-def _write_head(page: Page, review: StatementReview, names: Mapping[str, str], number: str) -> None:
+def _write_head(page: Page, booked: BookedStatement, names: Mapping[str, str], number: str) -> None:
+    review = booked.review
     page.row([f"Interconnect statement {number}".strip()], size=20, is_bold=True)
     page.row([f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"], colour=SOFT)
     page.row([describe_state(review)], is_bold=True, colour=GOOD if review.state == "agreed" else WARN)
@@ -122,10 +126,11 @@ def _write_head(page: Page, review: StatementReview, names: Mapping[str, str], n
         page.row([f"{warning}: {obstacle.text}."], is_bold=True, colour=WARN)
     page.file.ln(3)
     members = [review.made_by, review.partner] if review.is_own_records else sorted(names)
-    titles = [f"From {members[0]}", f"To {members[1]}"] if review.is_own_records else members
+    titles = [f"From {members[0]}", f"To {booked.title_of(members[1])}"] if review.is_own_records else members
     page.row(titles, _PARTIES, size=11, is_bold=True, has_rule=True)
-    if any(names[member] != member for member in members):
-        page.row([names[member] if names[member] != member else "" for member in members], _PARTIES, size=10)
+    addresses = ["" if names[member] in {member, booked.title_of(member)} else names[member] for member in members]
+    if any(addresses):
+        page.row(addresses, _PARTIES, size=10)
 
 
 def _write_verification(page: Page, review: StatementReview, *, has_entries: bool) -> None:
@@ -142,16 +147,16 @@ def _write_verification(page: Page, review: StatementReview, *, has_entries: boo
     page.row([text])
 
 
-def _write_account(page: Page, review: StatementReview, currency: str, rows: Sequence[AccountRow]) -> None:
-    page.heading(f"Account of {review.partner}")
-    header = ["Date", f"A negative amount is in favour of {review.partner}", f"Amount, {currency}"]
+def _write_account(page: Page, partner: str, currency: str, rows: Sequence[AccountRow]) -> None:
+    page.heading(f"Account of {partner}")
+    header = ["Date", f"A negative amount is in favour of {partner}", f"Amount, {currency}"]
     page.row(header, _ACCOUNT, size=8, colour=SOFT, has_rule=True)
     for row in rows:
         is_last = row is rows[-1]
         page.row([row.date, row.text, f"{Decimal(row.amount):,}"], _ACCOUNT, is_bold=is_last, has_rule=not is_last)
 
 
-def _write_charges(page: Page, charges: Sequence[Charge]) -> None:
+def _write_charges(page: Page, charged_by: str, charges: Sequence[Charge]) -> None:
     """Write what one carrier charges for the period's calls in one currency."""
 
     def write(names: tuple[str, str], rate: str, parts: Sequence[Charge], *, is_total: bool = False) -> None:
@@ -163,7 +168,7 @@ def _write_charges(page: Page, charges: Sequence[Charge]) -> None:
     first = charges[0].key
     header = ["Product", "Destination", "Calls", "Minutes", "Rate a minute", f"Amount, {first.currency}"]
     smallest = set(sorted(charges, key=lambda charge: -Decimal(charge.amount))[CHARGE_ROWS_MAX:])
-    page.heading(f"Calls charged by {first.charged_by}")
+    page.heading(f"Calls charged by {charged_by}")
     page.row(["Amounts include any billing increments, connection fees and minimum charges."], size=8, colour=SOFT)
     page.row(header, _CHARGES, size=8, colour=SOFT, has_rule=True)
     for charge in charges:
@@ -200,15 +205,16 @@ def _write_gaps(page: Page, review: StatementReview) -> None:
         page.row([text[:1].upper() + text[1:]], colour=WARN if left_out else INK)
 
 
-def _write_payment(page: Page, review: StatementReview, payment: Payment, *, is_prepaid: bool) -> None:
+def _write_payment(page: Page, booked: BookedStatement, payment: Payment, *, is_prepaid: bool) -> None:
     """Write the amount to pay in one currency, and the lines that add up to it."""
     amount = Decimal(payment.amount)
-    who = f"{payment.to} charges {payment.pays}" if is_prepaid else f"{payment.pays} pays {payment.to}"
+    payer, payee = booked.title_of(payment.pays), booked.title_of(payment.to)
+    who = f"{payee} charges {payer}" if is_prepaid else f"{payer} pays {payee}"
     page.heading(who if amount else "Nothing to pay")
     page.row([f"{amount:,} {payment.currency}"], size=20, is_bold=True)
     header = ["Line", "Charged by", "Calls", "Minutes", f"Amount, {payment.currency}"]
     page.row(header, _LINES, size=8, colour=SOFT, has_rule=True)
-    for line, signed in line_rows(review, payment):
+    for line, signed in line_rows(booked.review, payment):
         counts = [f"{line.calls:,}", f"{minutes_of(line.seconds):,}"] if line.calls or line.seconds else ["", ""]
         page.row([line.text, line.charged_by, *counts, f"{signed:,}"], _LINES, has_rule=True)
     page.row(["Total", "", "", "", f"{amount:,}"], _LINES, is_bold=True)

@@ -63,6 +63,12 @@ class BookedStatement(NamedTuple):
     """By currency, from the balance before the period to that after it."""
     amounts_due: Mapping[str, str] = {}
     """By currency, what is left of the amount to pay after any prepayment or other money on account."""
+    titles: Mapping[str, str] = {}
+    """By short name, the display name of the account's partner, if it has one."""
+
+    def title_of(self, member: str) -> str:
+        """Return the name by which the statement addresses a carrier."""
+        return self.titles.get(member, member)
 
 
 def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> BookedStatement:
@@ -94,6 +100,7 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
         due_date=format_day(books.due_day(partner, days)),
         accounts={name: list(_account_rows(movements, previous, entries, name, days)) for name in currencies},
         amounts_due={name: _amount_due(payment, partner, unpaid[name]) for name, payment in payments.items()},
+        titles={partner: journal.listing.title} if journal.listing.title else {},
     )
 
 

@@ -240,6 +240,17 @@ def test_a_weekly_statement_has_the_due_date_of_its_monthly_fee_and_deducts_a_pr
     assert "No payment is due" in " ".join(alpha.pdf("delta", week))
 
 
+def test_a_statement_names_the_partner_even_if_its_address_does_not(alpha):
+    alpha.request("POST", "/v1/partners/beta/settings", {"title": "Müller Telekom"})
+    alpha.wait_until_idle()
+    alpha.enter("fee", "beta", 150, "Port", creditor="us", currency="EUR")
+    alpha.close(DAY)
+    assert "Müller Telekom" not in alpha.pdf("beta", DAY), "the name is repeated as the address"
+    lines = text_of(alpha.download("beta", f"statements/beta/{DAY}/pdf?theirs=1+High+Street")).splitlines()
+    expected = {"From alpha To Müller Telekom", "1 High Street", "Müller Telekom pays alpha", "Total 150.00"}
+    assert expected | {"Account of Müller Telekom"} <= set(lines)
+
+
 def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
     alpha.wait_until_idle()
     alpha.enter("fee", "beta", 150, "Trunk rental", creditor="us")
