@@ -33,11 +33,11 @@ export function mountClosing(page, { own, partners, chains, mayEdit, gap }, sign
   const check = ({ last_day: lastDay }, form) => runForm(form, async () => {
     const reports = new Map();
     const [progress, list] = [h("p", { class: "note" }), h("div")];
-    // One request for each partner shows progress, and stays within a proxy's timeout.
+    // One request for each partner shows progress, and stays within a proxy's timeout. A closing goes on if the user opens another page.
     const request = async (names, isPreview) => {
       for (const [done, partner] of [...names].entries()) {
-        progress.textContent = `${isPreview ? "Checking" : "Closing"} account ${done + 1} of ${[...names].length}. Keep this page open.`;
-        reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: isPreview }, signal }));
+        progress.textContent = `${isPreview ? "Checking" : "Closing"} account ${done + 1} of ${[...names].length}. Keep this ${isPreview ? "page" : "tab"} open.`;
+        reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: isPreview }, signal: isPreview ? signal : undefined }));
         setContent(list, reportList([...reports.values()], own));
       }
       progress.textContent = "";

@@ -96,6 +96,27 @@ async def sell_to_all(page, analyst):
     await analyst.sees("The deck was applied to 3 of 3 customers")
 
 
+async def leave_during_a_closing(page, analyst):
+    """Return the partners whose closing is requested, if the first response arrives after the page was left."""
+    closed, has_left = [], asyncio.Event()
+
+    async def respond(route):
+        asked = route.request.post_data_json
+        if not asked["is_preview"]:
+            await has_left.wait()
+            closed.append(asked["partner"])
+        period = {"partner": asked["partner"], "period": str(DAY), "state": "ready", "chain": "any"}
+        await route.fulfill(json={"periods": [period | {"total": [], "payments": [], "obstacles": []}], "problems": []})
+
+    await page.route("**/v1/books/closing", respond)
+    await analyst.press("Check all partners")
+    await analyst.press("Close 4 periods")
+    await page.get_by_role("link", name="Team").click()
+    await expect(page.get_by_role("heading", name="Team")).to_be_visible()
+    has_left.set()
+    return closed
+
+
 async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
     analyst = Analyst(page)
     with pytest.raises(RefusedError, match=r"the column .*Contact"):
@@ -139,7 +160,13 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
     await analyst.press("Review the statements")
     await analyst.press("Send the selected statements")
     await analyst.sees("no e-mail address", "not closed")
+    mails = page.get_by_role("form", name="Send statements by e-mail").get_by_role("row")
+    await expect(mails.filter(has_text="a@two.example")).to_contain_text(f"{AMOUNTS['two']} EUR")
+    await expect(mails.filter(has_text="not closed").get_by_role("cell").nth(3)).to_have_text("\N{EN DASH}")
     await expect(page.get_by_role("button", name="Send the selected")).to_have_count(0)
     await asyncio.to_thread(
         until_equal, lambda: smtp.subjects("a@two.example"), [f"Statement from Alpha Carrier GmbH, {DAY} to {DAY}"]
     )
+
+    closed = await leave_during_a_closing(page, analyst)
+    await asyncio.to_thread(until_equal, lambda: closed, ["one", "supply", "three", "two"])
