@@ -88,7 +88,7 @@ export function moneyTask({ kind, partner, period, periods, direction, amount, c
       detail: deadline ? `Respond by ${utcMinute(deadline)}.` : "No deadline.", isUrgent: !!deadline && deadline - Date.now() < URGENT_MS, href: `chains/${chain}/#/settlement/dispute/${dispute}` };
   }
   return { ...task, kind: kind === "overdue" ? "Overdue" : "Payment", isUrgent: kind === "overdue", title: owing, action: "Record",
-    detail: `For ${name}, due on ${f.dayName(due)}.`, href: viewUrl("payments", { partner }) };
+    detail: `For ${name}, ${periods > 1 ? "the first " : ""}due on ${f.dayName(due)}.`, href: viewUrl("payments", { partner }) };
 }
 
 /** Return a warning for each chain whose amounts are missing, so that a total never looks complete. */

@@ -26,7 +26,7 @@ async def with_overdue_partners(route):
             account | {name: {"receivable": str(number), "payable": "0"} for name in FIELDS}
         )
         task = {"kind": "overdue", "period": "2026-01", "direction": "receivable", "due_date": "2026-02-28"}
-        overview["money"]["tasks"].append(account | task | {"amount": str(number)})
+        overview["money"]["tasks"].append(account | task | {"amount": str(number), "periods": number})
     await route.fulfill(json=overview)
 
 
@@ -49,6 +49,7 @@ async def test_tasks_are_grouped_and_accounts_are_searched_and_sorted(alpha, pag
     )
     await page.get_by_text("200 payments are overdue").click()
     await expect(page.get_by_role("link", name="Record")).to_have_count(200)
+    await analyst.sees("For January 2026, due on 28 February", "and 2 later periods, the first due on 28 February")
     await page.get_by_label("Find an account").fill("")
     await analyst.press("Show all 200")
     await expect(names).to_have_count(200)
