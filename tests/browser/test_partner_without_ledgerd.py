@@ -158,6 +158,11 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     await press("Undo upload 2")
     await press("Undo")
     await expect(page.get_by_role("row", name="new.csv")).to_contain_text("undone")
+
+    await page.get_by_label("Rate deck (CSV").set_input_files(deck("Code,Name,Rate,Increment\n49,DE,0.02,1/1"))
+    await press("Preview")
+    await press("Keep the other codes")
+    await expect(page.get_by_label("Type of deck")).to_have_value("amend")
     await page.goto("about:blank")
 
 

@@ -14,10 +14,10 @@ const isAnswered = ({ review }) => !review.questions.length && !review.mode_ques
 /**
  * Show the previews of decks in `area`. Emptying `area` discards them, even while they are loading.
  * @param {HTMLElement} area
- * @param {{partner: string, requests: any[], label: string, save: (fields: any) => Promise<void>}} job `requests` are those
- *   for the previews, and `save` gets the fields with which the decks are stored as they were previewed.
+ * @param {{partner: string, requests: any[], label: string, save: (fields: any) => Promise<void>, onAnswer?: (changes: any) => void}} job
+ *   `requests` are those for the previews, and `save` gets the fields with which the decks are stored as they were previewed.
  */
-export async function reviewDecks(area, { partner, requests, label, save }) {
+export async function reviewDecks(area, { partner, requests, label, save, onAnswer }) {
   const content = h("div", { class: "deck-review" });
   const load = async (request) => ({ request, review: await fetchJson(`v1/partners/${encodeURIComponent(partner)}/rates/preview`, { body: request }) });
   setContent(area, content);
@@ -25,6 +25,7 @@ export async function reviewDecks(area, { partner, requests, label, save }) {
   const show = (focused) => {
     const revise = (index) => async (changes) => {
       decks[index] = await load({ ...decks[index].request, ...changes });
+      onAnswer?.(changes);
       show(index);
     };
     setContent(content, decks.map((deck, index) => [questionPanel(deck, revise(index)), deck.review.preview && previewView(deck.review.preview)]),

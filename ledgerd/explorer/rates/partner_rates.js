@@ -62,15 +62,20 @@ function uploadForm({ partner, path, uploads, firstDay, done }) {
     const request = { ...shared, direction: values.direction, mode: values.mode || null, file: await readUpload(values.file) };
     const save = async (fields) => done((await fetchJson(path, { body: { ...shared, ...fields } })).notes);
     setContent(warning, shared.product ? productWarning(Object.values((await fetchJson("v1/trunks")).declared), partner, shared.product) : null);
-    await reviewDecks(area, { partner, requests: [request], label: "Apply the rates", save });
+    await reviewDecks(area, { partner, requests: [request], label: "Apply the rates", save, onAnswer });
   });
+  const modeSelect = select("mode", MODES);
+  // The answer must outlast a second preview, e.g. from another day.
+  const onAnswer = ({ mode }) => {
+    if (mode) modeSelect.value = mode;
+  };
   const products = [...new Set(uploads.map((upload) => upload.product))].filter(Boolean);
   const form = signingForm("New rate deck", preview,
     h("div", { class: "fields-grid wide" },
       field("Rate deck (CSV or Excel)", h("input", { type: "file", name: "file", required: true })),
       field("Direction", select("direction", [["outgoing", `${partner} charges you`], ["incoming", `You charge ${partner}`]], uploads[0]?.direction)),
       field("Product", textInput("product", { list: "products", maxlength: 32, placeholder: "default" })),
-      field("Type of deck", select("mode", MODES)),
+      field("Type of deck", modeSelect),
       field("Effective day (rows may have later dates)", day),
       field("Notice period for increases, days", h("input", { type: "number", name: "notice_days", min: 0, max: 366, placeholder: "as before, or 7" }))),
     dayNote, h("datalist", { id: "products" }, products.map((value) => h("option", { value }))),
