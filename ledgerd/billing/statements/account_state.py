@@ -43,6 +43,7 @@ from ledgerd.runtime.clock import now_ms
 
 NO_CURRENCY: Final = "XXX"
 """The code that ISO 4217 has for no currency."""
+NOT_SYNCED: Final = "the settlement service has not read all final records yet"
 EMPTY_PERIOD: Final = "there are no calls or adjustments in this period"
 
 
@@ -182,8 +183,7 @@ class AccountState(ABC):
         """Yield the reasons why the calls of a period are not all known yet."""
         yield from find_unfinished(self.calendar, days)
         if not self.is_synced:
-            text = "the settlement service has not read all final records yet"
-            yield Obstacle("unread", text, "Check that the service is running, and retry when it has caught up")
+            yield Obstacle("unread", NOT_SYNCED, "Check that the service is running, and retry when it has caught up")
 
     def read_open_items(self, days: Days) -> list[OpenItem]:
         """Return the calls of a period that have not reached the account by now. Raises ApiFault."""

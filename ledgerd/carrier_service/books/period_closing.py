@@ -22,7 +22,7 @@ from ledgerd.account_pages.page_service import PageService
 from ledgerd.account_pages.stated_balances import StatedBalance
 from ledgerd.billing.accounts.lines import UNREAD_GAP
 from ledgerd.billing.accounts.views import Account, AccountPeriod, Payment, StatementReview
-from ledgerd.billing.statements.account_state import EMPTY_PERIOD
+from ledgerd.billing.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
 from ledgerd.billing.statements.booked_amounts import after_drafts, find_fee_days
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
@@ -42,6 +42,8 @@ from ledgerd.workers.open_items import find_missing_messages
 T = TypeVar("T")
 _EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
 """The open items whose calls should still reach their partner's account."""
+REVIEWS_MAX: Final = 6
+"""A review waits only as long as a page would for the accounts to catch up. After a closing, they may need longer."""
 
 
 class ClosingRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -85,6 +87,7 @@ class _ChainCloser:
     def __init__(self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str) -> None:
         self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
         self._previewed = defaultdict[str, list[StatementReview]](list)
+        self._is_behind = False
 
     def add_to(self, report: ClosingReport, removed: set[str], books: CarrierBooks) -> None:
         """Close the periods of each partner that was not removed, the earliest first. Raises LedgerError."""
@@ -121,8 +124,7 @@ class _ChainCloser:
             obstacles=[],
         )
         try:
-            review = self._ask(WebPageRequest("review", partner, parse_period_days(period.period)), StatementReview)
-            review = after_drafts(review, self._previewed[partner], books)
+            review = after_drafts(self._review(partner, period), self._previewed[partner], books)
             blocked = replace(blocked, total=review.total)
             if obstacles := _list_obstacles(review, is_awaiting_partner=is_awaiting_partner):
                 return replace(blocked, obstacles=obstacles)
@@ -135,6 +137,16 @@ class _ChainCloser:
         except LedgerError as error:
             return replace(blocked, obstacles=[error.what])
         return replace(blocked, state="closed" if review.is_own_records else "sent", payments=review.payments)
+
+    def _review(self, partner: str, period: AccountPeriod) -> StatementReview:
+        """Return a statement once the accounts have caught up. If they do not, further periods do not wait again."""
+        request = WebPageRequest("review", partner, parse_period_days(period.period))
+        for _ in range(1 if self._is_behind else REVIEWS_MAX):
+            review = self._ask(request, StatementReview)
+            self._is_behind = any(obstacle.text == NOT_SYNCED for obstacle in review.obstacles)
+            if not self._is_behind:
+                break
+        return review
 
     def _ask(self, request: WebPageRequest, kind: type[T]) -> T:
         response = self._pages.answer(request)

@@ -13,20 +13,6 @@ import { missingBanners } from "./positions.js";
 import { statementMailsForm } from "./statement_mails.js";
 
 const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awaiting approval", "warn-tag"], closed: ["closed", "good"] };
-const CATCHING_UP = "the settlement service has not read all final records yet";
-const RETRIES = 5;
-const RETRY_DELAY_MS = 1000;
-
-/** Close or check a partner's periods. Retry while the service catches up, as it may just after another partner's closing. */
-async function requestClosing(body, signal) {
-  const closed = [];
-  for (let retry = 0; ; retry += 1) {
-    const report = await fetchJson("v1/books/closing", { body, signal });
-    if (retry === RETRIES || !report.periods.some((row) => row.obstacles.includes(CATCHING_UP))) return { ...report, periods: [...closed, ...report.periods] };
-    closed.push(...report.periods.filter((row) => row.state === "closed"));
-    await new Promise((resolve) => { setTimeout(resolve, RETRY_DELAY_MS); });
-  }
-}
 
 /**
  * Show the closing of a period in `page`.
@@ -51,7 +37,7 @@ export function mountClosing(page, { own, partners, chains, mayEdit, gap }, sign
     const request = async (names, isPreview) => {
       for (const [done, partner] of [...names].entries()) {
         progress.textContent = `${isPreview ? "Checking" : "Closing"} account ${done + 1} of ${[...names].length}. Keep this ${isPreview ? "page" : "tab"} open.`;
-        reports.set(partner, await requestClosing({ last_day: lastDay, partner, is_preview: isPreview }, isPreview ? signal : undefined));
+        reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: isPreview }, signal: isPreview ? signal : undefined }));
         setContent(list, reportList([...reports.values()], own));
       }
       progress.textContent = "";

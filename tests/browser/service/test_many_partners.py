@@ -97,10 +97,7 @@ async def sell_to_all(page, analyst):
 
 
 async def leave_during_a_closing(page, analyst):
-    """Return the partners whose closing is requested, if the first response arrives after the page was left.
-
-    The second partner's first attempt finds the service still reading.
-    """
+    """Return the partners whose closing is requested, if the first response arrives after the page was left."""
     closed, has_left = [], asyncio.Event()
 
     async def respond(route):
@@ -109,10 +106,7 @@ async def leave_during_a_closing(page, analyst):
             await has_left.wait()
             closed.append(asked["partner"])
         period = {"partner": asked["partner"], "period": str(DAY), "state": "ready", "chain": "any"}
-        period |= {"total": [], "payments": [], "obstacles": []}
-        if closed == ["one", "supply"]:
-            period |= {"state": "blocked", "obstacles": ["the settlement service has not read all final records yet"]}
-        await route.fulfill(json={"periods": [period], "problems": []})
+        await route.fulfill(json={"periods": [period | {"total": [], "payments": [], "obstacles": []}], "problems": []})
 
     await page.route("**/v1/books/closing", respond)
     await analyst.press("Check all partners")
@@ -175,4 +169,4 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
     )
 
     closed = await leave_during_a_closing(page, analyst)
-    await asyncio.to_thread(until_equal, lambda: closed, ["one", "supply", "supply", "three", "two"])
+    await asyncio.to_thread(until_equal, lambda: closed, ["one", "supply", "three", "two"])

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from ledgerd.account_pages.page_service import PageService
+from ledgerd.billing.statements.account_state import NOT_SYNCED
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain
-from ledgerd.carrier_service.books.period_closing import ClosingReport, ClosingRequest, _ChainCloser
+from ledgerd.carrier_service.books.period_closing import REVIEWS_MAX, ClosingReport, ClosingRequest, _ChainCloser
 from tests.ledgerd.billing.accounts import steps
 from tests.ledgerd.billing.accounts.kit import start_with
 from tests.ledgerd.settlement.carriers_kit import Carriers, at
@@ -56,3 +57,30 @@ def test_the_preview_bills_a_late_call_once_as_the_closing_does(tmp_path):
             _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set(), books=CarrierBooks())
             outcomes = [(period.state, period.payments[0].amount) for period in report.periods]
             assert outcomes == [(state, "12.00"), ("blocked", "3.00")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("late_reviews", "obstacles"), [(REVIEWS_MAX - 1, [[], []]), (99, [[NOT_SYNCED]] * 2)])
+def test_a_closing_waits_once_for_accounts_that_are_behind(tmp_path, monkeypatch, late_reviews, obstacles):
+    monkeypatch.setattr("ledgerd.billing.statements.account_views.VIEW_WAIT_S", 0)
+    with closing(Carriers(tmp_path, at(34))) as pair:
+        start_with(pair, cycle="day")
+        for day in (1, 2):
+            pair.call(f"call-{day}", at(day), 60)
+        steps.sync(pair)
+        steps.send(pair, pair.beta, "2027-01-01")
+        asked = []
+
+        class LatePages(PageService):
+            def answer(self, request):
+                asked.append(request.view)
+                if len(asked) == late_reviews + 1:
+                    steps.sync(pair)
+                return super().answer(request)
+
+        report, pages = ClosingReport([], []), LatePages(pair.alpha.tables, pair.alpha.client, tmp_path)
+        chain = Chain(Carrier(Path(), CarrierSettings(name="alpha")), "beta")
+        request = ClosingRequest(date(2027, 1, 2), is_preview=True)
+        _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set(), books=CarrierBooks())
+        assert [[text for text in period.obstacles if text == NOT_SYNCED] for period in report.periods] == obstacles
+        assert asked == ["review"] * (REVIEWS_MAX + 1)
