@@ -107,7 +107,7 @@ def _confirmed_choices(job: ImportJob, choices: Choices, export: ExportFile | No
 def _try_choices(job: ImportJob, choices: Choices, report: ImportReport, stack: ExitStack) -> _Attempt:
     path = Path(job.file)
     report.choices, report.questions, report.source = choices, [], FileSource()
-    report.platform, report.columns = "", None
+    report.platform, report.columns, report.excluded = "", None, 0
     # Only the rows of an export can be given a trunk.
     may_be_platform = not (job.request.partner or choices.layout or choices.switch in SWITCHES)
     if may_be_platform and (adapter := _platform_adapter(job, choices.timezone, report)) is not None:

@@ -92,6 +92,8 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     too_old_until_ms: int = 0
     """These answered calls were set up before this time."""
     too_new: int = 0
+    excluded: int = 0
+    """The rows of an export that do not match the filter, are internal, or are calls to names or short codes."""
     unreadable: dict[str, int] = {}
     """Rows by cause. They become rejected calls."""
     by_partner: dict[str, int] = {}

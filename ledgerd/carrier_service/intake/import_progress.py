@@ -175,7 +175,7 @@ class ImportProgress:
         log, run = router.sources.files, self.run
         file = self._describe_file(router, run.file or _number_by_digest(run), report.platform or EXPORT)
         file.is_complete, file.unreadable = True, sum(report.unreadable.values())
-        file.skipped = self._skipped_rows + report.too_old + report.too_new
+        file.skipped = self._skipped_rows + report.too_old + report.too_new + report.excluded
         skipped = list(self._skipped)
         if (old := report.too_old_answered).calls:
             skipped.append(SkippedRows(file.number, "too_old", "", 0, report.too_old_until_ms, old.calls, old.seconds))

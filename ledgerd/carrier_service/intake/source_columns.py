@@ -24,6 +24,7 @@ from ledgerd.file_checks.web.controls import FIELDS
 from ledgerd.file_checks.web.messages import ColumnChoice, FileColumns
 from ledgerd.file_checks.web.wording import page_text
 from ledgerd.rating.decks.deck_choices import NONE
+from ledgerd.runtime.count_format import format_count
 from ledgerd.tables.column_names import normalize_column_name
 from ledgerd.tables.csv_rows import split_row
 from ledgerd.tables.guesses import Guess, OptionValue
@@ -76,6 +77,7 @@ def describe_export(export: ExportFile, report: ImportReport) -> None:
     source.layout, source.samples = _layout_of(cells, file.switch or file.offered_switch), _samples_of(cells)
     source.switch = file.switch.layout.title if file.switch else ""
     source.notes = [page_text(note) for note in _notes_on(export)]
+    report.excluded = sum(excluded.rows for excluded in export.excluded_rows())
 
 
 def describe_refused(path: Path, choices: Choices, report: ImportReport) -> None:
@@ -162,3 +164,6 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
         yield Text(f"the file fits the profile for {title}. To use it, choose ", setting)
     yield from (Text(guess.statement(), f", because {guess.evidence}") for guess in export.guesses() if guess.evidence)
     yield from export.details.notes
+    for is_filtered, rows, seconds in export.excluded_rows():
+        reason = "excluded by the filter" if is_filtered else "internal, or to an extension, a name or a short code"
+        yield f"skipped: {format_count(rows, 'call')} ({seconds / 60:,.1f} minutes), {reason}"

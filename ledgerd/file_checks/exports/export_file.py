@@ -38,7 +38,7 @@ from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.time_precision import time_step_ms
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.file_checks.verdict.reconciliation import INBOUND, UNREADABLE
+from ledgerd.file_checks.verdict.reconciliation import INBOUND, OTHER_TRUNK, UNREADABLE
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 
@@ -61,6 +61,15 @@ class ExportRow(msgspec.Struct, array_like=True):
     document: msgspec.Raw
     call: SourceCall | None = None
     """Without ``raw``, which is the document. None if only parsing the document can tell what becomes of it."""
+
+
+class ExcludedRows(NamedTuple):
+    """Readable rows that are not recorded."""
+
+    is_filtered: bool
+    """The filter excludes them. Otherwise they are internal calls, or calls to names or short codes."""
+    rows: int
+    seconds: int
 
 
 class _Call(NamedTuple):
@@ -147,6 +156,12 @@ class ExportFile(PricedFiles):
     def talk_seconds(self) -> int:
         """Return the duration of all answered calls."""
         return int(self.first_row("SELECT coalesce(sum((talk_ms + 999) // 1000), 0) FROM ours")[0])
+
+    def excluded_rows(self) -> list[ExcludedRows]:
+        """Return the calls that ``rows`` does not yield."""
+        query = f"""SELECT kind = '{OTHER_TRUNK}', count(*), coalesce(sum(seconds), 0) FROM ours_excluded
+            WHERE kind <> '{UNREADABLE}' GROUP BY ALL ORDER BY ALL"""
+        return list(map(ExcludedRows._make, self.db.execute(query).fetchall()))
 
     @property
     def guessed_prefixes(self) -> tuple[str, ...]:

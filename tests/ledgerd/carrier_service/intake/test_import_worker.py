@@ -129,3 +129,15 @@ def test_file_without_calls_is_refused(tmp_path, data):
 def test_cause_has_no_position_or_personal_data():
     assert cause_of("line 12: to: invalid number (expected digits, found Ann). Fix it") == "to: invalid number"
     assert cause_of("row 7: 'Ann Lee' at sip:ann@example.com called +442079460123") == "… at … called …"
+
+
+def test_filtered_and_internal_rows_are_counted_with_their_minutes(tmp_path):
+    calls = ["+442079460123,60,a", "+442079460124,90,b", "+442079460125,30,b", "118118,300,a", "+442079460126,6,a"]
+    rows = "".join(f"2025-03-2{day} 10:00:00,{call}\n" for day, call in enumerate(calls))
+    (file := tmp_path / "calls.csv").write_text(f"Start,Called,Billsec,Site\n{rows}")
+    report, _, _ = read(file, Choices(timezone="UTC", where=("Site=a",)), partner="beta")
+    assert (report.calls, report.seconds, report.excluded) == (2, 66, 3)
+    assert report.source.notes[-2:] == [
+        "Skipped: 1 call (5.0 minutes), internal, or to an extension, a name or a short code.",
+        "Skipped: 2 calls (2.0 minutes), excluded by the filter.",
+    ]
