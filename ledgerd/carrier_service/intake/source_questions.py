@@ -20,13 +20,14 @@ from ledgerd.agent.intake.watched_files import FolderSettings, FollowedFileSetti
 from ledgerd.agent.routing.manifests import RowSource
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.sources.dropped_copies import DroppedGroup
-from ledgerd.agent.routing.sources.file_log import ImportRun, SkippedRows, without_numbers
+from ledgerd.agent.routing.sources.file_log import FailedFile, ImportRun, SkippedRows, without_numbers
 from ledgerd.agent.routing.sources.kept_files import kept_directory
 from ledgerd.agent.routing.sources.source_counts import SLOT_MS, Coverage, HourCount, source_name
 from ledgerd.carrier.reconciliation import ItemKind, Size
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, FOREVER, Gap, Hours, find_gaps
 from ledgerd.carrier_service.intake.import_progress import format_file_id
+from ledgerd.carrier_service.intake.removed_files import find_removed_files
 from ledgerd.carrier_service.intake.short_gaps import find_short_gaps, has_call
 from ledgerd.carrier_service.intake.switches import SPAN_HOURS_MIN, Switch, split_source
 from ledgerd.carrier_service.intake.unread_files import (
@@ -36,6 +37,7 @@ from ledgerd.carrier_service.intake.unread_files import (
     digest_of,
     estimate_rows,
     find_unread_files,
+    name_of_input,
 )
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.identity.export_ids import FILE_BITS
@@ -187,12 +189,16 @@ class SourceQuestions:
         sizes = {size for size, _ in imported}
         for file in find_unread_files(watches, self._now_ms):
             is_imported = file.size in sizes and any(digest_of(file).startswith(own) for _, own in imported)
-            if not (is_imported or self._log.is_ignored(_name_of_input(file))):
+            if not (is_imported or self._log.is_ignored(name_of_input(file))):
                 is_stuck = file.problem == "waiting" and errors.get(file.watch)
                 groups[file.watch, "stuck" if is_stuck else file.problem].append(file)
+        failed = [file for (_, problem), files in groups.items() if problem == "failed" for file in files]
+        directories = {each.name: each.directory for each in watches if isinstance(each, FolderSettings)}
+        if removed := find_removed_files(self._log, failed, directories, imported):
+            yield self._about_removed(removed)
         for (watch, problem), files in groups.items():
             kind: ItemKind = "waiting" if problem == "waiting" else "unread_files"
-            inputs = sorted(map(_name_of_input, files))
+            inputs = sorted(map(name_of_input, files))
             yield Question(
                 id=_id_of("files", inputs),
                 source="",
@@ -205,6 +211,17 @@ class SourceQuestions:
                 text = f"The watch {watch} cannot read its files. The doctor and the service log show why."
                 missing = [Missing("unread_files", "", 0, self._now_ms, Size(1))]
                 yield Question(_id_of("watch", name), "", text, missing, partial(self._log.ignore, [name]))
+
+    def _about_removed(self, files: Sequence[FailedFile]) -> Question:
+        keys = sorted(file.key for file in files)
+        return Question(
+            id=_id_of("removed", keys),
+            source="",
+            text=f"A watch could not read {_list_names(file.name for file in files)}. Each file has since been removed "
+            "from failed/. Send it again, or import it.",
+            missing=[Missing("unread_files", "", 0, f.modified_ms + 1, self._size_of_rows(f.rows)) for f in files],
+            confirm=partial(self._log.save_failed_files, forgotten=keys),
+        )
 
     def _about_skipped(self, skipped: SkippedRows) -> Question:
         calls, place = (
@@ -359,16 +376,17 @@ def _sum_of(counts: Iterable[HourCount]) -> HourCount:
     return HourCount(*map(sum, zip(HourCount(0, 0, 0), *counts, strict=True)))
 
 
-def _name_of_input(file: UnreadFile) -> bytes:
-    return ascii((file.path, file.size, file.modified_ms)).encode()
-
-
 def _describe_files(watch: str, problem: Problem, files: Sequence[UnreadFile]) -> str:
     if problem == "waiting":
         return ""
-    names = sorted(without_numbers(Path(file.path).name.encode(errors="replace").decode()) for file in files)
+    names = (without_numbers(Path(file.path).name.encode(errors="replace").decode()) for file in files)
+    return _FILE_TEXTS[problem].format(watch=watch, files=_list_names(names))
+
+
+def _list_names(unsorted: Iterable[str]) -> str:
+    names = sorted(unsorted)
     more = f" and {len(names) - NAMED_FILES_MAX:,} more" if len(names) > NAMED_FILES_MAX else ""
-    return _FILE_TEXTS[problem].format(watch=watch, files=", ".join(names[:NAMED_FILES_MAX]) + more)
+    return ", ".join(names[:NAMED_FILES_MAX]) + more
 
 
 async def find_unread(service: CarrierService) -> list[Question]:

@@ -1,4 +1,4 @@
-"""Finds the files in watched directories whose calls have not all been stored. The directories are its only memory.
+"""Finds the files in watched directories whose calls have not all been stored.
 
 Source: docs/connect/import.md, "Files that were not read".
 """
@@ -161,6 +161,11 @@ def _has_only_dead_letters(path: Path, _version: int) -> bool:
 
 def _describe(watch: FolderSettings, problem: Problem, path: Path, status: os.stat_result) -> UnreadFile:
     return UnreadFile(watch.name, problem, str(path), status.st_size, status.st_mtime_ns // 1_000_000)
+
+
+def name_of_input(file: UnreadFile) -> bytes:
+    """Return the name by which a person's decision about a file is stored."""
+    return ascii((file.path, file.size, file.modified_ms)).encode()
 
 
 @lru_cache(_CACHED_FILES)

@@ -29,6 +29,7 @@ _SCHEMA: Final = (
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS quiet_hours (source TEXT, first INTEGER, end INTEGER, PRIMARY KEY (source, first))",
     "CREATE TABLE IF NOT EXISTS ignored_input (name BLOB PRIMARY KEY) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS failed_file (key BLOB PRIMARY KEY, body BLOB NOT NULL)",
 )
 _ADD_SKIPPED: Final = """INSERT INTO skipped_rows VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
     from_ms = min(from_ms, excluded.from_ms), until_ms = max(until_ms, excluded.until_ms),
@@ -110,6 +111,25 @@ class SourceFile(msgspec.Struct, kw_only=True):
     def is_undoing(self) -> bool:
         """Whether an undo has begun, and has not finished."""
         return self.undo is not None and self.undo.step != "done"
+
+
+class FailedFile(msgspec.Struct, frozen=True, kw_only=True):
+    """A file that a watch could not read."""
+
+    key: bytes
+    """The short hash of the name by which it can be ignored."""
+    watch: str
+    name: str
+    """With ``size`` and ``digest``, as in ``ImportRun``."""
+    size: int
+    digest: bytes
+    name_hash: bytes
+    """The short hash of its name in the watched directory."""
+    rows: int
+    """An estimate."""
+    modified_ms: int
+    failed_ns: int
+    """When it was moved to ``failed/``."""
 
 
 class SkippedRows(NamedTuple):
@@ -215,14 +235,29 @@ class FileLog:
         """Return whether a name was passed to ``ignore``."""
         query = "SELECT 1 FROM ignored_input WHERE name = ?"
         with self._vault.read_connection() as db:
-            return db.execute(query, (self._short_hash(name),)).fetchone() is not None
+            return db.execute(query, (self.short_hash(name),)).fetchone() is not None
 
     def ignore(self, names: Iterable[bytes]) -> None:
         """Note that some files or watches need not be read. Their names are stored only as keyed hashes."""
         with self._vault.transaction() as db:
-            db.executemany("INSERT OR IGNORE INTO ignored_input VALUES (?)", [(self._short_hash(n),) for n in names])
+            db.executemany("INSERT OR IGNORE INTO ignored_input VALUES (?)", [(self.short_hash(n),) for n in names])
+            db.execute("DELETE FROM failed_file WHERE key IN (SELECT name FROM ignored_input)")
 
-    def _short_hash(self, name: bytes) -> bytes:
+    def failed_files(self) -> list[FailedFile]:
+        """Return the files that were seen in ``failed/``, except those whose names were passed to ``ignore``."""
+        with self._vault.read_connection() as db:
+            rows = db.execute("SELECT body FROM failed_file").fetchall()
+        return [msgspec.msgpack.decode(body, type=FailedFile) for (body,) in rows]
+
+    def save_failed_files(self, files: Iterable[FailedFile] = (), forgotten: Iterable[bytes] = ()) -> None:
+        """Remember some failed files, and forget those with some keys."""
+        rows = [(file.key, msgspec.msgpack.encode(file)) for file in files]
+        with self._vault.transaction() as db:
+            db.executemany("INSERT OR REPLACE INTO failed_file VALUES (?, ?)", rows)
+            db.executemany("DELETE FROM failed_file WHERE key = ?", [(key,) for key in forgotten])
+
+    def short_hash(self, name: bytes) -> bytes:
+        """Return the keyed hash under which a name is stored."""
         return self._vault.content_hash(b"ignored/" + name)[:8]
 
     def prune(self, before_ms: int) -> None:

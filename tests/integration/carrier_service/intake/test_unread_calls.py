@@ -60,6 +60,24 @@ def test_a_file_that_a_watch_leaves_stops_the_closing_until_it_is_imported_or_di
         assert "withdrew 20 records" in alpha.command("sources", "undo", file["id"], "--reason", "Wrong file")
 
 
+def test_a_file_that_is_deleted_from_failed_still_stops_the_closing(tmp_path):
+    (failed := tmp_path / "cdr" / "failed").mkdir(parents=True)
+    (failed / "late.csv").write_text(export(CALLS[10:]))
+    with carrier(tmp_path, f'[watch.switch]\ndirectory = "{failed.parent}"\nsource = "kamailio"\n') as alpha:
+        rows = export(CALLS[:10]) + CALLS[10]._replace(called="118118").row()
+        alpha.import_file(rows, choices={"timezone": "UTC"})
+        alpha.wait_until_idle()
+        listed = list_sources(alpha)
+        assert [listed["files"][0]["rows"][fate] for fate in ("read", "recorded", "skipped")] == [11, 10, 1]
+        (failed / "late.csv").unlink()
+        with pytest.raises(RefusedError, match=r"an estimated 10 calls .* worth about"):
+            alpha.close_day()
+        (question,) = list_sources(alpha)["questions"]
+        assert "late.csv. Each file has since been removed" in question["text"]
+        alpha.command("sources", "confirm", question["id"])
+        assert alpha.close_day() == amounts_of(CALLS[:10])
+
+
 def make_day(days_back, switch=0):
     """Return three calls for each hour of a day."""
     dice, midnight_s = Random(2 * days_back + switch), MIDNIGHT_S - 86_400 * days_back
