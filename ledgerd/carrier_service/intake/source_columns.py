@@ -163,6 +163,8 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
         title, setting = file.offered_switch.layout.title, Setting("switch", file.offered_switch.name)
         yield Text(f"the file fits the profile for {title}. To use it, choose ", setting)
     yield from (Text(guess.statement(), f", because {guess.evidence}") for guess in export.guesses() if guess.evidence)
+    if file.talk_sources[0].begun == "start":
+        yield "the file contains only start and end times, so any ringing between them is billed"
     yield from export.details.notes
     for is_filtered, rows, seconds in export.excluded_rows():
         reason = "excluded by the filter" if is_filtered else "internal, or to an extension, a name or a short code"

@@ -134,6 +134,7 @@ class ExportFile(PricedFiles):
         guesses, column = [*self.file.guesses(), *self.parts.guesses], self.file.columns.get("direction")
         if self.file.switch is not None:
             return guesses
+        guesses += self._ringing_guesses()
         declared = (self.file.roles.named(field)[0] for field in self.file.own.columns)
         guesses += prefix_column_guesses(
             self.file, {*self.file.columns.values(), *self.details.columns.values(), *declared}
@@ -147,6 +148,16 @@ class ExportFile(PricedFiles):
             reading = f"terminating calls in {self.file.file} are read as inbound"
             guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
         return guesses
+
+    def _ringing_guesses(self) -> Iterator[Guess]:
+        """Yield a doubt if ringing would be billed, unless the user has named the column of durations."""
+        file, column = self.file, self.file.talk_sources[0].column
+        if self.sides["ours"].has_ringing and column is not None and "talk" not in file.own.columns:
+            reading = (
+                f"unanswered calls in {file.file} also have a {column.name} value, so the billed durations would "
+                "include ringing"
+            )
+            yield Guess("ringing", reading, confirm=file.column_option("talk", column))
 
     def fingerprint(self) -> int:
         """Return a value that is equal for two readings if they give the same calls."""

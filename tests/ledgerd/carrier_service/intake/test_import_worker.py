@@ -141,3 +141,15 @@ def test_filtered_and_internal_rows_are_counted_with_their_minutes(tmp_path):
         "Skipped: 1 call (5.0 minutes), internal, or to an extension, a name or a short code.",
         "Skipped: 2 calls (2.0 minutes), excluded by the filter.",
     ]
+
+
+def test_durations_that_include_ringing_are_imported_only_after_a_confirmation(tmp_path):
+    calls = ["70,ANSWERED", "12,NO ANSWER", "95,ANSWERED", "20,NO ANSWER"]
+    rows = "".join(f"2025-03-2{day} 10:00:00,+44207946012{day},{call}\n" for day, call in enumerate(calls))
+    (file := tmp_path / "calls.csv").write_text(f"Start,Called,Duration (s),Result\n{rows}")
+    report, calls, _ = read(file, partner="beta")
+    (question,) = report.questions
+    assert ("include ringing" in question.text, calls) == (True, [])
+    (answer,) = question.answers
+    report, _, _ = read(file, answer.choices, partner="beta")
+    assert (report.is_imported, report.answered, report.seconds) == (True, 2, 165)
