@@ -14,7 +14,6 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import store_error_of
 from ledgerd.cli.common.books_client import connect, post
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
@@ -106,7 +105,7 @@ def import_file(
     except msgspec.DecodeError:
         raise ConfigError("invalid settings", where="--choices", expected="a JSON object", actual=choices) from None
     except OSError as error:
-        raise store_error_of(error, file) from None
+        raise ConfigError(f"cannot read the file: {error.strerror}", where=str(file)) from None
     client, query = connect(home), urlencode({"name": file.name})
     upload = (
         "/v1/uploads/" + client.post(f"/v1/uploads?{query}", content, content_type="application/octet-stream")["id"]
@@ -122,7 +121,8 @@ def import_file(
         hint = f"{problem or 'It has no calls.'} Pass --timezone or --choices, or use the Import page"
         raise ConfigError("the file was not imported", where=str(file), hint=hint)
     print_line(f"Imported {file.name} as {report['file_id']}: {format_count(report['calls'], 'call')}.")
-    if left_out := report["reread"] + report["too_old"] + report["too_new"] + sum(report["unreadable"].values()):
+    skipped = report["reread"] + report["too_old"] + report["too_new"] + report["excluded"]
+    if left_out := skipped + sum(report["unreadable"].values()):
         print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")
 
 
