@@ -287,6 +287,9 @@ class CarrierService:
                 await self._open_intake(self.platform)
                 raise
         self.platform, self.trunks = fresh, trunks
+        # A change that was applied during the restart would be lost. If it is invalid, its own reload reports that.
+        with contextlib.suppress(LedgerError):
+            self.reload_trunks()
 
     async def _open_intake(self, platform: AgentConfig) -> None:
         intake = running_intake(

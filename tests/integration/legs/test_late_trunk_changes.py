@@ -1,12 +1,14 @@
 """A trunk is changed after its calls were recorded."""
 
+import asyncio
 import time
 
 import pytest
 
+from ledgerd.carrier_service.service import CarrierService
 from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
-from tests.integration.service.whole_way_kit import RefusedError
+from tests.integration.service.whole_way_kit import RefusedError, until
 
 CALLS = make_calls(4)
 OAK = {"oak": {"44": 5, "447": 9}}
@@ -70,4 +72,24 @@ def test_calls_that_arrive_right_after_a_command_use_its_trunks(alpha):
     alpha.command("trunks", "transfer", "oak", "beta", "--since", AFTER_TWO_CALLS)
     alpha.deliver(CALLS, "live")
     assert moving_calls(alpha) == {}
+    assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:2])["beta"]} | amounts_of(CALLS[2:], OAK)
+
+
+def test_trunks_that_change_while_the_intake_restarts_stay_in_use(alpha, monkeypatch):
+    open_intake, is_restarting, has_changed = CarrierService._open_intake, [], []
+
+    async def open_after_the_change(service, platform):
+        is_restarting.append(True)
+        while not has_changed:  # noqa: ASYNC110 - set by the test's thread
+            await asyncio.sleep(0.1)
+        await service._apply_trunks()  # as the stopping router does before its last step
+        await open_intake(service, platform)
+
+    monkeypatch.setattr(CarrierService, "_open_intake", open_after_the_change)
+    alpha.carrier.agent_config.write_text("# edited\n")
+    until(lambda: is_restarting)
+    alpha.command("trunks", "transfer", "oak", "beta", "--since", AFTER_TWO_CALLS)
+    has_changed.append(True)
+    alpha.advance(5)
+    alpha.deliver(CALLS, "live")
     assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:2])["beta"]} | amounts_of(CALLS[2:], OAK)
