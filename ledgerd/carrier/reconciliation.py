@@ -34,6 +34,7 @@ ItemKind = Literal[
     "unreferenced",
     "dead_letters",
     "recorded_twice",
+    "parallel_sources",
     "remainder",
     "no_customer",
     "no_supplier",

@@ -62,7 +62,7 @@ class WaitingStatus(msgspec.Struct, frozen=True):
 class ServiceTask(msgspec.Struct, frozen=True):
     """Something about the service itself that a person must fix."""
 
-    kind: Literal["token", "mail", "restore", "upgrade", "anchor", "books", "stamp"]
+    kind: Literal["token", "mail", "restore", "upgrade", "anchor", "books", "stamp", "sources"]
     text: str
     remedy: str
 

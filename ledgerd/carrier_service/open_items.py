@@ -91,6 +91,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Withdraw the duplicates with a correction, then dismiss them under “Rejected” on the start page",
         "ledger-settle correction withdraw {partner} {period} FILE --reason TEXT",
     ),
+    "parallel_sources": (
+        "{size} that two sources have probably both recorded",
+        "Undo the import that repeats them, or confirm on the Import page that they are separate calls",
+        "ledgerctl sources list",
+    ),
     "remainder": (
         "{size}{with_partner} received but not accounted for",
         "Send the CDRs since {day} again; no call is recorded twice",

@@ -109,6 +109,8 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
             yield warn("token", "service", task.text, task.remedy.removesuffix("."))
         elif task.kind == "upgrade":
             yield warn("chain", "service", task.text, task.remedy.removesuffix("."))
+        elif task.kind == "sources":
+            yield warn("routing", "sources", task.text, "Run ledgerctl sources list")
         elif task.kind == "anchor":
             yield warn("chain", "service", task.text, "Run ledgerctl books anchor")
         elif task.kind in {"books", "stamp"}:

@@ -17,6 +17,7 @@ import msgspec
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.routing.doubts.doubtful_cdrs import DoubtfulCdrs
+from ledgerd.agent.routing.doubts.parallel_sources import ParallelSources
 from ledgerd.agent.routing.doubts.recorded_calls import RecordedCalls
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopies
 from ledgerd.agent.routing.doubts.review_state import ReviewState
@@ -118,6 +119,7 @@ class DeliveredCalls:
         self._vault, self.overlaps = vault, KnownOverlaps(vault)
         self.doubts, self.copies = DoubtfulCdrs(vault), RecordedCopies(vault)
         self.recorded, self.reviews = RecordedCalls(vault), ReviewState(vault)
+        self.parallel = ParallelSources(vault)
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
         with vault.transaction() as db:
             for statement in _SCHEMA:
@@ -275,6 +277,7 @@ class DeliveredCalls:
             db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))
             self.overlaps.prune(db, before_ms >> NUMBER_SLOT_BITS)
             self.reviews.prune(db, before_ms)
+            self.parallel.prune(db, before_ms)
             self.doubts.prune(db, first_key_at(before_ms))
             self.copies.prune(db, first_key_at(before_ms))
 

@@ -26,6 +26,7 @@ from ledgerd.cdr.identity.fingerprint import (
     PLATFORM_TAGS,
     PRESETS,
     UNANSWERED,
+    UNKNOWN_SOURCE,
     UNNAMED_EXPORT,
     CallIdForm,
     Fingerprint,
@@ -151,6 +152,11 @@ def hash_lrn_of(keys: FingerprintKeys, call: SourceCall, slot: int) -> int:
     return _hash_lrn(keys, lrn, slot) if lrn else 0
 
 
+def writers_named(name: str) -> tuple[int, int]:
+    """Return the ``Fingerprint.writer`` of a platform with a name, and that of a preset."""
+    return UNKNOWN_SOURCE - _tag_of(name), _preset_of(name)
+
+
 def _hash_lrn(keys: FingerprintKeys, lrn: str, slot: int) -> int:
     (value,) = _hashes(keys.numbers, [f"{slot} {lrn}"], "I")
     return value % (1 << LRN_BITS) or 1
@@ -183,7 +189,11 @@ def _source_of(call: SourceCall) -> int:
     """Return the source of a row that a preset has read, whose platform is ``PRESET@TIMEZONE``."""
     if call.platform == EXPORT_PLATFORM:
         return export_number(call.raw) or UNNAMED_EXPORT
-    return PRESETS[crc32(call.platform.partition("@")[0].encode()) % len(PRESETS)]
+    return _preset_of(call.platform.partition("@")[0])
+
+
+def _preset_of(name: str) -> int:
+    return PRESETS[crc32(name.encode()) % len(PRESETS)]
 
 
 @lru_cache(maxsize=256)

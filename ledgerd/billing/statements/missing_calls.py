@@ -18,6 +18,8 @@ _OTHERWISE: Final = {
     "rate_by": "with the dialled numbers",
     "unshifted": "with their times",
     "undoing": "with them",
+    "recorded_twice": "with them",
+    "parallel_sources": "with them",
 }
 """For the calls that an account may have wrongly, rather than lack: what an override does."""
 

@@ -17,7 +17,7 @@ from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.reconciliation import OpenItem, Size
 
-_IN_ACCOUNTS: Final = frozenset({"rate_by", "recorded_twice"})
+_IN_ACCOUNTS: Final = frozenset({"rate_by", "recorded_twice", "parallel_sources"})
 _HELD: Final = frozenset({
     "unassigned", "no_customer", "no_supplier", "number_format", "no_agreement", "waiting", "dead_letters",
 })  # fmt: skip

@@ -17,6 +17,7 @@ from ledgerd.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.file_checks.calls.call_file import COLUMN
 from ledgerd.file_checks.calls.switch_files import OpenTable, Switch, open_source
 from ledgerd.file_checks.exports.export_file import ExportFile
+from ledgerd.file_checks.exports.failovers import count_unclear_rows
 from ledgerd.file_checks.exports.stated_columns import find_stated_columns
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.column_lists import column_lists
@@ -166,6 +167,12 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
     if file.talk_sources[0].begun == "start":
         yield "the file contains only start and end times, so any ringing between them is billed"
     yield from export.details.notes
+    if unclear := count_unclear_rows(export.db, export.details):
+        yield (
+            f"{format_count(unclear, 'unanswered row')} may be a failover or a redial, because the file has neither "
+            "Call-IDs nor a column for the last attempt. Each counts as a call, so your customers' answer ratios may "
+            "be too low. No amount depends on it"
+        )
     for is_filtered, rows, seconds in export.excluded_rows():
         reason = "excluded by the filter" if is_filtered else "internal, or to an extension, a name or a short code"
         yield f"skipped: {format_count(rows, 'call')} ({seconds / 60:,.1f} minutes), {reason}"

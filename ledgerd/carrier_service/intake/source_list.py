@@ -78,7 +78,7 @@ class FileView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QuestionView(msgspec.Struct, frozen=True, kw_only=True):
-    """Calls that may be missing. They stop the closing of their periods."""
+    """Calls that may be missing or, if the kind is `parallel_sources`, billed twice."""
 
     id: str
     kind: ItemKind
@@ -94,6 +94,8 @@ class QuestionView(msgspec.Struct, frozen=True, kw_only=True):
     can_confirm: bool
     can_retire: bool
     """The source has had no call since, and can be declared out of use."""
+    stops_closing: bool = True
+    """Whether the periods of these calls cannot be closed until it is decided."""
 
 
 class SourceList(msgspec.Struct, frozen=True):

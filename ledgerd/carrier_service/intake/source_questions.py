@@ -78,6 +78,7 @@ class Question(NamedTuple):
     """Notes that the source is no longer used; None unless it has been silent since."""
     is_task: bool = True
     """False if it concerns only the statements of its days."""
+    stops_closing: bool = True
 
 
 def _id_of(*parts: object) -> str:

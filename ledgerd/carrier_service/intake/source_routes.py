@@ -23,6 +23,7 @@ from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.importing import import_file
+from ledgerd.carrier_service.intake.parallel_questions import find_parallel_questions
 from ledgerd.carrier_service.intake.running_imports import IMPORTS, RunningImports
 from ledgerd.carrier_service.intake.source_list import FileView, QuestionView, SourceList, SourceLister
 from ledgerd.carrier_service.intake.source_questions import Question, find_all
@@ -47,7 +48,7 @@ class _Span(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SourceDecision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The decision that the calls of a question are not missing."""
+    """The decision that the calls of a question are neither missing nor billed twice."""
 
     is_retired: bool = False
     """The source is no longer used, so do not ask about it again unless it sends further calls."""
@@ -91,10 +92,14 @@ async def get_sources(request: web.Request) -> SourceList:
         return SourceList(lister.sources(span_ms), lister.files(span_ms), [])
 
     listed = await service.read_router(describe)
-    if questions := await find_all(service):
+    if questions := await _find_questions(service):
         priced = await _read_priced(service)
         listed.questions.extend(_describe_question(service, question, priced) for question in questions)
     return listed
+
+
+async def _find_questions(service: CarrierService) -> list[Question]:
+    return await find_all(service) + await service.read_router(find_parallel_questions)
 
 
 async def _read_priced(service: CarrierService) -> list[OwnCalls]:
@@ -117,15 +122,16 @@ def _describe_question(service: CarrierService, question: Question, priced: Sequ
         worth=item.worth,
         can_confirm=question.confirm is not None,
         can_retire=question.retire is not None,
+        stops_closing=question.stops_closing,
     )
 
 
 async def post_decision(request: web.Request) -> QuestionView:
-    """Note that the calls of a question are not missing; return the question."""
+    """Note that the calls of a question are in order; return the question."""
     service, question_id = request.app[SERVICE], request.match_info["question_id"]
     service.tokens.require(request, "settle")
     asked = await read_json(request, SourceDecision)
-    question = next((each for each in await find_all(service) if each.id == question_id), None)
+    question = next((each for each in await _find_questions(service) if each.id == question_id), None)
     if question is None:
         hint = "It may have been answered, or may have changed. List the sources again"
         raise NotFound("no such question", where="question_id", actual=question_id, hint=hint)
@@ -135,7 +141,8 @@ async def post_decision(request: web.Request) -> QuestionView:
         raise FieldError("only a source that has had no call since can be retired", where="is_retired")
     view = _describe_question(service, question, await _read_priced(service))
     await asyncio.to_thread(decide)
-    decision = f"the source ({question.source}) is no longer used" if asked.is_retired else "no calls are missing"
+    finding = "the calls are separate" if view.kind == "parallel_sources" else "no calls are missing"
+    decision = f"the source ({question.source}) is no longer used" if asked.is_retired else finding
     text = f"Confirmed that {decision} ({view.size}): {question.text.partition('. ')[0]}"
     await asyncio.to_thread(record_activity, service.carrier, "books", text)
     return view
@@ -174,7 +181,7 @@ SOURCE_ROUTES: Final = (
         "/v1/sources/questions/{question_id}/confirmation",
         post_decision,
         "postSourceDecision",
-        "Confirm that no calls are missing",
+        "Confirm that no calls are missing, or that two sources have separate calls",
         parameters=[Parameter("question_id", str, "The question's `id`.")],
         body=Content(SourceDecision, example={"is_retired": False}),
         roles=["settle"],

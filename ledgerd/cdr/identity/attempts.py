@@ -6,11 +6,14 @@ Source: docs/connect/agent.md, "Failed attempts".
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 FAILOVER_MS_MAX: Final = 1_000
 """How soon after a failure a switch tries its next supplier."""
 RINGING_MS_MAX: Final = 120_000
+_TIMEOUT_MS: Final = 35_000
+"""A row without an end may have waited for a response until SIP's timeout of 32 s."""
 _FINAL_CODES: Final = frozenset({486, 487, 600, 603})
 """After a busy, cancelled or declined call, a further one is the caller's own."""
 
@@ -40,13 +43,30 @@ def find_failed_attempts(rows: Sequence[Attempt], *, have_call_id: bool) -> Iter
             yield from (index for index in call if not rows[index].is_answered and rows[index] != rows[outcome])
 
 
+def count_unclear_attempts(rows: Sequence[Attempt]) -> int:
+    """Return how many rows without a Call-ID count as calls, although the next row may be their failover."""
+    failed = set(find_failed_attempts(rows, have_call_id=False))
+    return sum(
+        before not in failed and _may_fail_over(rows[before]) and rows[index].setup_ms <= _latest_end_ms(rows[before])
+        for before, index in pairwise(_in_order(rows))
+    )
+
+
+def _latest_end_ms(row: Attempt) -> int:
+    return row.end_ms + (FAILOVER_MS_MAX if row.end_ms > row.setup_ms else _TIMEOUT_MS)
+
+
+def _in_order(rows: Sequence[Attempt]) -> list[int]:
+    return sorted(range(len(rows)), key=lambda at: (rows[at].setup_ms, _outcome_rank(rows[at], at)))
+
+
 def _outcome_rank(row: Attempt, index: int) -> tuple[bool, int, int, bool, int]:
     return row.is_answered, row.end_ms, row.setup_ms, row.sip_code in _FINAL_CODES, index
 
 
 def _split_into_calls(rows: Sequence[Attempt], *, have_call_id: bool) -> Iterator[list[int]]:
     call: list[int] = []
-    for index in sorted(range(len(rows)), key=lambda at: (rows[at].setup_ms, _outcome_rank(rows[at], at))):
+    for index in _in_order(rows):
         if call and not _is_next_attempt(rows[call[-1]], rows[index], has_call_id=have_call_id):
             yield call
             call = []
@@ -57,5 +77,8 @@ def _split_into_calls(rows: Sequence[Attempt], *, have_call_id: bool) -> Iterato
 def _is_next_attempt(before: Attempt, row: Attempt, *, has_call_id: bool) -> bool:
     if has_call_id:
         return row.setup_ms <= before.end_ms + RINGING_MS_MAX
-    may_fail_over = not before.is_answered and before.sip_code not in _FINAL_CODES
-    return may_fail_over and row.setup_ms <= before.end_ms + FAILOVER_MS_MAX
+    return _may_fail_over(before) and row.setup_ms <= before.end_ms + FAILOVER_MS_MAX
+
+
+def _may_fail_over(row: Attempt) -> bool:
+    return not row.is_answered and row.sip_code not in _FINAL_CODES

@@ -63,7 +63,11 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
         print_line(f"Question {question['id']} (about {format_count(question['size']['calls'], 'call')}{worth}):")
         print_line(question["text"])
         if question["can_confirm"]:
-            print_line(f"If no calls are missing, run: ledgerctl sources confirm {question['id']}")
+            print_line(f"If {_finding_of(question['kind'])}, run: ledgerctl sources confirm {question['id']}")
+
+
+def _finding_of(kind: str) -> str:
+    return "the calls are separate" if kind == "parallel_sources" else "no calls are missing"
 
 
 @sources_app.command()
@@ -72,13 +76,13 @@ def confirm(
     is_retired: Annotated[bool, typer.Option("--retired", help="The source is no longer used.")] = False,
     home: Home = None,
 ) -> None:
-    """Confirm that no calls are missing, so that a question no longer stops any closing.
+    """Close a question: no calls are missing, or two sources have separate calls.
 
     Example: ledgerctl sources confirm 5c1f09ab
     """
     path = f"/v1/sources/questions/{quote(question_id, safe='')}/confirmation"
-    connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
-    print_line(f"Confirmed that {'the source is no longer used' if is_retired else 'no calls are missing'}.")
+    question = connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
+    print_line(f"Confirmed that {'the source is no longer used' if is_retired else _finding_of(question['kind'])}.")
 
 
 @sources_app.command("import")

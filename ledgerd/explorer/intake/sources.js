@@ -77,17 +77,19 @@ function totalsText({ rows, read_ms: readMs }) {
 
 function questionView(question, { mayEdit, refresh }) {
   const size = `About ${f.plural(question.size.calls, "call")}${question.worth ? `, worth about ${money(question.worth.amount, question.worth.currency)}` : ""}`;
+  const isParallel = question.kind === "parallel_sources";
   const decide = async (/** @type {boolean} */ isRetired) => {
     const effect = isRetired ? "Stop expecting calls from this source or switch until it sends another?" : "Confirm that no calls are missing?";
-    if (!await ask(`${effect} Periods can then be closed without them.`, "Confirm")) return;
+    const text = isParallel ? "Confirm that these sources have separate calls? You will not be asked about them again." : `${effect} Periods can then be closed without them.`;
+    if (!await ask(text, "Confirm")) return;
     await runForm(form, async () => {
       await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body: { is_retired: isRetired } });
       await refresh();
     });
   };
-  const form = signingForm("Calls may be missing", () => decide(false),
+  const form = signingForm(isParallel ? "Calls may be billed twice" : "Calls may be missing", () => decide(false),
     h("p", { class: "banner warn" }, `${question.text} ${size}.`),
-    mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, "No calls are missing"),
+    mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, isParallel ? "The calls are separate" : "No calls are missing"),
       question.can_retire ? h("button", { type: "button", onclick: () => decide(true) }, "The source is no longer used") : null) : null);
   return form;
 }

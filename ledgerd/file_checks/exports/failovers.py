@@ -10,7 +10,7 @@ from itertools import chain, groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
-from ledgerd.cdr.identity.attempts import Attempt, find_failed_attempts
+from ledgerd.cdr.identity.attempts import Attempt, count_unclear_attempts, find_failed_attempts
 from ledgerd.file_checks.calls.part_columns import last_attempt_sql
 from ledgerd.file_checks.calls.side_columns import columns_by_side, trunks_sql
 from ledgerd.file_checks.calls.talk_sources import other_columns
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from ledgerd.file_checks.exports.detail_columns import DetailColumns
 
 BATCH_ROWS: Final = 2_000
+_CALLS: Final = "export_call call JOIN ours_text texts ON texts.rowid = row WHERE leg IS NULL"
 
 
 def failover_columns(file: CallFile) -> dict[str, str]:
@@ -46,16 +47,30 @@ def _longest_duration_sql(file: CallFile) -> str:
 
 def failed_attempt_rows(db: DuckDBPyConnection, details: DetailColumns) -> Iterator[int]:
     """Yield the failed attempts in the view ``export_call``: by their flag, or else by the rows that follow them."""
-    calls = "export_call call JOIN ours_text texts ON texts.rowid = row WHERE leg IS NULL"
-    flagged = db.execute(f"SELECT row FROM {calls} AND answer_ms IS NULL AND NOT is_last_attempt")
+    flagged = db.execute(f"SELECT row FROM {_CALLS} AND answer_ms IS NULL AND NOT is_last_attempt")
     yield from (row for (row,) in chain.from_iterable(iter(lambda: flagged.fetchmany(BATCH_ROWS), [])))
+    for numbers, attempts, have_call_id in _similar_rows(db, details):
+        yield from (numbers[index] for index in find_failed_attempts(attempts, have_call_id=have_call_id))
+
+
+def count_unclear_rows(db: DuckDBPyConnection, details: DetailColumns) -> int:
+    """Return how many rows of the view ``export_call`` count as calls, but may be failed attempts."""
+    groups = _similar_rows(db, details, "call.call_id = ''")
+    return sum(count_unclear_attempts(attempts) for _, attempts, _ in groups)
+
+
+def _similar_rows(
+    db: DuckDBPyConnection, details: DetailColumns, condition: str = "TRUE"
+) -> Iterator[tuple[list[int], list[Attempt], bool]]:
+    """Yield the unflagged rows that may be one call: their numbers, their attempts, and whether they have a Call-ID."""
     # Each attempt may have the number as it was sent to its supplier.
     cursor = db.execute(f"""SELECT
             hash(customer_key, CASE WHEN call.call_id = '' THEN caller || ' ' || called ELSE call.call_id END) AS key,
             call.call_id <> '', row, cells, setup_ms,
             CASE WHEN answer_ms IS NULL THEN greatest(end_ms, setup_ms + longest_duration_ms) ELSE end_ms END,
             answer_ms IS NOT NULL, supplier_key
-        FROM {calls} AND is_last_attempt IS NULL AND supplier_key IS NOT NULL AND (call.call_id <> '' OR caller <> '')
+        FROM {_CALLS} AND is_last_attempt IS NULL AND supplier_key IS NOT NULL AND (call.call_id <> '' OR caller <> '')
+            AND {condition}
         QUALIFY count(*) OVER (PARTITION BY key) > 1 AND bool_or(answer_ms IS NULL) OVER (PARTITION BY key)
         ORDER BY key, row""")
     rows = chain.from_iterable(iter(lambda: cursor.fetchmany(BATCH_ROWS), []))
@@ -65,4 +80,4 @@ def failed_attempt_rows(db: DuckDBPyConnection, details: DetailColumns) -> Itera
             Attempt(*row[4:], sip_code=own.get("sip_code", 0), sent_number=own.get("outgoing_callee", ""))  # type: ignore[misc]
             for row, own in ((row, details.read(row[3])) for row in similar)
         ]
-        yield from (similar[index][2] for index in find_failed_attempts(attempts, have_call_id=have_call_id))
+        yield [row[2] for row in similar], attempts, have_call_id

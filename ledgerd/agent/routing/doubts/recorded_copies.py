@@ -21,8 +21,8 @@ _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS recorded_copy (
     found_ms INTEGER, is_open INTEGER,  -- one of the states below
     PRIMARY KEY (key, content, partner)
 ) WITHOUT ROWID"""
-_DISMISSED, _STOPS_CLOSING, _NOTICE = range(3)
-_END_NOTICES: Final = f"""DELETE FROM recorded_copy WHERE is_open = {_NOTICE} AND (partner, setup_ms) IN (
+_DISMISSED, _STOPS_CLOSING, NOTICE = range(3)
+_END_NOTICES: Final = f"""DELETE FROM recorded_copy WHERE is_open = {NOTICE} AND (partner, setup_ms) IN (
     SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?1)
     UNION SELECT json_extract(value, '$[0]'), json_extract(value, '$[2]') FROM json_each(?1))"""  # noqa: S608 - a constant
 
@@ -67,7 +67,7 @@ class RecordedCopies:
         """Return the CDRs with one of some keys that stop a closing, or that a person has dismissed."""
         query = "SELECT key, content FROM recorded_copy WHERE key IN (SELECT value FROM json_each(?)) AND is_open != ?"
         with self._vault.read_connection() as db:
-            return set(db.execute(query, (str([*keys]), _NOTICE)))
+            return set(db.execute(query, (str([*keys]), NOTICE)))
 
     def dismiss(self, until_ms: int, *, stops_closing: bool = True) -> int:
         """Stop listing those of one kind that were found up to a time; return how many calls they are."""
@@ -81,7 +81,7 @@ class RecordedCopies:
     def save(db: sqlite3.Connection, copies: Sequence[RecordedCopy]) -> None:
         """Add those that are new, or stop a closing now, in the open transaction of ``db``."""
         pairs = [(copy.partner, copy.setup_ms, copy.other_setup_ms) for copy in copies if copy.stops_closing]
-        if pairs and db.execute(f"SELECT 1 FROM recorded_copy WHERE is_open = {_NOTICE}").fetchone():  # noqa: S608 - a constant
+        if pairs and db.execute(f"SELECT 1 FROM recorded_copy WHERE is_open = {NOTICE}").fetchone():  # noqa: S608 - a constant
             # The notice may be about either call of a pair.
             db.execute(_END_NOTICES, (msgspec.json.encode(pairs).decode(),))
         rows = [(*copy[:6], now_ms(), _state_of(stops_closing=copy.stops_closing)) for copy in copies]
@@ -94,4 +94,4 @@ class RecordedCopies:
 
 
 def _state_of(*, stops_closing: bool) -> int:
-    return _STOPS_CLOSING if stops_closing else _NOTICE
+    return _STOPS_CLOSING if stops_closing else NOTICE

@@ -46,6 +46,7 @@ from ledgerd.cdr.identity.landmarks import (
 from ledgerd.cdr.identity.later_parts import WHOLE_CALL_MS_MAX, find_recorded_parts, may_be_part
 from ledgerd.cdr.identity.lone_twins import find_lone_twins, is_explained, select_at_edges
 from ledgerd.cdr.identity.look_alikes import CALLER, RecordedCall
+from ledgerd.cdr.identity.parallel_calls import find_parallel_calls
 from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS
 from ledgerd.cdr.identity.twin_evidence import count_pairs, shows_two_servers
 from ledgerd.vault.vault import Vault
@@ -125,6 +126,7 @@ class Review:
                 own = self._delivered.recorded.read(keys_of_span(each.span), leg)
                 self._review_twins(each.span, own, leg)
                 self._review_parts(each.span, leg)
+                self._note_parallel_calls(each.span, own)
                 calls += own
         if self._unread_slots is not None and self._review_offsets(calls, spans, leg):
             return
@@ -132,6 +134,11 @@ class Review:
         self._finish([each for each in spans if each not in to_search])
         self._unsearched += to_search
         del self._due[: len(spans)]
+
+    def _note_parallel_calls(self, span: int, calls: Sequence[RecordedCall]) -> None:
+        if found := list(find_parallel_calls(calls)):
+            with self._vault.transaction() as db:
+                self._delivered.parallel.save(db, span, found)
 
     def _has_parallel_sources(self, span: int) -> bool:
         """Return whether the sources around a span are more than the successive files of one switch."""

@@ -1,0 +1,105 @@
+"""However much a copy differs from its call, a second source does not bill it again without a person being told."""
+
+import math
+from random import Random
+
+import pytest
+
+from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources, undo
+from tests.integration.legs.kit import DAY, MIDNIGHT_S, Call, amounts_of
+from tests.integration.service.whole_way_kit import RefusedError
+
+UTC = {"timezone": "UTC"}
+NOON_S = MIDNIGHT_S + 12 * 3_600
+
+
+def draw_calls(seed, count, seconds, since_s=NOON_S):
+    draw, first = Random(seed), 2_000 * seed
+    setups_s = sorted(since_s + draw.uniform(0, seconds) for _ in range(count))
+    return [
+        Call(serial, setup_s, draw.randint(5, 900), f"+4420{draw.randrange(10**8):08}")
+        for serial, setup_s in enumerate(setups_s, start=first)
+    ]
+
+
+def disguise(calls, shift_s=0):
+    """Return calls with other numbers, billed minutes and another clock."""
+    return [
+        Call(9_999 - call.serial, call.setup_s + shift_s, 60 * math.ceil(call.talk_s / 60), f"+4420{call.serial:08}")
+        for call in calls
+    ]
+
+
+def read_questions(alpha):
+    """Return the questions and the tasks about sources, once a statement has had the calls reviewed."""
+    alpha.wait_until_idle()
+    alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{DAY}")
+    tasks = alpha.request("GET", "/v1/chains")["tasks"]
+    return list_sources(alpha)["questions"], [task["text"] for task in tasks if task["kind"] == "sources"]
+
+
+def test_disguised_copies_in_dense_traffic_stop_the_closing_until_their_import_is_undone(tmp_path):
+    calls = draw_calls(0, 1_500, seconds=280)
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(calls, "live")
+        file_id = alpha.import_file(export(disguise(calls)), choices=UTC, name="sbc.csv")["file_id"]
+        (question,), tasks = read_questions(alpha)
+        assert (question["kind"], question["stops_closing"], tasks) == ("parallel_sources", True, [])
+        assert question["size"] == {"calls": 1_500, "seconds": sum(call.talk_s for call in disguise(calls))}
+        assert "exports like sbc.csv and kamailio have calls" in question["text"]
+        with pytest.raises(RefusedError, match="two sources have probably both recorded"):
+            alpha.close_day("beta")
+        undo(alpha, file_id)
+        assert read_questions(alpha) == ([], [])
+        assert alpha.close_day() == amounts_of(calls)
+
+
+@pytest.mark.parametrize(("count", "seconds", "shift_s"), [(1, 60, 0), (9, 7_200, 0), (120, 20_000, 3_600)])
+def test_copies_that_look_like_separate_calls_are_pointed_out(tmp_path, count, seconds, shift_s):
+    calls = draw_calls(0, count, seconds)
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(disguise(calls, shift_s), "import")
+        alpha.deliver(calls, "live")
+        (question,), (task,) = read_questions(alpha)
+        assert question["size"]["calls"] > count / 2
+        assert question["worth"]["currency"] == "EUR"
+        assert "may be billed twice" in task
+
+
+def test_two_switches_that_share_the_traffic_can_close_and_are_asked_about_once(tmp_path):
+    first, second, third, fourth = (draw_calls(seed, 300, 3_600, NOON_S + 3_600 * (seed // 2)) for seed in range(4))
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(first, "live")
+        alpha.deliver(second, "import")
+        (question,), (_,) = read_questions(alpha)
+        assert not question["stops_closing"]
+        assert alpha.close_day("beta")["beta"] == amounts_of(first + second)["beta"]
+        alpha.request("POST", f"/v1/sources/questions/{question['id']}/confirmation", {})
+        alpha.restart()
+        alpha.deliver(third, "live")
+        alpha.deliver(fourth, "import")
+        assert read_questions(alpha) == ([], [])
+
+
+@pytest.mark.parametrize("overlap", [0, 40], ids=["exactly", "with overlap"])
+def test_an_export_that_fills_a_gap_is_no_question(tmp_path, overlap):
+    calls = [call._replace(setup_s=NOON_S + 20 * call.serial) for call in draw_calls(0, 200, 1)]
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(calls[:80] + calls[120:], "live")
+        alpha.deliver(calls[80 - overlap : 120 + overlap], "import")
+        assert read_questions(alpha) == ([], [])
+        assert alpha.close_day() == amounts_of(calls)
+
+
+def test_the_preview_counts_the_rows_that_may_be_a_failover_or_a_redial(tmp_path):
+    def failure(call, seconds_before):
+        setup, _, *numbers, _, customer, supplier = (
+            call._replace(setup_s=call.setup_s - seconds_before).row().split(",")
+        )
+        return ",".join([setup, "", *numbers, "0", customer, supplier])
+
+    calls = draw_calls(0, 30, 30_000)
+    failures = [failure(call, 4) for call in calls[:3]] + [failure(call, 90) for call in calls[3:8]]
+    with carrier(tmp_path) as alpha:
+        notes = alpha.import_file(export(calls) + "".join(failures), choices=UTC)["source"]["notes"]
+        assert sum(note.startswith("3 unanswered rows may be a failover or a redial") for note in notes) == 1
