@@ -45,6 +45,7 @@ ItemKind = Literal[
     "unread_files",
     "unfinished_import",
     "skipped_rows",
+    "misread",
     "undoing",
     "dropped_copies",
     "expired",

@@ -126,6 +126,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "See the reason on the Import page, and import the rows or confirm that no calls are missing",
         "ledgerctl sources list",
     ),
+    "misread": (
+        "{size} whose durations or charges are in doubt",
+        "See the reason on the Import page, and correct the calls or confirm them",
+        "ledgerctl sources list",
+    ),
     "undoing": (
         "{size} of an import that is still being undone",
         "See the cause of the delay on the Import page",

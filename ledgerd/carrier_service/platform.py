@@ -14,13 +14,14 @@ from ledgerd.agent.http_api import AgentHttpApi
 from ledgerd.agent.intake.watches import Watches
 from ledgerd.agent.routing.chain_vaults import ChainVault
 from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader
-from ledgerd.agent.routing.quotes import PriceCalls
 from ledgerd.agent.routing.router import Router, RouterSettings
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.backup.files_to_copy import BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.intake.watch_observer import WatchObserver
+from ledgerd.carrier_service.partner_rates import ChainHost, quote_calls
 from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up, read_parties
 from ledgerd.carrier_service.rereading.row_filter import RereadRowFilter
 from ledgerd.cdr.platforms.registry import Adapters
@@ -61,7 +62,7 @@ def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: boo
 
 @asynccontextmanager
 async def running_intake(
-    carrier: Carrier, config: AgentConfig, table: RoutingTable, tokens: Sequence[Token], *, price_calls: PriceCalls
+    carrier: Carrier, config: AgentConfig, table: RoutingTable, tokens: Sequence[Token], *, accounts: ChainHost
 ) -> AsyncIterator[RunningIntake]:
     """Accept and route CDRs while the context is open. Raises ConfigError or StoreError."""
     adapters, where = Adapters(config.sources), f"{carrier.settings_file}: agent_listen"
@@ -74,7 +75,7 @@ async def running_intake(
         times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s),
         sensitive=parse_sensitive(config.sensitive, config.region),
         reserve_bytes=config.reserve_mib * MIB,
-        price_calls=price_calls,
+        price_calls=partial(quote_calls, accounts),
         vaults={chain.name: vault_of(chain) for chain in carrier.stored_chains()},
     )
     router = Router(settings, table)
@@ -84,7 +85,8 @@ async def running_intake(
         stack.enter_context(serve_backups(BackupParts("agent", carrier.spool, None, router.vault, carrier.spool)))
         workers = WorkerHub(carrier.path, router, config.kafka_config)
         stack.push_async_callback(workers.close)
-        watches = Watches(sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic))
+        observer = WatchObserver(router, accounts, config.region)
+        watches = Watches(sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic, observer))
         stack.push_async_callback(watches.stop)
         api = AgentHttpApi(router, tokens, watches.watches)
         server = HttpServer(api)

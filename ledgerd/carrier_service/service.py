@@ -11,7 +11,6 @@ import os
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -40,7 +39,6 @@ from ledgerd.carrier_service.dead_calls import DeadCallFinder
 from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier_service.migration.former_chains import FormerChains
 from ledgerd.carrier_service.own_partners import found_own_chain
-from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.platform import RunningIntake, running_intake, vault_of
 from ledgerd.carrier_service.traffic_upkeep import TrafficService
 from ledgerd.config.options import Address, AgentConfig
@@ -292,9 +290,7 @@ class CarrierService:
             self.reload_trunks()
 
     async def _open_intake(self, platform: AgentConfig) -> None:
-        intake = running_intake(
-            self.carrier, platform, self.trunks, self.tokens_in_force, price_calls=partial(quote_calls, self)
-        )
+        intake = running_intake(self.carrier, platform, self.trunks, self.tokens_in_force, accounts=self)
         self.intake = await self._intake_stack.enter_async_context(intake)
         self.router.plans.builders, self.router.plans.pricing = self._builder_copies, self._pricing_copy
         self.router.before_step = self._apply_trunks

@@ -16,6 +16,7 @@ from ledger.genesis import Genesis
 from ledgerd.agent.intake.call_journal import CallJournal
 from ledgerd.agent.intake.database_cdrs import adapter_for_mapping
 from ledgerd.agent.intake.document_reader import check_supports_growing_files
+from ledgerd.agent.intake.file_summary import FileObserver
 from ledgerd.agent.intake.followed_export import ExportFollower
 from ledgerd.agent.intake.followed_file import FileFollower
 from ledgerd.agent.intake.hep_options import HEP_OPTION, parse_hep_settings
@@ -124,16 +125,28 @@ class ConfiguredSources:
             import_aiokafka()
             consumer_group(kafka_config, "")
 
-    def open(self, agent: SpoolService, group: str, share_topic: ShareTopic | None = None) -> list[Watch]:
+    def open(
+        self,
+        agent: SpoolService,
+        group: str,
+        share_topic: ShareTopic | None = None,
+        observer: FileObserver | None = None,
+    ) -> list[Watch]:
         """Open and return the sources, which then pass their CDRs to ``agent``.
 
         group: the default consumer group. Agents in one group share the messages of a topic.
         share_topic: opens a topic that workers may read.
+        observer: is told about watched files.
         """
-        return [self._open_source(one, agent, group, share_topic) for one in self._settings]
+        return [self._open_source(one, agent, group, share_topic, observer) for one in self._settings]
 
     def _open_source(
-        self, source: SourceSettings, agent: SpoolService, default_group: str, share_topic: ShareTopic | None
+        self,
+        source: SourceSettings,
+        agent: SpoolService,
+        default_group: str,
+        share_topic: ShareTopic | None,
+        observer: FileObserver | None,
     ) -> Watch:
         keep, positions = partial(agent.intake.keep, sender=f"the watch {source.name}"), agent.directory / "watch"
         if isinstance(source, DatabaseSettings):
@@ -145,15 +158,15 @@ class ConfiguredSources:
         else:
             adapter = adapter_for(source, self._by_name)
         if isinstance(source, FolderSettings | FollowedFileSettings) and source.profile is not None:
-            return _open_exports(source, source.profile, keep, positions)
+            return _open_exports(source, source.profile, keep, positions, observer)
         if isinstance(source, FolderSettings):
-            return WatchedFolder(source, adapter, keep, steady_ms=steady_ms, directory=positions)
+            return WatchedFolder(source, adapter, keep, steady_ms=steady_ms, directory=positions, observer=observer)
         if isinstance(source, HepSettings):
             is_private = agent.intake.sensitive.is_listed_party
             journal = CallJournal(agent.directory / f"calls-{source.name}", agent.vault, is_private)
             return HepReceiver(source, adapter, keep, journal)
         if isinstance(source, FollowedFileSettings):
-            return FileFollower(source, adapter, keep, steady_ms=steady_ms, directory=positions)
+            return FileFollower(source, adapter, keep, steady_ms=steady_ms, directory=positions, observer=observer)
         if isinstance(source, RadiusSettings):
             return RadiusServer(source, adapter, keep)
         group = source.group or consumer_group(self._kafka_config, default_group)
@@ -171,15 +184,23 @@ class ConfiguredSources:
 
 
 def _open_exports(
-    source: FolderSettings | FollowedFileSettings, profile: Path, keep: StoreDocuments, positions: Path
+    source: FolderSettings | FollowedFileSettings,
+    profile: Path,
+    keep: StoreDocuments,
+    positions: Path,
+    observer: FileObserver | None,
 ) -> Watch:
     # Most agents never need the file checks, which take time to load.
     from ledgerd.file_checks.exports.worker import read_export
 
     adapter, read_file = export_adapter(), partial(read_export, profile, source.name)
     if isinstance(source, FolderSettings):
-        return WatchedFolder(source, adapter, keep, read_file=read_file, steady_ms=steady_ms, directory=positions)
-    return ExportFollower(source, adapter, keep, read_file=read_file, steady_ms=steady_ms, directory=positions)
+        return WatchedFolder(
+            source, adapter, keep, read_file=read_file, steady_ms=steady_ms, directory=positions, observer=observer
+        )
+    return ExportFollower(
+        source, adapter, keep, read_file=read_file, steady_ms=steady_ms, directory=positions, observer=observer
+    )
 
 
 def _secret_file(source: SourceSettings, table: Mapping[str, Any]) -> Path | None:

@@ -14,6 +14,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import EncodingError
+from ledgerd.agent.intake.file_summary import FileSummary
 from ledgerd.cdr.captures.capture_file import READ_BYTES as CAPTURE_READ_BYTES
 from ledgerd.cdr.captures.capture_file import is_capture
 from ledgerd.cdr.platforms.base import BODY_BYTES_MAX, Adapter, DocumentKind, FoundDocument, NonCallRow, TextReader
@@ -60,6 +61,8 @@ class DocumentChunk(NamedTuple):
     """The body of a post with only these documents."""
     notes: Sequence[str] = ()
     """Sentences about the whole text. The last chunk of a capture has a summary, and then what is missing from it."""
+    summary: FileSummary | None = None
+    """In the last chunk of an export."""
 
 
 def detect_format(adapter: Adapter, begin: bytes) -> TextFormat | None:

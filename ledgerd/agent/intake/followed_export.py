@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import EncodingError
+from ledgerd.agent.intake.file_summary import FileObserver, FileSummary
 from ledgerd.agent.intake.position_file import PositionFile
 from ledgerd.agent.intake.watched_files import FollowedFileSettings, ReadFile, without_old_calls
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters
@@ -33,6 +34,8 @@ class _Position(msgspec.Struct, frozen=True):
 
     rows: int = 0
     digest: str = ""
+    summary: FileSummary = msgspec.field(default_factory=FileSummary)
+    """Of the file as it was then, without its charges and its rows before ``since``."""
 
 
 class ExportFollower:
@@ -51,11 +54,12 @@ class ExportFollower:
         read_file: ReadFile,
         steady_ms: Callable[[], int],
         directory: Path,
+        observer: FileObserver | None = None,
     ) -> None:
         """directory: for the file with the position."""
         self.name, self.counters = settings.name, WatchCounters()
         self._settings, self._adapter, self._keep = settings, adapter, keep
-        self._read_file, self._steady_ms = read_file, steady_ms
+        self._read_file, self._steady_ms, self._observer = read_file, steady_ms, observer
         self._position = PositionFile(directory / f"{settings.name}.export.json", _Position)
         self._fd = -1
         self._seen: tuple[int, ...] = ()
@@ -124,8 +128,9 @@ class ExportFollower:
             return os.read(self._fd, min(count, size - os.lseek(self._fd, 0, os.SEEK_CUR)))
 
         digest, rows, is_continued = sha256(), 0, not stored.rows
+        summary, too_old, since_ms = FileSummary(), 0, self._settings.since_ms
         for chunk in self._read_file(read):
-            new = []
+            new, summary = [], chunk.summary or summary
             for row in chunk.found:
                 digest.update(without_export_id(row.document.decode()).encode())
                 rows += 1
@@ -133,9 +138,14 @@ class ExportFollower:
                     new.append(row)
                 elif rows == stored.rows:
                     is_continued = digest.hexdigest() == stored.digest
-            if recent := without_old_calls(self._adapter, new, self._settings.since_ms):
+            if recent := without_old_calls(self._adapter, new, since_ms):
                 yield recent
-        if is_continued:
-            self._position.write(_Position(rows, digest.hexdigest()))
-        else:
+            too_old += len(new) - len(recent)
+        if not is_continued:
             yield from self._new_rows(size, _Position())
+            return
+        added = (summary.after(stored.summary) if stored.rows else summary).since(since_ms)
+        added.skipped += too_old
+        if self._observer is not None and added.export and (rows > stored.rows or added.skipped):
+            self._observer.note_read(self._adapter, self._settings.file.name, added)
+        self._position.write(_Position(rows, digest.hexdigest(), msgspec.structs.replace(summary, stated=None)))

@@ -23,6 +23,7 @@ import msgspec
 import structlog
 
 from ledgerd.agent.intake.document_reader import TextFormat, check_supports_growing_files, detect_growing_format
+from ledgerd.agent.intake.file_summary import FileObserver, FileSummary
 from ledgerd.agent.intake.position_file import PositionFile
 from ledgerd.agent.intake.watched_files import FollowedFileSettings, without_old_calls
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters
@@ -59,6 +60,8 @@ class _NextRows(NamedTuple):
     """The number of bytes of these rows."""
     left: int
     """The number of bytes after the saved offset, including these rows."""
+    skipped: int = 0
+    """The rows that are not in ``found``."""
 
 
 class FileFollower:
@@ -76,6 +79,7 @@ class FileFollower:
         *,
         steady_ms: Callable[[], int],
         directory: Path,
+        observer: FileObserver | None = None,
     ) -> None:
         """directory: for the file with the saved offset. Raises EncodingError if the adapter reads no growing files."""
         self.name = settings.name
@@ -83,6 +87,7 @@ class FileFollower:
         self._settings = settings
         self._adapter = adapter
         self._keep = keep
+        self._observer = observer
         self._steady_ms = steady_ms
         check_supports_growing_files(adapter)
         self._opened: TextFormat | None = None
@@ -142,8 +147,9 @@ class FileFollower:
                 break
         used = start - offset + opened.encoding.encoded_size(text[: part.size])
         recent = without_old_calls(self._adapter, part.found, self._settings.since_ms)
+        skipped = len(part.left_out) + len(part.found) - len(recent)
         # Line numbers are removed, because they do not help to find a row in a file that grows without end.
-        return _NextRows([one._replace(line=0) for one in recent], used, max(size - offset, 0))
+        return _NextRows([one._replace(line=0) for one in recent], used, max(size - offset, 0), skipped)
 
     def _detect_text_format(self, *, is_end: bool) -> TextFormat | None:
         """Detect the format of the file; None until it has a complete line."""
@@ -159,6 +165,9 @@ class FileFollower:
         """Store rows in the spool, then save the new offset."""
         if looked.found:
             self.counters.add_stored(await self._keep(self._adapter, looked.found))
+        if looked.skipped and self._observer is not None:
+            summary = FileSummary(skipped=looked.skipped, is_continued=True)
+            await asyncio.to_thread(self._observer.note_read, self._adapter, self._settings.file.name, summary)
         if looked.used or (looked.left and not self._known_progress.begin_bytes):
             # After a crash before this line, the rows are read again.
             await asyncio.to_thread(self._save_offset, self._known_progress.offset + looked.used)

@@ -5,7 +5,8 @@ the folder. Its documents are written to the spool, and then the file is moved t
 between it is read again, which does no harm: the ledger counts a call once.
 
 Moving a file sets its change time (ctime), and the spool has that of the last one. Files in ``done/`` and ``failed/``
-with a later time are missing from a restored spool, and are read again at the start.
+with a later time are missing from a restored spool, and are read again at the start. One in ``done/`` that fails then
+is moved to ``failed/``.
 
 Source: docs/connect/agent.md, "Watched files".
 """
@@ -29,6 +30,7 @@ import structlog
 from ledger.errors import ConfigError, EncodingError, StoreError
 from ledger.storage.durable_files import replace_file, sync_directory
 from ledgerd.agent.intake.document_reader import DocumentChunk, Read, gunzip_reader, read_documents
+from ledgerd.agent.intake.file_summary import FileObserver, FileSummary, MovedFile
 from ledgerd.agent.intake.intake import describe_fault, validate_document
 from ledgerd.agent.intake.position_file import PositionFile
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters, check_name, check_options
@@ -236,6 +238,7 @@ class WatchedFolder:
         steady_ms: Callable[[], int],
         directory: Path,
         read_file: ReadFile | None = None,
+        observer: FileObserver | None = None,
     ) -> None:
         """directory: for the file with the position, in the spool's directory. read_file: by default, the adapter."""
         self.name = settings.name
@@ -244,6 +247,8 @@ class WatchedFolder:
         self._adapter = adapter
         self._read_file = read_file or (lambda read: read_documents(adapter, gunzip_reader(read)))
         self._keep = keep
+        self._observer = observer
+        self._unreported: list[MovedFile] = []
         self._steady_ms = steady_ms
         self._seen: dict[str, _SeenFile] = {}
         self._file = PositionFile(directory / f"{settings.name}.moved.json", _Position)
@@ -262,6 +267,7 @@ class WatchedFolder:
         if not self._has_resumed:
             await self._resume()
             self._has_resumed = True
+        await self._report_moved()
         now_ms = self._steady_ms()
         # Files that are gone are forgotten, because a new file may have the same name.
         self._seen = {name: self._update_seen(name, stamp, now_ms) for name, stamp in found.items()}
@@ -273,6 +279,7 @@ class WatchedFolder:
         ]
         for group in self._group(complete):
             await self._import_files(group)
+            await self._report_moved()
         return False
 
     async def close(self) -> None:
@@ -287,13 +294,44 @@ class WatchedFolder:
         files = await asyncio.to_thread(self._load_position)
         if files:
             self._log.warning("rereading files in done/ and failed/ that the spool lacks", files=len(files))
-        statuses = dict(files)
+        statuses, failed = dict(files), list[os.stat_result]()
         for group in self._group([(name, _SeenFile(_stamp_of(status), 0)) for name, status in files]):
             reads = (self._import_file(self._settings.directory / name, seen) for name, seen in group)
-            for result in await asyncio.gather(*reads, return_exceptions=True):
+            for (name, _), result in zip(group, await asyncio.gather(*reads, return_exceptions=True), strict=True):
                 if isinstance(result, BaseException):
                     raise result
+                if result:
+                    failed += await asyncio.to_thread(self._fail_again, self._settings.directory / name, result)
             await asyncio.to_thread(self._save_position, [statuses[name] for name, _ in group])
+        # Only now, because a file that was just moved is later than all those that had yet to be read.
+        await asyncio.to_thread(self._save_position, failed)
+        if self._observer is not None:
+            self._unreported = await asyncio.to_thread(self._list_failed)
+
+    def _fail_again(self, path: Path, faults: Sequence[str]) -> list[os.stat_result]:
+        """Put a reread file in ``failed/`` with its reasons; return its status if it was moved. Raises OSError."""
+        if path.parent.name == FAILED:
+            _write_reasons(path, faults)
+            return []
+        name = path.name if fnmatchcase(path.name, self._settings.pattern) else _NUMBER_SUFFIX.sub("", path.name)
+        place = _unused_path(self._settings.directory / FAILED, name)
+        _write_reasons(place, faults)
+        path.rename(place)
+        for folder in (place.parent, path.parent):
+            sync_directory(folder)
+        self.counters.failed += 1
+        self._log.warning("watched file has invalid records", moved_to=FAILED)
+        return [place.lstat()]
+
+    def _list_failed(self) -> list[MovedFile]:
+        paths = ((self._settings.directory / name, status) for name, status in self._moved_files([FAILED]))
+        return [_describe_moved(path.name, _stamp_of(status), path) for path, status in paths]
+
+    async def _report_moved(self) -> None:
+        """Tell the observer about moved files. If that fails, the next poll does. Raises StoreError."""
+        if self._observer is not None and self._unreported:
+            await asyncio.to_thread(self._observer.note_moved, self.name, self._settings.directory, self._unreported)
+        self._unreported = []
 
     def _load_position(self) -> list[tuple[str, os.stat_result]]:
         """Load the position; return the files that were moved after it, in that order. Raises OSError."""
@@ -313,8 +351,8 @@ class WatchedFolder:
         self._file.write(self._position)
         return sorted(files, key=lambda file: file[1].st_ctime_ns)
 
-    def _moved_files(self) -> Iterator[tuple[str, os.stat_result]]:
-        for folder in (DONE, FAILED):
+    def _moved_files(self, folders: Sequence[str] = (DONE, FAILED)) -> Iterator[tuple[str, os.stat_result]]:
+        for folder in folders:
             with contextlib.suppress(FileNotFoundError), os.scandir(self._settings.directory / folder) as entries:
                 for entry in entries:
                     # Several watches may share a directory, and a file may have been numbered when it was moved.
@@ -408,13 +446,26 @@ class WatchedFolder:
         try:
             if _stamp_of(os.fstat(fd)) != stamp:
                 return None
-            faults = await self._store_and_list_faults(
-                chunk._replace(found=without_old_calls(self._adapter, chunk.found, self._settings.since_ms))
-                for chunk in self._read_file(lambda size: os.read(fd, size))
-            )
-            return faults if _stamp_of(os.fstat(fd)) == stamp else None
+            summaries = list[FileSummary]()
+            faults = await self._store_and_list_faults(self._recent_chunks(fd, summaries))
+            if _stamp_of(os.fstat(fd)) != stamp:
+                return None
         finally:
             os.close(fd)
+        if self._observer is not None and summaries:
+            await asyncio.to_thread(self._observer.note_read, self._adapter, path.name, summaries[0])
+        return faults
+
+    def _recent_chunks(self, fd: int, summaries: list[FileSummary]) -> Iterator[DocumentChunk]:
+        """Yield a file's chunks without old calls. At its end, add its summary if there is anything to report."""
+        summary, skipped, since_ms = FileSummary(), 0, self._settings.since_ms
+        for chunk in self._read_file(lambda size: os.read(fd, size)):
+            recent, summary = without_old_calls(self._adapter, chunk.found, since_ms), chunk.summary or summary
+            skipped += len(chunk.left_out) + len(chunk.found) - len(recent)
+            yield chunk._replace(found=recent)
+        summary.skipped += skipped
+        if summary.export or summary.skipped:
+            summaries.append(summary.since(since_ms))
 
     async def _store_and_list_faults(self, pieces: Iterator[DocumentChunk]) -> list[str]:
         """Store the documents of a file chunk by chunk; return the faults."""
@@ -460,14 +511,14 @@ class WatchedFolder:
             if not self._is_replaced(path, seen.stamp):
                 if not seen.faults and self._settings.is_deleted:
                     path.unlink(missing_ok=True)
+                    self._unreported.append(_describe_moved(name, seen.stamp, None))
                 else:
                     place = _unused_path(directory / (FAILED if seen.faults else DONE), name)
                     if seen.faults:
-                        replace_file(
-                            place.with_name(place.name + REASON_SUFFIX), "\n".join([*seen.faults, ""]).encode()
-                        )
+                        _write_reasons(place, seen.faults)
                     with contextlib.suppress(FileNotFoundError):
                         path.rename(place)
+                        self._unreported.append(_describe_moved(name, seen.stamp, place if seen.faults else None))
                         statuses.append(place.lstat())
                     changed[place.parent] = None
                 changed[directory] = None
@@ -482,6 +533,14 @@ class WatchedFolder:
         with contextlib.suppress(FileNotFoundError):
             return _stamp_of(path.lstat()) != stamp
         return False
+
+
+def _write_reasons(path: Path, faults: Sequence[str]) -> None:
+    replace_file(path.with_name(path.name + REASON_SUFFIX), "\n".join([*faults, ""]).encode())
+
+
+def _describe_moved(name: str, stamp: _FileStamp, failed_path: Path | None) -> MovedFile:
+    return MovedFile(name, stamp.size, stamp.mtime_ns // 1_000_000, failed_path)
 
 
 def _group_files(files: Sequence[tuple[str, _SeenFile]]) -> Iterator[list[tuple[str, _SeenFile]]]:

@@ -14,6 +14,7 @@ from ledgerd.carrier.reconciliation import OpenItem
 
 _ON_THEIR_WAY: Final = frozenset({"waiting", "unread_messages"})
 _OTHERWISE: Final = {
+    "misread": "with them",
     "moving": "without them",
     "rate_by": "with the dialled numbers",
     "unshifted": "with their times",

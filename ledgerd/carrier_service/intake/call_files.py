@@ -36,8 +36,8 @@ from ledgerd.file_checks.web.wording import page_text
 from ledgerd.rating.decks.deck_choices import NONE
 
 _EXPORT_SETTINGS: Final = (
-    "switch", "timezone", "dates", "duration_unit", "part_durations", "post_dial_unit", "country", "strip_prefix",
-    "direction", "where",
+    "switch", "timezone", "dates", "duration_unit", "part_durations", "post_dial_unit", "ringing", "country",
+    "strip_prefix", "direction", "where",
 )  # fmt: skip
 _TWO_ZONES: Final = ("UTC", "Asia/Tokyo")
 
@@ -107,12 +107,12 @@ def _confirmed_choices(job: ImportJob, choices: Choices, export: ExportFile | No
 def _try_choices(job: ImportJob, choices: Choices, report: ImportReport, stack: ExitStack) -> _Attempt:
     path = Path(job.file)
     report.choices, report.questions, report.source = choices, [], FileSource()
-    report.platform, report.columns, report.excluded = "", None, 0
+    report.platform, report.columns, report.excluded, report.doubts = "", None, 0, []
     # Only the rows of an export can be given a trunk.
     may_be_platform = not (job.request.partner or choices.layout or choices.switch in SWITCHES)
     if may_be_platform and (adapter := _platform_adapter(job, choices.timezone, report)) is not None:
         report.source.layout = report.platform
-        return _Attempt(OpenCallFile(adapter, lambda _trunk: _platform_batches(path, adapter)), set())
+        return _Attempt(OpenCallFile(adapter, lambda _trunk: _platform_batches(path, adapter, report)), set())
     report.controls = _controls(*_EXPORT_SETTINGS)
     defaults = {"timezone": choices.timezone or "UTC", "country": choices.country or job.region}
     try:
@@ -172,10 +172,11 @@ def _ends_ms(begin: bytes, adapter: Adapter) -> Iterator[int]:
                 yield call.end_ms or call.setup_ms
 
 
-def _platform_batches(path: Path, adapter: Adapter) -> Batches:
-    size = path.stat().st_size
+def _platform_batches(path: Path, adapter: Adapter, report: ImportReport) -> Batches:
+    size, report.excluded = path.stat().st_size, 0
     with path.open("rb") as stream:
         for chunk in read_documents(adapter, gunzip_reader(stream.read)):
+            report.excluded += len(chunk.left_out)
             yield chunk.found, 100 * stream.tell() // size
 
 

@@ -44,7 +44,7 @@ class CallOrigin(msgspec.Struct, frozen=True, order=True):
     source: str
     """As in the list of sources."""
     file: str = ""
-    """The name of an imported file, with any telephone number masked; otherwise empty."""
+    """The name of an imported file or a watched export, with any telephone number masked; otherwise empty."""
 
 
 class CallSource(msgspec.Struct, frozen=True):
@@ -93,7 +93,8 @@ def _find_origins(router: Router, query: _Query, call_id: str) -> list[CallOrigi
         origins.update(CallOrigin(name) for (name,) in platforms)
         for number in numbers:
             file = files.get(number)
-            origins.add(CallOrigin(file.source, file.name) if file else CallOrigin(source_name(RowSource(0, number))))
+            name = (file and file.name) or "".join(each.name for each in router.sources.files.watched(number))
+            origins.add(CallOrigin(file.source if file else source_name(RowSource(0, number)), name))
     title_of = router.sources.read_titles()
     return sorted(CallOrigin(title_of(origin.source), origin.file) for origin in origins)
 

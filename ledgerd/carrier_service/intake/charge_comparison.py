@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from ledger.partner_references import caller_prefix
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.intake.file_summary import CallDoubt
 from ledgerd.agent.routing.quotes import QuotedCall
 from ledgerd.carrier_service.intake.source_messages import (
     ChargeComparison,
@@ -69,6 +70,20 @@ def compare_charges(service: ChainHost, stated: StatedCharges) -> ChargeComparis
         unpriced=stated.unrouted + len(stated.charges) - len(priced),
         step=stated.step,
     )
+
+
+def find_charge_doubts(stated: StatedCharges, comparison: ChargeComparison) -> list[CallDoubt]:
+    """Return a doubt if the figures of any account differ. Its duration is an estimate."""
+    differing = {(each.partner, each.direction): each.total.differing for each in comparison.accounts if each.differs}
+    compared = [each.call for each in stated.charges if (each.call.partner, each.call.direction) in differing]
+    if not compared:
+        return []
+    # A call may differ on both of its sides.
+    calls = stated.step * max(
+        sum(count for (_, own), count in differing.items() if own == direction) for _, direction in differing
+    )
+    seconds, times = calls * sum(c.talk_ms for c in compared) // (1000 * len(compared)), [c.answer_ms for c in compared]
+    return [CallDoubt(subject="charges", calls=calls, seconds=seconds, from_ms=min(times), until_ms=max(times) + 1)]
 
 
 def _compare_amounts(stated: Decimal, units: int) -> _Pair:

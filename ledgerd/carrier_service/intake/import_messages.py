@@ -7,6 +7,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
+from ledgerd.agent.intake.file_summary import CallDoubt
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.intake.source_messages import ChargeComparison, FileSource, SavedProfileUse
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
@@ -79,7 +80,9 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     columns: FileColumns | None = None
     source: FileSource = msgspec.field(default_factory=FileSource)
     comparison: ChargeComparison | None = None
-    """In the preview of a file that has the switch's own charges or billed durations."""
+    """For a file that has the switch's own charges or billed durations."""
+    doubts: list[CallDoubt] = []
+    """They become questions of the source, unless a person has already decided them."""
     calls: int = 0
     answered: int = 0
     seconds: int = 0
@@ -93,7 +96,8 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     """These answered calls were set up before this time."""
     too_new: int = 0
     excluded: int = 0
-    """The rows of an export that do not match the filter, are internal, or are calls to names or short codes."""
+    """The rows that are no calls, such as totals. Of an export, also those that do not match the filter, are
+    internal, or are calls to names or short codes."""
     unreadable: dict[str, int] = {}
     """Rows by cause. They become rejected calls."""
     by_partner: dict[str, int] = {}
@@ -139,3 +143,7 @@ class Batch(msgspec.Struct, frozen=True, tag=True):
     layout: str = ""
     """With ``begin_ms``, as in the file's report."""
     begin_ms: int = 0
+    percent: int = 100
+    """How much of the file has been read with it."""
+    trunks: frozenset[str] = frozenset()
+    """The trunks and switches that some of its calls name."""

@@ -22,7 +22,7 @@ from ledger.errors import FieldError, StoreDamaged
 from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.routing.router import Router
-from ledgerd.agent.routing.sources.file_log import ImportRun, SkippedRows, SourceFile
+from ledgerd.agent.routing.sources.file_log import DIGEST_BYTES, ImportRun, SkippedRows, SourceFile
 from ledgerd.agent.routing.sources.kept_files import kept_directory, read_kept, write_kept
 from ledgerd.agent.routing.sources.source_counts import source_name
 from ledgerd.agent.routing.sources.source_log import source_in
@@ -37,7 +37,6 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall, decode_call
 from ledgerd.runtime.clock import now_ms
 
 PART_BYTES: Final = 1 << 20
-DIGEST_BYTES: Final = 8
 
 StoreBatch = Callable[[Batch, int], Awaitable[None]]
 """Stores a batch of the file with a number in the spool."""
@@ -186,6 +185,8 @@ class ImportProgress:
             log.write(db, file, ended=[run.id, *stopped])
             log.forget_skipped(db, file.number)
             log.add_skipped(db, skipped)
+            router.sources.doubts.forget(db, file.number)
+            router.sources.doubts.add(db, file.number, file.source, report.doubts)
         report.file_id = format_file_id(file.number)
 
     async def give_up(self, problem: str) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import chain, count
 from typing import Final
@@ -13,6 +13,7 @@ from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.routing.local_workers import READ_BYTES, READ_DOCUMENTS
+from ledgerd.agent.routing.sources.switch_names import find_switch_name
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED, trunks_of_call
 from ledgerd.carrier.reconciliation import Size
@@ -27,19 +28,21 @@ from ledgerd.carrier_service.intake.import_messages import (
     SampleCall,
 )
 from ledgerd.carrier_service.intake.source_messages import StatedCharges
-from ledgerd.carrier_service.intake.stated_charges import ChargeCollector, collector_for
+from ledgerd.carrier_service.intake.stated_charges import route_charges
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
-from ledgerd.cdr.platforms.base import OPTION_DEPENDENT_KINDS, Adapter, FoundDocument
+from ledgerd.cdr.platforms.base import OPTION_DEPENDENT_KINDS, TIME_MS_MAX, Adapter, FoundDocument
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, Source, SourceCall, encode_call
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.file_checks.exports.stated_columns import CHECKED_ROWS_MAX, PREVIEWED_ROWS_MAX, StatedSampler, sampler_for
 from ledgerd.file_checks.web.messages import Question
 from ledgerd.file_checks.web.wording import page_error
 
 SAMPLE_CALLS: Final = 10
+TRUNK_SAMPLE_CALLS: Final = 200
 _PARTNER_QUESTION: Final = (
     "This file names no trunks. Enter the partner whose calls it contains, or choose its customer and supplier columns."
 )
@@ -55,12 +58,12 @@ def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | ImportRep
         report.refusal = page_error(error)
     yield report
     if charges is not None:
-        yield charges.message()
+        yield charges
 
 
 def _read_calls(
     job: ImportJob, file: OpenCallFile, report: ImportReport
-) -> Generator[Progress | NewTrunks | Batch, None, ChargeCollector | None]:
+) -> Generator[Progress | NewTrunks | Batch, None, StatedCharges | None]:
     request, table = job.request, RoutingTable(job.carrier, job.assigned, declared=job.declared)
     report.names_no_trunks = not _names_trunks(file, table)
     if report.names_no_trunks and not (request.partner or report.platform):
@@ -71,16 +74,18 @@ def _read_calls(
     table = RoutingTable(job.carrier, job.assigned, declared=trunks | job.declared)
     undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
     is_storing = not (request.is_preview or report.questions)
-    charges = collector_for(file.export, table, job.region) if request.is_preview and not report.questions else None
+    sampler = None if report.questions else _sampler_for(file, request)
     for documents, percent in _in_large_batches(file.read(next(iter(trunks), IMPORTED))):
-        batch = Batch(int(file.adapter.kind), [], [])
+        batch, calls = Batch(int(file.adapter.kind), [], []), list[SourceCall]()
         for document in documents:
             source = _parse(file.adapter, document)
             if not _count(source, job, table, report):
                 continue
             batch.rows.append(_digest_of(source, file.adapter))
-            if charges is not None and isinstance(source, SourceCall):
-                charges.add(source)
+            if isinstance(source, SourceCall):
+                calls.append(source)
+                if sampler is not None:
+                    sampler.add(source)
             if not is_storing:
                 continue
             fault = source if isinstance(source, str) else ""
@@ -94,13 +99,28 @@ def _read_calls(
         if has_too_many_invalid(valid=valid, invalid=invalid):
             raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
         if batch.rows:
-            yield replace(batch, layout=report.source.layout, begin_ms=report.begin_ms)
+            names = _trunk_names(calls)
+            yield replace(batch, layout=report.source.layout, begin_ms=report.begin_ms, percent=percent, trunks=names)
         yield Progress("Importing the calls" if is_storing else "Counting the calls", percent)
         if report.questions and report.sample:
             # The answers may change every figure.
             return None
     report.is_imported = is_storing
-    return charges
+    before_ms = TIME_MS_MAX if request.before_ms is None else request.before_ms
+    report.doubts = [each for each in report.doubts if each.until_ms > job.oldest_end_ms and each.from_ms < before_ms]
+    return None if sampler is None else route_charges(sampler.sample, table, job.region)
+
+
+def _sampler_for(file: OpenCallFile, request: ImportRequest) -> StatedSampler | None:
+    rows_max = PREVIEWED_ROWS_MAX if request.is_preview else CHECKED_ROWS_MAX
+    return None if file.export is None else sampler_for(file.export.file, file.export.sides["ours"].rows, rows_max)
+
+
+def _trunk_names(calls: Sequence[SourceCall]) -> frozenset[str]:
+    """Return the trunks and switches of an even sample of calls."""
+    sample = calls[:: len(calls) // TRUNK_SAMPLE_CALLS + 1]
+    trunks = {f"{trunk.field}={trunk.value}" for call in sample for trunk in trunks_of_call(call)}
+    return frozenset(trunks | {find_switch_name(call.raw) for call in sample} - {""})
 
 
 def _digest_of(source: Source | str, adapter: Adapter) -> RowDigest | None:

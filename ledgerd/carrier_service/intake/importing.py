@@ -24,7 +24,7 @@ from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.trunks_file import declare_trunk
-from ledgerd.carrier_service.intake.charge_comparison import compare_charges
+from ledgerd.carrier_service.intake.charge_comparison import compare_charges, find_charge_doubts
 from ledgerd.carrier_service.intake.import_messages import (
     Batch,
     ImportJob,
@@ -111,6 +111,7 @@ async def import_file(
                     service.reload_trunks()
                 elif isinstance(message, StatedCharges):
                     report.comparison = await asyncio.to_thread(compare_charges, service, message)
+                    report.doubts += find_charge_doubts(message, report.comparison)
                 else:
                     report = message
                     await asyncio.to_thread(save_source_profile, service.carrier, job, report)
@@ -138,10 +139,11 @@ async def _read_file(
             async for encoded in messages:
                 if isinstance(message := _decode(encoded), ImportReport):
                     await service.read_router(partial(zones.finish, message, progress.run.file if progress else 0))
-                elif isinstance(message, Batch) and is_first:
-                    is_first = False
-                    if await service.read_router(partial(zones.shows_other_switch, message)):
+                elif isinstance(message, Batch):
+                    if is_first and await service.read_router(partial(zones.shows_other_switch, message)):
                         break
+                    is_first = False
+                    zones.trunks |= message.trunks
                 yield message
             else:
                 return

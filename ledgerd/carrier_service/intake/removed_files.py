@@ -8,19 +8,63 @@ from __future__ import annotations
 import os
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreError
+from ledgerd.agent.intake.file_summary import MovedFile
 from ledgerd.agent.intake.watched_files import DONE, FAILED
-from ledgerd.agent.routing.sources.file_log import FailedFile, FileLog, without_numbers
-from ledgerd.carrier_service.intake.import_progress import DIGEST_BYTES
-from ledgerd.carrier_service.intake.unread_files import UnreadFile, digest_of, estimate_rows, name_of_input
+from ledgerd.agent.routing.sources.file_log import DIGEST_BYTES, FailedFile, FileLog, without_numbers
+from ledgerd.carrier_service.intake.unread_files import (
+    UnreadFile,
+    digest_of,
+    estimate_rows,
+    has_only_dead_letters,
+    name_of_input,
+)
 
 _NUMBER_SUFFIX: Final = re.compile(r"\.[0-9]{1,5}\Z")
 """A watch adds it to a name that is taken."""
+
+
+def note_moved_files(log: FileLog, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:
+    """Remember the files that a watch could not read, and forget those that it has now read. Blocks.
+
+    Raises:
+        StoreError: the log cannot be read or written.
+    """
+    known, directory = {file.key: file for file in log.failed_files()}, directory.resolve()
+    new, read = list[FailedFile](), set[bytes]()
+    for file in files:
+        with suppress(OSError):
+            path = file.failed_path and directory / FAILED / file.failed_path.name
+            if path and not has_only_dead_letters(path, path.stat().st_ctime_ns):
+                unread = UnreadFile(watch, "failed", str(path), file.size, file.modified_ms)
+                key = log.short_hash(name := name_of_input(unread))
+                if file.size and key not in known and not log.is_ignored(name):
+                    new.append(_describe(key, unread, log.short_hash))
+            elif known:
+                read.update(_read_again(file, known.values(), directory, log.short_hash))
+    if new or read:
+        log.save_failed_files(new, forgotten=read)
+
+
+def _read_again(
+    file: MovedFile, failed: Iterable[FailedFile], directory: Path, short_hash: Callable[[bytes], bytes]
+) -> Iterator[bytes]:
+    """Yield the keys of the failed files that a file replaces. It may have been deleted, or be deleted soon."""
+    name_hash = short_hash(_plain_name(file.name))
+    for namesake in (each for each in failed if each.name_hash == name_hash):
+        if (namesake.size, namesake.modified_ms) == (file.size, file.modified_ms):
+            yield namesake.key
+        elif file.failed_path is None and not _is_in_failed(namesake, directory):
+            yield from _moved_back([namesake], directory, short_hash)
+
+
+def _is_in_failed(file: FailedFile, directory: Path) -> bool:
+    return any(path.lstat().st_ctime_ns == file.failed_ns for path in (directory / FAILED).iterdir())
 
 
 def find_removed_files(

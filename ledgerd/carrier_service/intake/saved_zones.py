@@ -6,7 +6,7 @@ Source: docs/connect/import.md, "Columns and profiles".
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -21,6 +21,9 @@ from ledgerd.file_checks.web.messages import Question
 
 RECENT_IMPORTS: Final = 20
 """Once so many have had one zone, an earlier one is no longer a reason to ask."""
+LATE_CALLS_RATIO: Final = 10
+"""A file of late calls has at most one for this many in the file that it completes."""
+TRUNKS_MAX: Final = 1_000
 _VARYING: Final = re.compile(
     r"[\d*]{4,}(?:[-_.:t ]?[\d*]{2,})*|\(\d+\)|(?<![a-z])(?:jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?"
     r"|july?|aug(?:ust)?|sep(?:tember)?|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?)(?![a-z])|[\W_]"
@@ -41,12 +44,14 @@ class SavedZones:
 
     Attributes:
         job: the file's, in which each saved profile has the zone for this file, or none if that is in doubt.
+        trunks: those of the batches that have been read.
     """
 
     def __init__(self, job: ImportJob, is_doubted: bool, router: Router) -> None:
         """is_doubted: no saved zone is to be used."""
         files = sorted(router.sources.files.files().values(), key=lambda file: file.changed_ms)
         self._series, self._saved = series_of(job.file), job.saved_profiles
+        self.trunks = set[str]()
         self._uses = [file.zone for file in files if file.zone and not file.undo]
         profiles = {
             layout: replace(saved, timezone="" if is_doubted else self._zone_for(layout, saved.timezone))
@@ -72,8 +77,15 @@ class SavedZones:
         saved = self.job.saved_profiles.get(first.layout)
         if saved is None or not saved.timezone or self.job.choices.timezone:
             return False
-        is_covered = any(_covers(use, first.begin_ms) for use in self._uses_of(first.layout))
-        return is_covered and not ImportedRows(router.vault).count_repeated(list(filter(None, first.rows)))
+        uses = self._uses_of(first.layout)
+        covering = [use for use in uses if _covers(use, first.begin_ms)]
+        if not covering:
+            return False
+        # A few late calls also lie within an earlier file, but they are on its switch's trunks.
+        is_small = 100 * LATE_CALLS_RATIO * len(first.rows) <= first.percent * max(use.calls for use in covering)
+        if is_small and _hash_trunks(first.trunks, router) <= {trunk for use in uses for trunk in use.trunks}:
+            return False
+        return not ImportedRows(router.vault).count_repeated(list(filter(None, first.rows)))
 
     def finish(self, report: ImportReport, number: int, router: Router) -> None:
         """Remember the zone of a file that was imported, or explain why it is asked for again."""
@@ -87,6 +99,8 @@ class SavedZones:
                 first_ms=report.first_ms,
                 last_ms=report.last_ms,
                 begin_ms=report.begin_ms,
+                calls=report.calls,
+                trunks=_hash_trunks(sorted(self.trunks)[:TRUNKS_MAX], router),
             )
             log.save(replace(file, zone=use))
         elif layout in self._saved and self._saved[layout].timezone and not self.job.saved_profiles[layout].timezone:
@@ -94,6 +108,10 @@ class SavedZones:
                 Question(f"{each.text} {_REASON}", []) if each.text == ZONE_QUESTION else each
                 for each in report.questions
             ]
+
+
+def _hash_trunks(trunks: Iterable[str], router: Router) -> frozenset[bytes]:
+    return frozenset(router.sources.files.short_hash(trunk.encode(errors="replace")) for trunk in trunks)
 
 
 def _covers(use: ZoneUse, begin_ms: int) -> bool:

@@ -77,7 +77,7 @@ def describe_export(export: ExportFile, report: ImportReport) -> None:
     source.layout, source.samples = _layout_of(cells, file.switch or file.offered_switch), _samples_of(cells)
     source.switch = file.switch.layout.title if file.switch else ""
     source.notes = [page_text(note) for note in _notes_on(export)]
-    report.excluded = sum(excluded.rows for excluded in export.excluded_rows())
+    report.excluded, report.doubts = export.count_skipped(), export.doubts()
 
 
 def describe_refused(path: Path, choices: Choices, report: ImportReport) -> None:
@@ -163,8 +163,8 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
         title, setting = file.offered_switch.layout.title, Setting("switch", file.offered_switch.name)
         yield Text(f"the file fits the profile for {title}. To use it, choose ", setting)
     yield from (Text(guess.statement(), f", because {guess.evidence}") for guess in export.guesses() if guess.evidence)
-    if file.talk_sources[0].begun == "start":
-        yield "the file contains only start and end times, so any ringing between them is billed"
+    if export.ringing:
+        yield f"any ringing is billed, because {export.ringing}"
     yield from export.details.notes
     for is_filtered, rows, seconds in export.excluded_rows():
         reason = "excluded by the filter" if is_filtered else "internal, or to an extension, a name or a short code"

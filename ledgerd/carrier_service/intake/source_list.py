@@ -13,7 +13,7 @@ import msgspec
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.routing.router import Router
-from ledgerd.agent.routing.sources.file_log import ImportRun, SourceFile
+from ledgerd.agent.routing.sources.file_log import ImportRun, SourceFile, WatchedFile
 from ledgerd.agent.routing.sources.source_counts import FileRows
 from ledgerd.carrier.reconciliation import ItemKind, Size, Worth
 from ledgerd.carrier_service.intake.empty_hours import DAY_HOURS, Hours
@@ -61,7 +61,7 @@ class FileView(msgspec.Struct, frozen=True, kw_only=True):
     """Empty until its first row has been read."""
     source: str
     name: str
-    """Digits that may be a telephone number are masked. Empty for a watched export."""
+    """Digits that may be a telephone number are masked. Empty if it is unknown."""
     state: FileState
     """`read`: its rows were stored, but no import has read it to its end, as with a watched export."""
     problem: str = ""
@@ -78,7 +78,7 @@ class FileView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QuestionView(msgspec.Struct, frozen=True, kw_only=True):
-    """Calls that may be missing. They stop the closing of their periods."""
+    """Calls that may be missing or, with the kind `misread`, wrong. They stop the closing of their periods."""
 
     id: str
     kind: ItemKind
@@ -105,11 +105,12 @@ class SourceList(msgspec.Struct, frozen=True):
     questions: list[QuestionView]
 
 
-def _totals_of(rows: Iterable[FileRows], files: Sequence[SourceFile]) -> RowTotals:
+def _totals_of(rows: Iterable[FileRows], files: Sequence[SourceFile], watched: Iterable[WatchedFile]) -> RowTotals:
     fates = Counter[str]()
     for each in rows:
         fates[each.fate] += each.rows
-    unreadable, skipped = sum(file.unreadable for file in files), sum(file.skipped for file in files)
+    unreadable = sum(file.unreadable for file in files)
+    skipped = sum(file.skipped for file in files) + sum(file.skipped for file in watched)
     return RowTotals(
         read=fates.total() + unreadable + skipped,
         recorded=fates["delivered"],
@@ -129,6 +130,8 @@ class SourceLister:
         self._router, self._refusals, self._log = router, refusals, router.sources.files
         self._runs, self._files, self._title_of = self._log.runs(), self._log.files(), router.sources.read_titles()
         self._spans, self._rows = router.sources.counts.read_spans(), router.sources.counts.read_rows()
+        self._watched = self._log.watched()
+        self._exports = {file.number: file for file in self._watched if file.number}
         self._rows_by_file = defaultdict[int, list[FileRows]](list)
         for rows in self._rows:
             self._rows_by_file[rows.file].append(rows)
@@ -136,13 +139,16 @@ class SourceLister:
     def sources(self, span_ms: tuple[int, int]) -> list[SourceView]:
         """Return the sources with their hours in a span of time, the most recently active first."""
         hours, views = self._router.sources.counts.read_hours(now_ms()), []
-        for name in {rows.source for rows in self._rows} | {file.source for file in self._files.values()}:
+        names = {rows.source for rows in self._rows} | {file.source for file in self._files.values()}
+        for name in names | {file.source for file in self._watched}:
             rows = [each for each in self._rows if each.source == name]
             files = [file for file in self._files.values() if file.source == name]
+            watched = [file for file in self._watched if file.source == name]
+            times_ms = [*(each.read_ms for each in rows), *(file.read_ms for file in watched)]
             view = SourceView(
                 name=self._title_of(name),
-                rows=_totals_of(rows, files),
-                read_ms=max([*(each.read_ms for each in rows), *(file.changed_ms for file in files)]),
+                rows=_totals_of(rows, files, watched),
+                read_ms=max([*times_ms, *(file.changed_ms for file in files)]),
                 hours=_by_day(hours.get(name, {}), span_ms),
             )
             views.append(view)
@@ -152,14 +158,14 @@ class SourceLister:
         """Return what ``SourceList.files`` has."""
         watched = [
             number
-            for number in self._rows_by_file.keys() - self._files.keys() - {0}
+            for number in (self._rows_by_file.keys() | self._exports.keys()) - self._files.keys() - {0}
             if (span := self._spans.get(number, span_ms))[0] < span_ms[1] and span[1] > span_ms[0]
         ]
-        watched.sort(key=lambda number: -max(rows.read_ms for rows in self._rows_by_file[number]))
+        watched.sort(key=lambda number: -self._read_ms(number))
         views = list(map(self.file, [*self._files, *watched[:WATCHED_FILES_MAX]]))
         for run in (run for run in self._runs if not run.file):
             state, problem = self._state_of_run(run)
-            no_rows = _totals_of((), ())
+            no_rows = _totals_of((), (), ())
             views.append(
                 FileView(
                     id="", source="", name=run.name, state=state, problem=problem, changed_ms=run.began_ms, rows=no_rows
@@ -168,24 +174,28 @@ class SourceLister:
         return sorted(views, key=lambda view: -view.changed_ms)
 
     def file(self, number: int) -> FileView:
-        """Describe a file that has rows, or was imported."""
-        rows = self._rows_by_file[number]
-        file = self._files.get(number) or SourceFile(number=number, source=rows[0].source, changed_ms=0)
+        """Describe a file that has rows, or that an import or a watch has read."""
+        rows, watched = self._rows_by_file[number], self._exports.get(number)
+        file = self._files.get(number) or SourceFile(number=number, source=(watched or rows[0]).source, changed_ms=0)
         (state, problem), (from_ms, until_ms) = self._state_of(file), self._spans.get(number, (0, 0))
         undo = file.undo if state == "undone" else None
         return FileView(
             id=format_file_id(number),
             source=self._title_of(file.source),
-            name=file.name,
+            name=file.name or (watched.name if watched else ""),
             state=state,
             problem=problem or self._refusals.get(number, ""),
-            changed_ms=file.changed_ms or max(each.read_ms for each in rows),
+            changed_ms=file.changed_ms or self._read_ms(number),
             from_ms=from_ms,
             until_ms=until_ms,
-            rows=_totals_of(rows, [file]),
+            rows=_totals_of(rows, [file], [watched] if watched else []),
             withdrawn=undo.withdrawn if undo else 0,
             unfound=undo.unfound if undo else 0,
         )
+
+    def _read_ms(self, number: int) -> int:
+        times_ms = [rows.read_ms for rows in self._rows_by_file[number]]
+        return max(times_ms) if times_ms else self._exports[number].read_ms
 
     def _state_of(self, file: SourceFile) -> tuple[FileState, str]:
         if file.is_undoing:

@@ -16,6 +16,7 @@ import msgspec
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
 from ledgerd.agent.call_counts import DELIVERED, RECEIVED, read_call_counts, read_received_by_day
+from ledgerd.agent.intake.file_summary import DoubtSubject
 from ledgerd.agent.intake.watched_files import FolderSettings, FollowedFileSettings, parse_file_watch_settings
 from ledgerd.agent.routing.manifests import RowSource
 from ledgerd.agent.routing.router import Router
@@ -60,6 +61,15 @@ _FILE_TEXTS: Final[dict[Problem, str]] = {
     "empty": "The watch {watch} found nothing in {files}, not even column names, so a transfer may have failed. Send "
     "each file again, then remove the empty one from done/.",
     "stuck": "The watch {watch} should have read {files} by now. Check the permissions, and the service log.",
+}
+_DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
+    "short_numbers": "Answered calls to names or to numbers of up to six digits, such as extensions and short codes, "
+    "were skipped in {source}. If a partner is charged for them, add a credit or debit note, or import them with "
+    "their full numbers.",
+    "ringing": "The durations in {source} seem to include ringing, which is then billed as talk time. If the switch "
+    "can export answer times or talk times, undo these files and import them with that column.",
+    "charges": "The switch's own charges or billed durations in {source} differ from those by your rates. Preview one "
+    "of the files on the Import page to compare them by account and day, and check the columns, trunks and rates.",
 }
 
 
@@ -125,7 +135,8 @@ class SourceQuestions:
 
     def _name_of(self, file: int) -> str:
         known = self._files.get(file)
-        return known.name if known and known.name else f"the file {format_file_id(file)}"
+        name = (known and known.name) or "".join(each.name for each in self._log.watched(file))
+        return name or f"the file {format_file_id(file)}"
 
     def unread(
         self, watches: Sequence[FolderSettings | FollowedFileSettings], errors: Mapping[str, str]
@@ -149,7 +160,7 @@ class SourceQuestions:
         if gaps and partner:
             unrelated = self._sources.counts.read_unrelated(partner, self._router.table)
             gaps = [gap for gap in gaps if gap.source not in unrelated]
-        return [*map(self._about_skipped, self._log.skipped()), *self._about_dropped(), *gaps]
+        return [*map(self._about_skipped, self._log.skipped()), *self._about_doubts(), *self._about_dropped(), *gaps]
 
     def _about_run(self, run: ImportRun) -> Question:
         stored = self._sources.counts.count_calls(run.file) if run.file else HourCount(0, 0, 0)
@@ -244,6 +255,18 @@ class SourceQuestions:
             confirm=partial(self._log.accept_skipped, [skipped]),
             is_task=skipped.reason != "too_old",
         )
+
+    def _about_doubts(self) -> Iterator[Question]:
+        for (source, subject), doubts in self._sources.doubts.read().items():
+            kind: ItemKind = "skipped_rows" if subject == "short_numbers" else "misread"
+            text = _DOUBT_TEXTS[subject].format(source=self._title_of(source))
+            yield Question(
+                id=_id_of("doubt", source, subject),
+                source=source,
+                text=f"{text} A confirmation also applies to later files.",
+                missing=[Missing(kind, "", d.from_ms, d.until_ms, Size(d.calls, d.seconds)) for d in doubts],
+                confirm=partial(self._sources.doubts.accept, source, subject),
+            )
 
     def _about_dropped(self) -> Iterator[Question]:
         by_file = defaultdict[int, list[DroppedGroup]](list)

@@ -135,7 +135,8 @@ async def post_decision(request: web.Request) -> QuestionView:
         raise FieldError("only a source that has had no call since can be retired", where="is_retired")
     view = _describe_question(service, question, await _read_priced(service))
     await asyncio.to_thread(decide)
-    decision = f"the source ({question.source}) is no longer used" if asked.is_retired else "no calls are missing"
+    decision = "the calls are correct" if view.kind == "misread" else "no calls are missing"
+    decision = f"the source ({question.source}) is no longer used" if asked.is_retired else decision
     text = f"Confirmed that {decision} ({view.size}): {question.text.partition('. ')[0]}"
     await asyncio.to_thread(record_activity, service.carrier, "books", text)
     return view

@@ -134,7 +134,7 @@ def _failed(directory: Path, watches: Sequence[FolderSettings]) -> Iterator[Unre
         with suppress(OSError):
             if path.suffix != REASON_SUFFIX and path.is_file():
                 status = path.stat()
-                if not _has_only_dead_letters(path, status.st_ctime_ns):
+                if not has_only_dead_letters(path, status.st_ctime_ns):
                     watch = _watch_of(path.name, watches) or _watch_of(path.stem, watches) or watches[0]
                     yield _describe(watch, "failed", path, status)
 
@@ -152,7 +152,7 @@ def _empty_exports(directory: Path, watches: tuple[FolderSettings, ...], _versio
 
 
 @lru_cache(_CACHED_FILES)
-def _has_only_dead_letters(path: Path, _version: int) -> bool:
+def has_only_dead_letters(path: Path, _version: int) -> bool:
     """Return whether a failed file was read to its end. Its invalid rows stop a closing by themselves."""
     with suppress(OSError), path.with_name(path.name + REASON_SUFFIX).open("rb") as reasons:
         return SOME_INVALID.encode() in reasons.readline()

@@ -12,7 +12,7 @@ from ledgerd.cli.settle.file_options import parse_column_names
 
 @dataclass(frozen=True)
 class ExportOptions:
-    """Each has the name and the meaning that it has in the file checks."""
+    """Each has the name and the meaning that it has in a profile of the file checks."""
 
     HELP_SECTION: ClassVar[str] = "Call exports"
 
@@ -35,6 +35,7 @@ class ExportOptions:
     part_durations: Annotated[
         str, typer.Option(help="Durations in the partial records of long calls: incremental or cumulative.")
     ] = ""
+    ringing: Annotated[str, typer.Option(help="Set to billed to accept durations that include ringing.")] = ""
     country: Annotated[
         str, typer.Option(help="Country in which the numbers were dialled, or none. [default: the region]")
     ] = ""

@@ -34,6 +34,10 @@ def _counts_of(item: dict[str, Any]) -> dict[str, int]:
     return {name: item["rows"][name] for name in _COUNTS}
 
 
+def _answer_to(question: dict[str, Any]) -> str:
+    return "the calls are correct" if question["kind"] == "misread" else "no calls are missing"
+
+
 @sources_app.command("list")
 def list_sources(home: Home = None, as_json: Json = False) -> None:
     """List the sources, their files, and the calls that may be missing.
@@ -63,7 +67,7 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
         print_line(f"Question {question['id']} (about {format_count(question['size']['calls'], 'call')}{worth}):")
         print_line(question["text"])
         if question["can_confirm"]:
-            print_line(f"If no calls are missing, run: ledgerctl sources confirm {question['id']}")
+            print_line(f"If {_answer_to(question)}, run: ledgerctl sources confirm {question['id']}")
 
 
 @sources_app.command()
@@ -72,13 +76,13 @@ def confirm(
     is_retired: Annotated[bool, typer.Option("--retired", help="The source is no longer used.")] = False,
     home: Home = None,
 ) -> None:
-    """Confirm that no calls are missing, so that a question no longer stops any closing.
+    """Confirm that no calls are missing or wrong, so that a question no longer stops any closing.
 
     Example: ledgerctl sources confirm 5c1f09ab
     """
     path = f"/v1/sources/questions/{quote(question_id, safe='')}/confirmation"
-    connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
-    print_line(f"Confirmed that {'the source is no longer used' if is_retired else 'no calls are missing'}.")
+    question = connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
+    print_line(f"Confirmed that {'the source is no longer used' if is_retired else _answer_to(question)}.")
 
 
 @sources_app.command("import")
@@ -124,6 +128,8 @@ def import_file(
     skipped = report["reread"] + report["too_old"] + report["too_new"] + report["excluded"]
     if left_out := skipped + sum(report["unreadable"].values()):
         print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")
+    elif report["doubts"]:
+        print_line("The durations or charges of some calls are in doubt. See: ledgerctl sources list")
 
 
 @sources_app.command()

@@ -77,17 +77,20 @@ function totalsText({ rows, read_ms: readMs }) {
 
 function questionView(question, { mayEdit, refresh }) {
   const size = `About ${f.plural(question.size.calls, "call")}${question.worth ? `, worth about ${money(question.worth.amount, question.worth.currency)}` : ""}`;
+  const [title, answer, confirmation] = question.kind === "misread"
+    ? ["Calls may be billed wrongly", "The calls are correct", "Confirm that the calls are correct? Periods can then be closed with them."]
+    : ["Calls may be missing", "No calls are missing", "Confirm that no calls are missing? Periods can then be closed without them."];
   const decide = async (/** @type {boolean} */ isRetired) => {
-    const effect = isRetired ? "Stop expecting calls from this source or switch until it sends another?" : "Confirm that no calls are missing?";
-    if (!await ask(`${effect} Periods can then be closed without them.`, "Confirm")) return;
+    const retirement = "Stop expecting calls from this source or switch until it sends another? Periods can then be closed without them.";
+    if (!await ask(isRetired ? retirement : confirmation, "Confirm")) return;
     await runForm(form, async () => {
       await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body: { is_retired: isRetired } });
       await refresh();
     });
   };
-  const form = signingForm("Calls may be missing", () => decide(false),
+  const form = signingForm(title, () => decide(false),
     h("p", { class: "banner warn" }, `${question.text} ${size}.`),
-    mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, "No calls are missing"),
+    mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, answer),
       question.can_retire ? h("button", { type: "button", onclick: () => decide(true) }, "The source is no longer used") : null) : null);
   return form;
 }

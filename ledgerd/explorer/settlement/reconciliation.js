@@ -17,9 +17,9 @@ const OUTCOMES = {
 };
 /** @type {Record<string, string>} */
 const KINDS = { unassigned: "Trunks", expired: "Expired", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", rate_by: "Ported numbers", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", recorded_twice: "Duplicates", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka", uncommitted_messages: "Kafka" };
-const SOURCE_KINDS = ["silent_days", "unread_files", "unfinished_import", "skipped_rows", "undoing", "dropped_copies"];
+const SOURCE_KINDS = ["silent_days", "unread_files", "unfinished_import", "skipped_rows", "misread", "undoing", "dropped_copies"];
 /** @type {Record<string, string>} */
-const WORTH = { no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to", rate_by: "In doubt: up to" };
+const WORTH = { misread: "They are billed at", no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to", rate_by: "In doubt: up to" };
 const DAY_MS = 86_400_000;
 const URGENT_MS = 14 * DAY_MS;
 

@@ -258,7 +258,8 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
             WHERE kind IS NOT NULL
         )
         SELECT row, kind, why, CASE WHEN why = '{NOT_A_CALL}' THEN 0 ELSE (talk_ms + 999) // 1000 END AS seconds,
-            CASE WHEN why = '{WITHOUT_NUMBER}' THEN coalesce(answer_ms, start_ms) END AS numberless_call_ms
+            CASE WHEN why = '{WITHOUT_NUMBER}' THEN coalesce(answer_ms, start_ms) END AS numberless_call_ms,
+            least(start_ms, answer_ms) AS begun_ms
         FROM {name} JOIN excluded USING (row);
         DELETE FROM {name} WHERE row IN (SELECT row FROM {name}_excluded)
     """)

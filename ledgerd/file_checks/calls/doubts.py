@@ -58,6 +58,8 @@ def find_doubts(files: RatedCalls) -> Iterator[Guess]:
             yield from _unrated_calls(files, side)
             yield from _impossible_numbers(files, side)
         file, source = side.file, side.file.talk_sources[0]
+        if file.name == "ours" and file.choices.ringing:
+            continue
         if side.has_ringing and source.column is not None:
             advice = Text("if the talk time is in another column, use ", Setting(f"{file.name}_columns", key="talk"))
             reading = (

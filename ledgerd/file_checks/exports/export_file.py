@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import cached_property
 from hashlib import file_digest
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -12,8 +13,9 @@ import msgspec
 
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
+from ledgerd.agent.intake.file_summary import CallDoubt, DoubtSubject
 from ledgerd.agent.routing.trunks import IMPORTED
-from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, make_export_id
+from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, export_number, make_export_id
 from ledgerd.cdr.platforms.mapping.export_rows import (
     DETAILS_FIELD,
     INBOUND_LEG,
@@ -35,10 +37,11 @@ from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, find_side_column
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
+from ledgerd.file_checks.exports.ringing import explain_ringing
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.time_precision import time_step_ms
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.file_checks.verdict.reconciliation import INBOUND, OTHER_TRUNK, UNREADABLE
+from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
 from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 
@@ -95,6 +98,11 @@ class ExportFile(PricedFiles):
             self.export_id = make_export_id(self.file.sheet.names, file_digest(stream, "sha256").digest())
         self._create_view()
 
+    @property
+    def number(self) -> int:
+        """The file's number, as the router reads it from each row."""
+        return export_number(_encode({"": "", EXPORT_ID_FIELD: self.export_id}).decode()) or 0
+
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
         file = opened["ours"]
         prefer_incoming_side(file)
@@ -149,15 +157,40 @@ class ExportFile(PricedFiles):
             guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
         return guesses
 
+    @cached_property
+    def ringing(self) -> str:
+        """Why the durations seem to include ringing; empty if they do not, or if the user has accepted that."""
+        return "" if self.choices.ringing else explain_ringing(self.sides["ours"])
+
     def _ringing_guesses(self) -> Iterator[Guess]:
-        """Yield a doubt if ringing would be billed, unless the user has named the column of durations."""
-        file, column = self.file, self.file.talk_sources[0].column
-        if self.sides["ours"].has_ringing and column is not None and "talk" not in file.own.columns:
-            reading = (
-                f"unanswered calls in {file.file} also have a {column.name} value, so the billed durations would "
-                "include ringing"
-            )
-            yield Guess("ringing", reading, confirm=file.column_option("talk", column))
+        """Yield a doubt if the file may have a better column of durations. Otherwise ringing is one of ``doubts``."""
+        if self.ringing and self.sides["ours"].has_ringing and "talk" not in self.file.own.columns:
+            reading = f"{self.ringing}, so the billed durations would include ringing"
+            yield Guess("ringing", reading, confirm={"ringing": "billed"})
+
+    def doubts(self) -> list[CallDoubt]:
+        """Return the answered calls that are skipped although they may be billable, or may be billed too long."""
+        # The file itself says that an internal call has no partner.
+        queries: dict[DoubtSubject, str] = {
+            "short_numbers": f"""SELECT seconds, begun_ms FROM ours_excluded JOIN ours_text ON ours_text.rowid = row
+                WHERE kind IN ('{INTERNAL}', '{INBOUND}') AND direction IS DISTINCT FROM '{INTERNAL}'"""
+        }
+        if self.ringing:
+            queries["ringing"] = "SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms) FROM ours"
+        doubts = []
+        for subject, query in queries.items():
+            calls, seconds, first_ms, last_ms = self.first_row(f"""SELECT count(*), sum(seconds), min(time), max(time)
+                FROM ({query}) AS call(seconds, time) WHERE seconds > 0""")
+            if calls:
+                doubts.append(
+                    CallDoubt(subject=subject, calls=calls, seconds=seconds, from_ms=first_ms, until_ms=last_ms + 1)
+                )
+        return doubts
+
+    def count_skipped(self) -> int:
+        """Return how many rows ``rows`` does not yield, including those that are no calls, such as totals."""
+        query = f"SELECT count(*) FROM ours_excluded WHERE kind <> '{UNREADABLE}' OR why = '{NOT_A_CALL}'"
+        return int(self.first_row(query)[0]) + (self.file.switch.ignored if self.file.switch else 0)
 
     def fingerprint(self) -> int:
         """Return a value that is equal for two readings if they give the same calls."""

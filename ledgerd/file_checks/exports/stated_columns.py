@@ -1,4 +1,4 @@
-"""Finds the columns in which a switch states its own charge or billed duration for each side of a call.
+"""Finds and reads the columns in which a switch states its own charge or billed duration for each side of a call.
 
 Source: docs/connect/import.md, "The switch's own charges".
 """
@@ -6,13 +6,23 @@ Source: docs/connect/import.md, "The switch's own charges".
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Mapping
 from typing import Final
 
+from ledgerd.agent.intake.file_summary import StatedRow, StatedSample
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import parse_cdr
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.column_contents import Column
 from ledgerd.file_checks.calls.supplier_charges import has_charges
+from ledgerd.tables.amount_grammar import find_unit_letters
+from ledgerd.tables.amounts import detect_decimal_separator, read_amount
 from ledgerd.tables.column_names import split_column_name
 
+PREVIEWED_ROWS_MAX: Final = 20_000
+"""Of a larger file, every second or further call is compared, which keeps its preview short."""
+CHECKED_ROWS_MAX: Final = 2_000
+"""The same for a file that is stored."""
 STATED_FIELDS: Final = ("charge", "billed", "supplier_charge", "supplier_billed")
 _SUPPLIER: Final = re.compile(r"\b(?:supplier|vendor|provider|carrier|trunk|egress|term\w*|out|buy\w*|agent\w*)\b")
 _CUSTOMER: Final = re.compile(r"\b(?:customer|client|ingress|orig\w*|in|sell\w*|sale|retail|revenue|price)\b")
@@ -50,3 +60,51 @@ def find_stated_columns(file: CallFile) -> dict[str, Column]:
 def _is_suppliers(name: str) -> bool:
     """A cost is what the supplier charges, unless the name says whose it is."""
     return bool(_SUPPLIER.search(name) or ("cost" in name and not _CUSTOMER.search(name)))
+
+
+def _amount_reader(column: Column) -> Callable[[str], str]:
+    separator, letters = detect_decimal_separator(column.filled), find_unit_letters(column.filled)
+    # Some switches write what they debit as negative.
+    return lambda cell: "" if (amount := read_amount(cell, separator, letters)) is None else f"{abs(amount):f}"
+
+
+def _read_seconds(column: Column, cell: str) -> int | None:
+    formats = column.duration_formats
+    return None if not formats or (ms := formats[0].read(cell)) is None else (ms + 999) // 1000
+
+
+class StatedSampler:
+    """Collects an even sample of an export's calls with their stated charges.
+
+    Attributes:
+        sample: the calls so far.
+    """
+
+    def __init__(self, columns: Mapping[str, Column], step: int) -> None:
+        """columns: from ``find_stated_columns``."""
+        self.sample = StatedSample({field: column.name for field, column in columns.items()}, step)
+        self._amounts = {field: _amount_reader(column) for field, column in columns.items() if "charge" in field}
+        self._columns, self._answered = columns, 0
+
+    def add(self, call: SourceCall) -> None:
+        """Add a call. The row of a partial record may have the charge for either the part or the whole."""
+        if not call.answer_ms or call.has_more_parts or call.has_earlier_parts or call.part_number > 1:
+            return
+        self._answered += 1
+        if self._answered % self.sample.step:
+            return
+        row, cells = StatedRow(call, {}, {}), parse_cdr(call.raw)
+        for field, column in self._columns.items():
+            if not isinstance(cell := cells.get(column.name), str):
+                continue
+            if field in self._amounts:
+                row.amounts[field] = self._amounts[field](cell)
+            elif (seconds := _read_seconds(column, cell)) is not None:
+                row.billed_s[field] = seconds
+        self.sample.rows.append(row)
+
+
+def sampler_for(file: CallFile, rows: int, rows_max: int) -> StatedSampler | None:
+    """Return a sampler for a file with some rows; None if it states neither a charge nor a billed duration."""
+    columns = find_stated_columns(file)
+    return StatedSampler(columns, -(-rows // rows_max)) if columns else None

@@ -17,11 +17,13 @@ import msgspec
 from ledger.errors import ConfigError, EncodingError, FieldError
 from ledger.texts import Command, Text
 from ledgerd.agent.intake.document_reader import PIECE_DOCUMENTS, DocumentChunk, Read
+from ledgerd.agent.intake.file_summary import FileSummary
 from ledgerd.cdr.platforms.base import FoundDocument
 from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.file_checks.calls.call_file import NO_CALLS
 from ledgerd.file_checks.exports.export_file import ExportFile, ExportRow
 from ledgerd.file_checks.exports.questions import open_questions
+from ledgerd.file_checks.exports.stated_columns import CHECKED_ROWS_MAX, sampler_for
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.profiles import read_profile
 from ledgerd.runtime.process_channel import Channel, ChildProcess
@@ -34,6 +36,9 @@ _HINT: Final = Text(
     " again to see the details and update the profile",
     otherwise="Ask your operator to connect this source again",
 )
+
+
+_Reply = list[ExportRow] | FileSummary | str
 
 
 class _Job(msgspec.Struct):
@@ -58,8 +63,9 @@ def read_export(profile: Path, source: str, read: Read) -> Iterator[DocumentChun
             return
         with closing(ChildProcess(__name__)) as process:
             process.send(msgspec.json.encode(_Job(str(path), source, choices)))
-            while rows := _receive_rows(process):
-                yield DocumentChunk(to_documents(rows), [], b"")
+            while isinstance(reply := _receive(process), list):
+                yield DocumentChunk(to_documents(reply), [], b"")
+            yield DocumentChunk([], [], b"", summary=reply)
 
 
 def to_documents(rows: Sequence[ExportRow]) -> list[FoundDocument]:
@@ -74,9 +80,9 @@ def to_documents(rows: Sequence[ExportRow]) -> list[FoundDocument]:
     return documents
 
 
-def _receive_rows(process: Channel) -> list[ExportRow]:
+def _receive(process: Channel) -> list[ExportRow] | FileSummary:
     try:
-        reply: list[ExportRow] | str = msgspec.json.decode(process.receive(), type=list[ExportRow] | str)
+        reply: _Reply = msgspec.json.decode(process.receive(), type=_Reply)
     except (EOFError, ConnectionError):
         reply = "the reader stopped unexpectedly, possibly for lack of memory"
     if isinstance(reply, str):
@@ -84,18 +90,25 @@ def _receive_rows(process: Channel) -> list[ExportRow]:
     return reply
 
 
-def _replies(job: _Job) -> Iterator[list[ExportRow] | str]:
-    """Yield batches of rows, or a refusal. That is logged, so it quotes nothing from the file."""
+def _replies(job: _Job) -> Iterator[_Reply]:
+    """Yield batches of rows and then the summary, or a refusal. That is logged, so it quotes nothing from the file."""
     try:
         with ExportFile(Path(job.path), job.choices) as export:
             if subjects := dict.fromkeys(guess.subject for guess in open_questions(Path(job.path), export)):
                 yield f"the file is ambiguous (check: {', '.join(subjects)})"
                 return
+            summary = FileSummary(export=export.number, skipped=export.count_skipped(), doubts=export.doubts())
+            sampler = sampler_for(export.file, export.sides["ours"].rows, CHECKED_ROWS_MAX)
             rows = export.rows(job.source)
-            yield from iter(lambda: list(islice(rows, PIECE_DOCUMENTS)), [])
+            while batch := list(islice(rows, PIECE_DOCUMENTS)):
+                for row in batch:
+                    if sampler is not None and row.call is not None:
+                        sampler.add(msgspec.structs.replace(row.call, raw=bytes(row.document).decode()))
+                yield batch
+            summary.stated = sampler.sample if sampler else None
+            yield summary
     except ConfigError as error:
-        if error.what != NO_CALLS:
-            yield error.what
+        yield FileSummary() if error.what == NO_CALLS else error.what
 
 
 def main() -> None:
@@ -106,7 +119,6 @@ def main() -> None:
     try:
         for reply in _replies(job):
             channel.send(msgspec.json.encode(reply))
-        channel.send(b"[]")
         channel.receive()
     except (EOFError, ConnectionError):
         shutil.rmtree(folder, ignore_errors=True)

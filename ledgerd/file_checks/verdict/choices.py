@@ -24,6 +24,7 @@ SWITCHES: Final = ("mvts", "oracle", "ribbon", "sansay", "vos3000", "yeti")
 ALLOWED_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
     "switch": (*SWITCHES, NONE),
     "post_dial_unit": ("seconds", "centiseconds", "milliseconds"),
+    "ringing": ("billed",),
     "dates": ("day-first", "month-first", "year-first"),
     "direction": ("outbound", "inbound", "all"),
     "rate_by": ("lrn", "number"),
@@ -82,6 +83,7 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
     part_durations: str = ""
     theirs_part_durations: str = ""
     post_dial_unit: str = ""
+    ringing: str = ""
 
     # Numbers.
     strip_prefix: tuple[str, ...] = ()

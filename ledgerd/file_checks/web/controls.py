@@ -99,6 +99,7 @@ def page_controls() -> list[Control]:
         Control("duration_unit", "ours", "Duration unit", values=units),
         Control("part_durations", "ours", "Partial records", values=parts),
         Control("post_dial_unit", "ours", "Post-dial delay unit", values=_labelled(*ALLOWED_VALUES["post_dial_unit"])),
+        Control("ringing", "ours", "Ringing in the durations", values=[("billed", "Bill it")]),
         Control("country", "ours", "Country of national numbers", values=_countries()),
         Control("strip_prefix", "ours", "Prefixes to remove", "list", example="e.g. 4401, 9"),
         Control("direction", "ours", "Direction", values=_labelled(*ALLOWED_VALUES["direction"])),

@@ -14,6 +14,7 @@ import msgspec
 
 from ledgerd.vault.vault import Vault
 
+DIGEST_BYTES: Final = 8
 NAME_DIGITS_MAX: Final = 6
 """Fewer than a telephone number has."""
 _DATE: Final = re.compile(
@@ -30,7 +31,12 @@ _SCHEMA: Final = (
     "CREATE TABLE IF NOT EXISTS quiet_hours (source TEXT, first INTEGER, end INTEGER, PRIMARY KEY (source, first))",
     "CREATE TABLE IF NOT EXISTS ignored_input (name BLOB PRIMARY KEY) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS failed_file (key BLOB PRIMARY KEY, body BLOB NOT NULL)",
+    """CREATE TABLE IF NOT EXISTS watched_file (
+        number INTEGER, source TEXT, name TEXT, skipped INTEGER, read_ms INTEGER, PRIMARY KEY (number, source)
+    ) WITHOUT ROWID""",
 )
+_ADD_WATCHED: Final = """INSERT INTO watched_file VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
+    skipped = skipped + excluded.skipped, read_ms = excluded.read_ms"""
 _ADD_SKIPPED: Final = """INSERT INTO skipped_rows VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
     from_ms = min(from_ms, excluded.from_ms), until_ms = max(until_ms, excluded.until_ms),
     calls = calls + excluded.calls, seconds = seconds + excluded.seconds"""
@@ -86,6 +92,9 @@ class ZoneUse(msgspec.Struct, frozen=True, kw_only=True):
     """With ``last_ms`` and ``begin_ms``, as in its report."""
     last_ms: int
     begin_ms: int
+    calls: int = 0
+    trunks: frozenset[bytes] = frozenset()
+    """The short hashes of the trunks and switches that it names."""
 
 
 class SourceFile(msgspec.Struct, kw_only=True):
@@ -130,6 +139,19 @@ class FailedFile(msgspec.Struct, frozen=True, kw_only=True):
     modified_ms: int
     failed_ns: int
     """When it was moved to ``failed/``."""
+
+
+class WatchedFile(NamedTuple):
+    """An export that a watch has read, or all its other files of one source."""
+
+    number: int
+    """As in ``RowSource.export``."""
+    source: str
+    name: str
+    """As ``without_numbers`` returns it; empty unless it is an export."""
+    skipped: int
+    """The rows that no manifest has."""
+    read_ms: int
 
 
 class SkippedRows(NamedTuple):
@@ -196,6 +218,22 @@ class FileLog:
             else:
                 db.execute("INSERT OR REPLACE INTO source_file VALUES (?, ?, ?)", (each.number, each.changed_ms, body))
         db.executemany("DELETE FROM import_run WHERE id = ?", [(run_id,) for run_id in ended])
+
+    def watched(self, number: int | None = None) -> list[WatchedFile]:
+        """Return what the watches have reported of one file, or of all."""
+        query = "SELECT * FROM watched_file WHERE number BETWEEN ? AND ?"
+        with self._vault.read_connection() as db:
+            return list(map(WatchedFile._make, db.execute(query, (0, 1 << 62) if number is None else (number, number))))
+
+    @staticmethod
+    def add_watched(db: sqlite3.Connection, file: WatchedFile) -> None:
+        """Count the skipped rows of a watched file. It keeps its first name."""
+        db.execute(_ADD_WATCHED, file)
+
+    @staticmethod
+    def reset_watched(db: sqlite3.Connection, number: int) -> None:
+        """Stop counting the skipped rows of a watched file that is undone."""
+        db.execute("UPDATE watched_file SET skipped = 0 WHERE number = ?", (number,))
 
     def skipped(self) -> list[SkippedRows]:
         """Return the skipped rows about which no person has decided."""
@@ -265,3 +303,4 @@ class FileLog:
         old = [file for file in self.files().values() if file.changed_ms < before_ms and not file.is_undoing]
         with self._vault.transaction() as db:
             db.executemany("DELETE FROM source_file WHERE number = ?", [(file.number,) for file in old])
+            db.execute("DELETE FROM watched_file WHERE number AND read_ms < ?", (before_ms,))

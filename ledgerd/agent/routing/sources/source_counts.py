@@ -180,7 +180,8 @@ class SourceCounts:
 
     def read_exports(self) -> set[str]:
         """Return the sources that are exports."""
-        query = "SELECT DISTINCT source FROM source_rows WHERE file >= ?"
+        query = """SELECT source FROM source_rows WHERE file >= ?1
+            UNION SELECT source FROM watched_file WHERE number >= ?1"""
         with self._vault.read_connection() as db:
             return {source for (source,) in db.execute(query, (1 << FILE_BITS,))}
 

@@ -19,6 +19,7 @@ from ledgerd.agent.routing.delivered_calls import KEEP_MS, DeliveredCalls
 from ledgerd.agent.routing.held_calls import UNASSIGNED, WAITING, RoutedCall
 from ledgerd.agent.routing.manifests import ManifestLog, RowCount, RowFate, RowSource
 from ledgerd.agent.routing.sorter import SortedCalls
+from ledgerd.agent.routing.sources.doubts import DoubtLog
 from ledgerd.agent.routing.sources.dropped_copies import DroppedCopies
 from ledgerd.agent.routing.sources.file_log import FileLog
 from ledgerd.agent.routing.sources.source_counts import SourceCounts
@@ -62,6 +63,7 @@ class SourceLog:
     Attributes:
         counts: the rows and hours of each source.
         files: the imports, and the decisions about sources.
+        doubts: the calls that may have been read wrongly.
         unmarked: the imported rows that do not name their file.
         dropped: the calls that have to be sent again after an undo.
         senders: those of the rows in the spool.
@@ -70,6 +72,7 @@ class SourceLog:
     def __init__(self, vault: Vault, delivered: DeliveredCalls, manifests: ManifestLog, now_ms: int) -> None:
         self._vault, self.counts, self.files = vault, SourceCounts(vault, manifests, now_ms), FileLog(vault)
         self.unmarked, self.dropped = UnmarkedRows(vault, delivered), DroppedCopies(vault, delivered.keys)
+        self.doubts = DoubtLog(vault)
         self.senders, self._switches, self._pruned_day = Senders(), SwitchNames(), 0
         with vault.transaction() as db:
             db.execute(_SCHEMA)
@@ -176,6 +179,8 @@ class SourceLog:
         self.counts.forget(db, file)
         self.unmarked.forget(db, file)
         self.files.forget_skipped(db, file)
+        self.files.reset_watched(db, file)
+        self.doubts.forget(db, file)
         db.execute(_REMOVE_LEGS, {"file": file})
         db.execute("DELETE FROM single_leg WHERE calls <= 0")
         db.execute("DELETE FROM file_leg WHERE file = ?", (file,))

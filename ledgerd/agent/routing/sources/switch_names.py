@@ -47,6 +47,13 @@ class SwitchNames:
         return {**by_name, "": rest} if rest else by_name
 
 
+def find_switch_name(raw: str) -> str:
+    """Return the value of the first field of a CDR that names a switch; empty if it has none."""
+    field = _FIELD.search(raw)
+    value = field and re.compile(_VALUE).match(raw, field.end())
+    return value[1] if value else ""
+
+
 def _raw_of(call: RoutedCall) -> str:
     """A player's CDR may name a person's device."""
     return call.call.raw if call.call is not None and call.call.stream is None else ""

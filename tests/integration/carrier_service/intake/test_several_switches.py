@@ -1,11 +1,17 @@
 """Switches that share a sender or a format have their own gaps, partners and time zones."""
 
+import csv
+from datetime import UTC, datetime, timedelta
+
 import pytest
 
 from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources
 from tests.integration.carrier_service.intake.test_unread_calls import make_busy_hour, make_day
-from tests.integration.legs.kit import DAY, amounts_of
+from tests.integration.legs.kit import DAY, MIDNIGHT_S, amounts_of
 from tests.integration.service.whole_way_kit import RefusedError
+from tests.ledgerd.file_checks.exports.switch_kit import as_csv, model, yeti
+
+HOUR = timedelta(hours=1)
 
 
 def deliver(alpha, way, **calls_by_switch):
@@ -80,3 +86,22 @@ def test_a_saved_time_zone_is_not_used_for_another_switch(tmp_path, other, later
         load(other, 2, 1, timezone="Asia/Tokyo")
         reports = load("sbc1", 1, 0), load(other, 1, 1)
         assert [each["choices"]["timezone"] if each["is_imported"] else "" for each in reports] == later_zones
+
+
+def test_a_few_late_calls_keep_the_saved_time_zone_unless_they_name_another_switch(tmp_path):
+    def table(calls, node):
+        return as_csv([row | {"node_id": node} for row in csv.DictReader(yeti(calls).replace("+00", "").splitlines())])
+
+    midnight = datetime.fromtimestamp(MIDNIGHT_S, UTC)
+    calls = [row._replace(serial=row.serial + 40 * hour) for hour in range(8) for row in model(midnight + hour * HOUR)]
+    late = calls[len(calls) // 2 :][:3]
+    with carrier(tmp_path) as alpha:
+        alpha.import_file(table([row for row in calls if row not in late], 1), choices={"timezone": "Europe/Vienna"})
+        other = alpha.import_file(table(late, 2), "late.csv")
+        assert (other["is_imported"], "several switches" in other["questions"][0]["text"]) == (False, True)
+        own = alpha.import_file(table(late, 1), "late.csv")
+        assert (own["is_imported"], own["source"]["switch"], own["choices"]["timezone"]) == (
+            True,
+            "Yeti",
+            "Europe/Vienna",
+        )

@@ -153,3 +153,33 @@ def test_durations_that_include_ringing_are_imported_only_after_a_confirmation(t
     (answer,) = question.answers
     report, _, _ = read(file, answer.choices, partner="beta")
     assert (report.is_imported, report.answered, report.seconds) == (True, 2, 165)
+    assert report.doubts == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("columns", "talk", "seconds"),
+    [
+        ("Start,Total,Result", "Total", 180),
+        ("Start,Answer,Total", "Total", 180),
+        ("Start,Answer,End,Total", "Total", 180),
+        ("Start,End", "", 200),
+        ("Start,Answer,End,Total,Billsec,Result", "Billsec", 0),
+        ("Answer,End", "", 0),
+    ],
+)
+def test_ringing_is_a_doubt_even_if_the_column_is_named(tmp_path, columns, talk, seconds):
+    def row(day, talk_s):
+        start, answer, end = (f"2025-03-2{day} 10:0{s // 60}:{s % 60:02}" for s in (0, 10, 10 + talk_s))
+        cells = {"Start": start, "Answer": answer if talk_s else "", "End": end, "Total": 10 + talk_s}
+        cells |= {"Billsec": talk_s, "Result": "ANSWERED" if talk_s else "NO ANSWER"}
+        return ",".join(str(cells[name]) for name in columns.split(",")) + f",+44207946012{day}\n"
+
+    # With both times, the answered calls alone show it.
+    talks_s = (70, 90) if "Answer,End" in columns else (70, 0, 90, 0)
+    (file := tmp_path / "calls.csv").write_text(f"{columns},Called\n" + "".join(map(row, range(4), talks_s)))
+    choices = Choices(timezone="UTC", duration_unit="seconds", columns={"talk": talk} if talk else {})
+    report, _, _ = read(file, choices, partner="beta")
+    assert report.is_imported
+    assert [(doubt.subject, doubt.seconds) for doubt in report.doubts] == [("ringing", seconds)] * bool(seconds)
+    assert any("ringing is billed" in note for note in report.source.notes) == bool(seconds)

@@ -4,9 +4,10 @@ from contextlib import closing
 
 import pytest
 
+from ledgerd.agent.intake.file_summary import MovedFile
 from ledgerd.agent.intake.watched_files import FolderSettings
 from ledgerd.agent.routing.sources.file_log import FileLog
-from ledgerd.carrier_service.intake.removed_files import find_removed_files
+from ledgerd.carrier_service.intake.removed_files import find_removed_files, note_moved_files
 from ledgerd.carrier_service.intake.unread_files import find_unread_files, name_of_input
 from ledgerd.vault.vault import Vault
 
@@ -64,4 +65,18 @@ def test_other_files_with_the_same_name_do_not_replace_it(log, failed, is_moved_
 def test_a_dismissed_file_can_be_deleted(log, failed):
     log.ignore(map(name_of_input, list_failed(failed)))
     failed.unlink()
+    assert find_removed(log, failed) == []
+
+
+@pytest.mark.parametrize("is_corrected", [False, True])
+def test_a_file_that_was_read_again_is_not_missing_after_done_was_emptied(log, failed, is_corrected):
+    (listed,), directory = list_failed(failed), failed.parents[1]
+    done = failed.rename(directory / "done" / NAME)
+    if is_corrected:
+        done.write_text("corrected")
+    else:
+        done.unlink()
+    moved = MovedFile(NAME, len("corrected") if is_corrected else listed.size, listed.modified_ms, None)
+    note_moved_files(log, "switch", directory, [moved])
+    done.unlink(missing_ok=True)
     assert find_removed(log, failed) == []

@@ -1,0 +1,62 @@
+"""Stores the calls that are in doubt because of how their source is read, and which doubts a person has accepted.
+
+Source: docs/connect/import.md, "Calls in doubt".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Final
+
+from ledgerd.agent.intake.file_summary import CallDoubt, DoubtSubject
+from ledgerd.vault.vault import Vault
+
+_SCHEMA: Final = (
+    """CREATE TABLE IF NOT EXISTS source_doubt (
+        file INTEGER, source TEXT, subject TEXT, from_ms INTEGER, until_ms INTEGER, calls INTEGER, seconds INTEGER,
+        PRIMARY KEY (file, source, subject)
+    ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS accepted_doubt (source TEXT, subject TEXT, PRIMARY KEY (source, subject))",
+)
+_ADD: Final = """INSERT INTO source_doubt SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7
+    WHERE (?2, ?3) NOT IN (SELECT source, subject FROM accepted_doubt)
+    ON CONFLICT DO UPDATE SET from_ms = min(from_ms, excluded.from_ms), until_ms = max(until_ms, excluded.until_ms),
+        calls = calls + excluded.calls, seconds = seconds + excluded.seconds"""
+
+
+class DoubtLog:
+    """The tables in the router's vault. Methods block, and raise StoreError. Those with ``db`` use its transaction."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+        with vault.transaction() as db:
+            for statement in _SCHEMA:
+                db.execute(statement)
+
+    @staticmethod
+    def add(db: sqlite3.Connection, file: int, source: str, doubts: Iterable[CallDoubt]) -> None:
+        """Add a file's doubts, except those that were accepted for its source."""
+        rows = [(file, source, d.subject, d.from_ms, d.until_ms, d.calls, d.seconds) for d in doubts]
+        db.executemany(_ADD, rows)
+
+    @staticmethod
+    def forget(db: sqlite3.Connection, file: int) -> None:
+        """Forget the doubts of a file that is read again, or undone."""
+        db.execute("DELETE FROM source_doubt WHERE file = ?", (file,))
+
+    def read(self) -> dict[tuple[str, DoubtSubject], list[CallDoubt]]:
+        """Return the open doubts by source and subject, one for each file."""
+        doubts = defaultdict[tuple[str, DoubtSubject], list[CallDoubt]](list)
+        with self._vault.read_connection() as db:
+            for _, source, subject, from_ms, until_ms, calls, seconds in db.execute("SELECT * FROM source_doubt"):
+                doubt = CallDoubt(subject=subject, calls=calls, seconds=seconds, from_ms=from_ms, until_ms=until_ms)
+                doubts[source, subject].append(doubt)
+        return doubts
+
+    def accept(self, source: str, subject: DoubtSubject) -> None:
+        """End a doubt for all files of a source, including later ones."""
+        with self._vault.transaction() as db:
+            db.execute("INSERT OR IGNORE INTO accepted_doubt VALUES (?, ?)", (source, subject))
+            db.execute("DELETE FROM source_doubt WHERE source = ? AND subject = ?", (source, subject))

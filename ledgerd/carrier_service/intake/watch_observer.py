@@ -1,0 +1,47 @@
+"""Accounts for what the watches read: the names of their exports, their skipped rows, doubts and failed files.
+
+Source: docs/connect/import.md, "Sources".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from ledgerd.agent.intake.file_summary import FileSummary, MovedFile
+from ledgerd.agent.routing.manifests import RowSource
+from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.sources.file_log import WatchedFile, without_numbers
+from ledgerd.agent.routing.sources.source_counts import source_name
+from ledgerd.carrier_service.intake.charge_comparison import compare_charges, find_charge_doubts
+from ledgerd.carrier_service.intake.removed_files import note_moved_files
+from ledgerd.carrier_service.intake.stated_charges import route_charges
+from ledgerd.carrier_service.partner_rates import ChainHost
+from ledgerd.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.runtime.clock import now_ms
+
+
+class WatchObserver:
+    """The service's ``FileObserver``. Methods block, and raise StoreError."""
+
+    def __init__(self, router: Router, accounts: ChainHost, region: str) -> None:
+        self._router, self._accounts, self._region = router, accounts, region
+
+    def note_read(self, adapter: Adapter, name: str, summary: FileSummary) -> None:
+        """Account for a file whose documents are stored."""
+        sources, number, doubts = self._router.sources, summary.export, summary.doubts
+        mapping = adapter.name.partition("@")[0] if adapter.kind is DocumentKind.MAPPED else ""
+        source = source_name(RowSource(int(adapter.kind), number, mapping))
+        if summary.stated is not None:
+            charges = route_charges(summary.stated, self._router.table, self._region)
+            doubts = [*doubts, *find_charge_doubts(charges, compare_charges(self._accounts, charges))]
+        shown = without_numbers(name.encode(errors="replace").decode()) if number else ""
+        with self._router.vault.transaction() as db:
+            sources.files.add_watched(db, WatchedFile(number, source, shown, summary.skipped, now_ms()))
+            if not summary.is_continued:
+                sources.doubts.forget(db, number)
+            sources.doubts.add(db, number, source, doubts)
+
+    def note_moved(self, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:
+        """Account for files that have left a watched directory."""
+        note_moved_files(self._router.sources.files, watch, directory, files)

@@ -1,0 +1,180 @@
+"""Skipped rows are counted, and what could change an amount is asked once for a source."""
+
+import json
+import re
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.integration.carrier_service.intake.sources_kit import HEADER, carrier, export, list_sources, undo
+from tests.integration.legs.kit import ADDRESSES, MIDNIGHT_S, amounts_of, make_calls
+from tests.integration.service.whole_way_kit import RefusedError, until
+
+CALLS = make_calls(20)
+SHORT = CALLS[19]._replace(serial=99, called="118118", talk_s=300)
+SINCE = f'since = "{datetime.fromtimestamp(MIDNIGHT_S, UTC):%F}"\n'
+OLD = CALLS[0]._replace(serial=98, setup_s=MIDNIGHT_S - 7_200)
+IN_UTC = {"timezone": "UTC"}
+
+
+def watch_exports(folder, profile="", place="directory", options=""):
+    """Return the watched directory, and the watch's configuration."""
+    (inbox := folder / "cdr").mkdir()
+    (folder / "profile.toml").write_text(f'timezone = "UTC"\n{profile}')
+    table = f'{place} = "{inbox if place == "directory" else inbox / "calls.csv"}"\nprofile = "{folder}/profile.toml"\n'
+    return inbox, f'[watch.switch]\nsource = "export"\nsettle_s = 0\n{table}{options}'
+
+
+def put(path, text):
+    path.with_name(".new").write_text(text)
+    path.with_name(".new").replace(path)
+
+
+def wait_for_rows(alpha, count):
+    """Return the list of sources once they have some rows."""
+    until(lambda: sum(source["rows"]["read"] for source in list_sources(alpha)["sources"]) >= count)
+    alpha.wait_until_idle()
+    return list_sources(alpha)
+
+
+def fates(item):
+    return {fate: rows for fate, rows in item["rows"].items() if rows}
+
+
+def confirm(alpha):
+    return alpha.command(*re.search(r"run: ledgerctl (.*)", alpha.command("sources", "list"))[1].split())
+
+
+@pytest.mark.parametrize("place", ["directory", "follow"])
+def test_a_watch_counts_every_row_of_an_export_and_asks_once_about_short_numbers(tmp_path, place):
+    inbox, config = watch_exports(tmp_path, 'where = ["Orig IP!=192.0.2.9"]\n', place, SINCE)
+    filtered = CALLS[1]._replace(serial=97).row().replace(ADDRESSES["beta"], "192.0.2.9")
+    first = export([OLD, *CALLS[:10], SHORT]) + filtered + "Total,,,,4711,,\n"
+    with carrier(tmp_path, config) as alpha:
+        put(inbox / "calls.csv", first)
+        listed = wait_for_rows(alpha, 14)
+        assert [fates(each) for each in listed["sources"]] == [{"read": 14, "recorded": 10, "skipped": 4}]
+        assert [(file["name"], file["rows"]["skipped"]) for file in listed["files"]] == [("calls.csv", 4)]
+        (question,) = listed["questions"]
+        assert (question["size"], question["source"]) == ({"calls": 1, "seconds": 300}, "exports from the watch switch")
+        with pytest.raises(RefusedError, match=r"1 call .* skipped, worth about"):
+            alpha.close_day()
+        confirm(alpha)
+        later = export([*CALLS[10:], SHORT._replace(serial=96)])
+        put(inbox / "calls.csv", later if place == "directory" else first + later.removeprefix(HEADER))
+        listed = wait_for_rows(alpha, 25)
+        assert [fates(each) for each in listed["sources"]] == [{"read": 25, "recorded": 20, "skipped": 5}]
+        assert (listed["questions"], alpha.close_day()) == ([], amounts_of(CALLS))
+
+
+@pytest.mark.parametrize("place", ["directory", "follow"])
+def test_a_platforms_calls_before_since_are_counted_without_a_question(tmp_path, place):
+    (inbox := tmp_path / "cdr").mkdir()
+    path = inbox if place == "directory" else inbox / "cdrs.json"
+    with carrier(tmp_path, f'[watch.proxy]\nsource = "kamailio"\n{place} = "{path}"\n{SINCE}') as alpha:
+        put(inbox / "cdrs.json", "".join(json.dumps(call.cdr()) + "\n" for call in [OLD, *CALLS]))
+        (source,) = wait_for_rows(alpha, 21)["sources"]
+        assert (source["name"], fates(source)) == ("kamailio", {"read": 21, "recorded": 20, "skipped": 1})
+        assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_an_import_asks_about_short_numbers_until_it_is_undone(tmp_path):
+    with carrier(tmp_path) as alpha:
+        for _ in range(2):
+            report = alpha.import_file(export([*CALLS, SHORT, SHORT._replace(serial=96, talk_s=0)]), choices=IN_UTC)
+        alpha.wait_until_idle()
+        with pytest.raises(RefusedError, match=r"1 call .* skipped, worth about"):
+            alpha.close_day()
+        undo(alpha, report["file_id"])
+        alpha.deliver(CALLS, "file")
+        assert alpha.close_day() == amounts_of(CALLS)
+
+
+def with_start_and_end(calls):
+    def row(call):
+        start, end = (f"{datetime.fromtimestamp(int(call.setup_s) + s, UTC):%F %T}" for s in (0, 5 + call.talk_s))
+        return f"{start},{end},{call.called},{','.join(ADDRESSES.values())}\n"
+
+    return "Start,End,Called Number,Orig IP,Term IP\n" + "".join(map(row, calls))
+
+
+@pytest.mark.parametrize("way", ["import", "watch"])
+def test_durations_that_include_ringing_stop_the_closing_once_for_a_source(tmp_path, way):
+    inbox, config = watch_exports(tmp_path)
+
+    def deliver(calls, total):
+        if way == "import":
+            alpha.import_file(with_start_and_end(calls), choices=IN_UTC)
+        else:
+            put(inbox / "calls.csv", with_start_and_end(calls))
+        return wait_for_rows(alpha, total)
+
+    with carrier(tmp_path, config) as alpha:
+        assert "seem to include ringing" in deliver(CALLS[:10], 10)["questions"][0]["text"]
+        with pytest.raises(RefusedError, match=r"may be wrong by 10 calls .* in doubt, worth about"):
+            alpha.close_day()
+        assert "Confirmed that the calls are correct" in confirm(alpha)
+        assert deliver(CALLS[10:], 20)["questions"] == []
+        assert alpha.close_day() == amounts_of([call._replace(talk_s=call.talk_s + 5) for call in CALLS])
+
+
+def with_prices(calls, factor):
+    rows = (f"{call.row().strip()},{amounts_of([call])['beta'] * factor:.4f}\n" for call in calls)
+    return f"{HEADER.strip()},Customer price\n{''.join(rows)}"
+
+
+@pytest.mark.parametrize("way", ["import", "watch"])
+def test_charges_that_differ_from_the_switchs_stop_the_closing(tmp_path, way):
+    inbox, config = watch_exports(tmp_path)
+
+    def deliver(text, total):
+        if way == "import":
+            alpha.import_file(text, choices=IN_UTC)
+        else:
+            put(inbox / "calls.csv", text)
+            until(lambda: not (inbox / "calls.csv").exists())
+        return wait_for_rows(alpha, total)["questions"]
+
+    with carrier(tmp_path, config) as alpha:
+        alpha.wait_until_idle()
+        assert deliver(with_prices(CALLS[:12], 1), 12) == []
+        (question,) = deliver(with_prices(CALLS[12:], 2), 20)
+        assert (question["kind"], "own charges" in question["text"]) == ("misread", True)
+        with pytest.raises(RefusedError, match="may be wrong by 8 calls"):
+            alpha.close_day()
+        confirm(alpha)
+        assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_a_failed_file_that_is_deleted_before_it_was_listed_stops_the_closing(tmp_path):
+    inbox, config = watch_exports(tmp_path, '[columns]\ntalk = "Billsec"\n')
+    with carrier(tmp_path, config) as alpha:
+        put(inbox / "late.csv", export(CALLS[10:]).replace("Billsec", "Seconds"))
+        until((inbox / "failed" / "late.csv").exists)
+        put(inbox / "calls.csv", export(CALLS[:10]))
+        until((inbox / "done" / "calls.csv").exists)
+        (inbox / "failed" / "late.csv").unlink()
+        alpha.wait_until_idle()
+        with pytest.raises(RefusedError, match=r"an estimated 10 calls .* worth about"):
+            alpha.close_day()
+        put(inbox / "late.csv", export(CALLS[10:]))
+        wait_for_rows(alpha, 20)
+        assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_a_file_in_done_that_fails_after_a_restore_stops_the_closing(tmp_path):
+    inbox, config = watch_exports(tmp_path)
+    with carrier(tmp_path, config) as alpha:
+        alpha.deliver(CALLS[:10], "live")
+        alpha.stop()
+        # A restored spool lacks the files that were moved after its backup.
+        (inbox / "done" / "late.csv").write_bytes(b"%PDF-1.7\n" + export(CALLS[10:]).encode())
+        alpha.restart()
+        until((inbox / "failed" / "late.csv").exists)
+        with pytest.raises(RefusedError, match="watched files that were not read"):
+            alpha.close_day()
+        assert "PDF" in (inbox / "failed" / "late.csv.reason").read_text()
+        (inbox / "failed" / "late.csv").unlink()
+        put(inbox / "late.csv", export(CALLS[10:]))
+        wait_for_rows(alpha, 20)
+        assert alpha.close_day() == amounts_of(CALLS)
