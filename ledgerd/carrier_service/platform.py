@@ -20,10 +20,10 @@ from ledgerd.backup.files_to_copy import BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.intake.watch_observer import WatchObserver
 from ledgerd.carrier_service.partner_rates import ChainHost, quote_calls
 from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up, read_parties
 from ledgerd.carrier_service.rereading.row_filter import RereadRowFilter
+from ledgerd.carrier_service.source_checks.watch_observer import WatchObserver
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.options import Address, AgentConfig, parse_address

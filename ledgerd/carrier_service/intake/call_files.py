@@ -17,8 +17,8 @@ from ledgerd.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PL
 from ledgerd.agent.intake.document_reader import PIECE_DOCUMENTS, gunzip_reader, read_beginning, read_documents
 from ledgerd.carrier_service.intake.import_messages import ZONE_QUESTION, ImportJob, ImportReport
 from ledgerd.carrier_service.intake.source_columns import describe_export, describe_refused, with_sample_numbers
-from ledgerd.carrier_service.intake.source_messages import FileSource
 from ledgerd.carrier_service.intake.source_profiles import with_saved_profile
+from ledgerd.carrier_service.source_checks.source_messages import FileSource
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
 from ledgerd.cdr.platforms.mapping.mapping_file import preset_names

@@ -9,8 +9,8 @@ import msgspec
 
 from ledgerd.agent.intake.file_summary import CallDoubt
 from ledgerd.carrier.reconciliation import Size
-from ledgerd.carrier_service.intake.source_messages import ChargeComparison, FileSource, SavedProfileUse
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
+from ledgerd.carrier_service.source_checks.source_messages import ChargeComparison, FileSource, SavedProfileUse
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import Control

@@ -27,9 +27,9 @@ from ledgerd.carrier_service.intake.import_messages import (
     ReadDocument,
     SampleCall,
 )
-from ledgerd.carrier_service.intake.source_messages import StatedCharges
-from ledgerd.carrier_service.intake.stated_charges import route_charges
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
+from ledgerd.carrier_service.source_checks.source_messages import StatedCharges
+from ledgerd.carrier_service.source_checks.stated_charges import route_charges
 from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error

@@ -24,7 +24,6 @@ from ledgerd.agent.routing.local_workers import READ_DOCUMENTS
 from ledgerd.agent.routing.table import HISTORY_MS
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.trunks_file import declare_trunk
-from ledgerd.carrier_service.intake.charge_comparison import compare_charges, find_charge_doubts
 from ledgerd.carrier_service.intake.import_messages import (
     Batch,
     ImportJob,
@@ -36,11 +35,12 @@ from ledgerd.carrier_service.intake.import_messages import (
 from ledgerd.carrier_service.intake.import_progress import ImportProgress
 from ledgerd.carrier_service.intake.running_imports import IMPORTS
 from ledgerd.carrier_service.intake.saved_zones import SavedZones
-from ledgerd.carrier_service.intake.source_messages import StatedCharges
 from ledgerd.carrier_service.intake.source_profiles import read_source_profiles, save_source_profile
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.rereading.imported_rows import ImportedRows
 from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.carrier_service.source_checks.charge_comparison import compare_charges, find_charge_doubts
+from ledgerd.carrier_service.source_checks.source_messages import StatedCharges
 from ledgerd.carrier_service.uploads.job_process import run_in_process
 from ledgerd.carrier_service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
 from ledgerd.carrier_service.uploads.uploaded_files import UploadedFile, UploadState

@@ -28,10 +28,11 @@ from ledgerd.carrier.reconciliation import ItemKind, Size
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, FOREVER, Gap, Hours, find_gaps
 from ledgerd.carrier_service.intake.import_progress import format_file_id
-from ledgerd.carrier_service.intake.removed_files import find_removed_files
 from ledgerd.carrier_service.intake.short_gaps import find_short_gaps, has_call
 from ledgerd.carrier_service.intake.switches import SPAN_HOURS_MIN, Switch, split_source
-from ledgerd.carrier_service.intake.unread_files import (
+from ledgerd.carrier_service.service import CarrierService
+from ledgerd.carrier_service.source_checks.removed_files import find_removed_files
+from ledgerd.carrier_service.source_checks.unread_files import (
     ROW_BYTES,
     Problem,
     UnreadFile,
@@ -40,7 +41,6 @@ from ledgerd.carrier_service.intake.unread_files import (
     find_unread_files,
     name_of_input,
 )
-from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.identity.export_ids import FILE_BITS
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.rating.periods import Days

@@ -45,4 +45,4 @@ def _spans_ringing(file: CallFile) -> bool:
         for start, answer, end, talk in zip(*times, file.sample_durations_ms(), strict=True)
         if start and answer and end and talk and answer - start > 2 * CLOCK_STEP_MS
     ]
-    return 2 * sum(matches) > len(matches)
+    return 2 * matches.count(True) > len(matches)

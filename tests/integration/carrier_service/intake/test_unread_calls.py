@@ -72,9 +72,11 @@ def test_a_file_that_is_deleted_from_failed_still_stops_the_closing(tmp_path):
         (failed / "late.csv").unlink()
         with pytest.raises(RefusedError, match=r"an estimated 10 calls .* worth about"):
             alpha.close_day()
-        (question,) = list_sources(alpha)["questions"]
-        assert "late.csv. Each file has since been removed" in question["text"]
-        alpha.command("sources", "confirm", question["id"])
+        removed, short_code = list_sources(alpha)["questions"]
+        assert "late.csv. Each file has since been removed" in removed["text"]
+        assert (short_code["kind"], short_code["size"]["calls"]) == ("skipped_rows", 1)
+        for question in (removed, short_code):
+            alpha.command("sources", "confirm", question["id"])
         assert alpha.close_day() == amounts_of(CALLS[:10])
 
 

@@ -11,7 +11,7 @@ from ledgerd.agent.intake.file_summary import StatedSample
 from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import trunks_of_call
-from ledgerd.carrier_service.intake.source_messages import StatedCharge, StatedCharges
+from ledgerd.carrier_service.source_checks.source_messages import StatedCharge, StatedCharges
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.trunks.call_numbers import NumberReader
 

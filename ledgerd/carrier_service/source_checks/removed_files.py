@@ -17,7 +17,7 @@ from ledger.errors import StoreError
 from ledgerd.agent.intake.file_summary import MovedFile
 from ledgerd.agent.intake.watched_files import DONE, FAILED
 from ledgerd.agent.routing.sources.file_log import DIGEST_BYTES, FailedFile, FileLog, without_numbers
-from ledgerd.carrier_service.intake.unread_files import (
+from ledgerd.carrier_service.source_checks.unread_files import (
     UnreadFile,
     digest_of,
     estimate_rows,

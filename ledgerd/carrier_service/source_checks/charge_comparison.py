@@ -16,13 +16,13 @@ from ledger.partner_references import caller_prefix
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.intake.file_summary import CallDoubt
 from ledgerd.agent.routing.quotes import QuotedCall
-from ledgerd.carrier_service.intake.source_messages import (
+from ledgerd.carrier_service.partner_rates import ChainHost, quote_calls, rates_of
+from ledgerd.carrier_service.source_checks.source_messages import (
     ChargeComparison,
     ComparedAccount,
     ComparedDay,
     StatedCharges,
 )
-from ledgerd.carrier_service.partner_rates import ChainHost, quote_calls, rates_of
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE
 from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.money import CALL_PLACES, format_total

@@ -7,8 +7,8 @@ import pytest
 from ledgerd.agent.intake.file_summary import MovedFile
 from ledgerd.agent.intake.watched_files import FolderSettings
 from ledgerd.agent.routing.sources.file_log import FileLog
-from ledgerd.carrier_service.intake.removed_files import find_removed_files, note_moved_files
-from ledgerd.carrier_service.intake.unread_files import find_unread_files, name_of_input
+from ledgerd.carrier_service.source_checks.removed_files import find_removed_files, note_moved_files
+from ledgerd.carrier_service.source_checks.unread_files import find_unread_files, name_of_input
 from ledgerd.vault.vault import Vault
 
 NAME = "442079460123.csv"

@@ -13,10 +13,10 @@ from ledgerd.agent.routing.manifests import RowSource
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.sources.file_log import WatchedFile, without_numbers
 from ledgerd.agent.routing.sources.source_counts import source_name
-from ledgerd.carrier_service.intake.charge_comparison import compare_charges, find_charge_doubts
-from ledgerd.carrier_service.intake.removed_files import note_moved_files
-from ledgerd.carrier_service.intake.stated_charges import route_charges
 from ledgerd.carrier_service.partner_rates import ChainHost
+from ledgerd.carrier_service.source_checks.charge_comparison import compare_charges, find_charge_doubts
+from ledgerd.carrier_service.source_checks.removed_files import note_moved_files
+from ledgerd.carrier_service.source_checks.stated_charges import route_charges
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.runtime.clock import now_ms
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ledgerd.agent.intake.watched_files import FolderSettings
-from ledgerd.carrier_service.intake.unread_files import find_unread_files
+from ledgerd.carrier_service.source_checks.unread_files import find_unread_files
 
 
 @pytest.mark.parametrize(("empty", "profile", "reported"), [(1, "a.toml", 1), (5, "a.toml", 0), (1, None, 0)])
