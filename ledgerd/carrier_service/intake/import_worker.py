@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import chain, count
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
@@ -30,6 +31,7 @@ from ledgerd.carrier_service.intake.import_messages import (
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.carrier_service.source_checks.source_messages import StatedCharges
 from ledgerd.carrier_service.source_checks.stated_charges import route_charges
+from ledgerd.carrier_service.source_checks.unread_files import ROW_BYTES
 from ledgerd.carrier_service.uploads.job_process import Progress, serve_job
 from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
@@ -37,7 +39,13 @@ from ledgerd.cdr.platforms.base import OPTION_DEPENDENT_KINDS, TIME_MS_MAX, Adap
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, Source, SourceCall, encode_call
 from ledgerd.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.file_checks.exports.stated_columns import CHECKED_ROWS_MAX, PREVIEWED_ROWS_MAX, StatedSampler, sampler_for
+from ledgerd.file_checks.exports.stated_columns import (
+    CHECKED_ROWS_MAX,
+    PREVIEWED_ROWS_MAX,
+    StatedSampler,
+    sampler_for,
+    sampler_for_preset,
+)
 from ledgerd.file_checks.web.messages import Question
 from ledgerd.file_checks.web.wording import page_error
 
@@ -74,7 +82,7 @@ def _read_calls(
     table = RoutingTable(job.carrier, job.assigned, declared=trunks | job.declared)
     undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
     is_storing = not (request.is_preview or report.questions)
-    sampler = None if report.questions else _sampler_for(file, request)
+    sampler = None if report.questions else _sampler_for(file, job, report.platform)
     for documents, percent in _in_large_batches(file.read(next(iter(trunks), IMPORTED))):
         batch, calls = Batch(int(file.adapter.kind), [], []), list[SourceCall]()
         for document in documents:
@@ -111,9 +119,11 @@ def _read_calls(
     return None if sampler is None else route_charges(sampler.sample, table, job.region)
 
 
-def _sampler_for(file: OpenCallFile, request: ImportRequest) -> StatedSampler | None:
-    rows_max = PREVIEWED_ROWS_MAX if request.is_preview else CHECKED_ROWS_MAX
-    return None if file.export is None else sampler_for(file.export.file, file.export.sides["ours"].rows, rows_max)
+def _sampler_for(file: OpenCallFile, job: ImportJob, platform: str) -> StatedSampler | None:
+    rows_max = PREVIEWED_ROWS_MAX if job.request.is_preview else CHECKED_ROWS_MAX
+    if file.export is None:
+        return sampler_for_preset(platform, Path(job.file).stat().st_size // ROW_BYTES, rows_max)
+    return sampler_for(file.export.file, file.export.sides["ours"].rows, rows_max)
 
 
 def _trunk_names(calls: Sequence[SourceCall]) -> frozenset[str]:

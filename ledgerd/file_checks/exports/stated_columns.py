@@ -6,7 +6,8 @@ Source: docs/connect/import.md, "The switch's own charges".
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
+from functools import partial
 from typing import Final
 
 from ledgerd.agent.intake.file_summary import StatedRow, StatedSample
@@ -24,6 +25,10 @@ PREVIEWED_ROWS_MAX: Final = 20_000
 CHECKED_ROWS_MAX: Final = 2_000
 """The same for a file that is stored."""
 STATED_FIELDS: Final = ("charge", "billed", "supplier_charge", "supplier_billed")
+_PRESET_COLUMNS: Final = {
+    "a2billing": {"charge": "sessionbill", "supplier_charge": "buycost"},
+    "astpp": {"charge": "debit", "supplier_charge": "provider_cost"},
+}
 _SUPPLIER: Final = re.compile(r"\b(?:supplier|vendor|provider|carrier|trunk|egress|term\w*|out|buy\w*|agent\w*)\b")
 _CUSTOMER: Final = re.compile(r"\b(?:customer|client|ingress|orig\w*|in|sell\w*|sale|retail|revenue|price)\b")
 _CHARGE: Final = re.compile(r"(?:price|cost|charged?|amount|revenue|debit)\b")
@@ -62,10 +67,9 @@ def _is_suppliers(name: str) -> bool:
     return bool(_SUPPLIER.search(name) or ("cost" in name and not _CUSTOMER.search(name)))
 
 
-def _amount_reader(column: Column) -> Callable[[str], str]:
-    separator, letters = detect_decimal_separator(column.filled), find_unit_letters(column.filled)
+def _read_amount(separator: str, letters: str, cell: str) -> str:
     # Some switches write what they debit as negative.
-    return lambda cell: "" if (amount := read_amount(cell, separator, letters)) is None else f"{abs(amount):f}"
+    return "" if (amount := read_amount(cell, separator, letters)) is None else f"{abs(amount):f}"
 
 
 def _read_seconds(column: Column, cell: str) -> int | None:
@@ -74,17 +78,20 @@ def _read_seconds(column: Column, cell: str) -> int | None:
 
 
 class StatedSampler:
-    """Collects an even sample of an export's calls with their stated charges.
+    """Collects an even sample of a file's calls with their stated charges.
 
     Attributes:
         sample: the calls so far.
     """
 
-    def __init__(self, columns: Mapping[str, Column], step: int) -> None:
-        """columns: from ``find_stated_columns``."""
-        self.sample = StatedSample({field: column.name for field, column in columns.items()}, step)
-        self._amounts = {field: _amount_reader(column) for field, column in columns.items() if "charge" in field}
-        self._columns, self._answered = columns, 0
+    def __init__(self, names: dict[str, str], step: int, columns: Mapping[str, Column]) -> None:
+        """names: of each field's column. columns: of an export; a platform's amounts are plain decimal numbers."""
+        self.sample, self._columns, self._answered = StatedSample(names, step), columns, 0
+        samples = {field: columns[field].filled if columns else [] for field in names if field.endswith("charge")}
+        self._amount_readers = {
+            field: partial(_read_amount, detect_decimal_separator(cells) if cells else ".", find_unit_letters(cells))
+            for field, cells in samples.items()
+        }
 
     def add(self, call: SourceCall) -> None:
         """Add a call. The row of a partial record may have the charge for either the part or the whole."""
@@ -94,17 +101,24 @@ class StatedSampler:
         if self._answered % self.sample.step:
             return
         row, cells = StatedRow(call, {}, {}), parse_cdr(call.raw)
-        for field, column in self._columns.items():
-            if not isinstance(cell := cells.get(column.name), str):
+        for field, name in self.sample.columns.items():
+            if not isinstance(cell := cells.get(name), str):
                 continue
-            if field in self._amounts:
-                row.amounts[field] = self._amounts[field](cell)
-            elif (seconds := _read_seconds(column, cell)) is not None:
+            if field in self._amount_readers:
+                row.amounts[field] = self._amount_readers[field](cell)
+            elif (seconds := _read_seconds(self._columns[field], cell)) is not None:
                 row.billed_s[field] = seconds
         self.sample.rows.append(row)
 
 
 def sampler_for(file: CallFile, rows: int, rows_max: int) -> StatedSampler | None:
-    """Return a sampler for a file with some rows; None if it states neither a charge nor a billed duration."""
+    """Return a sampler for an export with some rows; None if it states neither a charge nor a billed duration."""
     columns = find_stated_columns(file)
-    return StatedSampler(columns, -(-rows // rows_max)) if columns else None
+    names = {field: column.name for field, column in columns.items()}
+    return StatedSampler(names, -(-rows // rows_max), columns) if columns else None
+
+
+def sampler_for_preset(preset: str, rows: int, rows_max: int) -> StatedSampler | None:
+    """Return a sampler for a platform's file with about some rows; None if that platform states no charges."""
+    names = _PRESET_COLUMNS.get(preset)
+    return StatedSampler(names, rows // rows_max + 1, {}) if names else None

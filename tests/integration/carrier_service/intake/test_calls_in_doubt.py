@@ -146,6 +146,21 @@ def test_charges_that_differ_from_the_switchs_stop_the_closing(tmp_path, way):
         assert alpha.close_day() == amounts_of(CALLS)
 
 
+def test_the_charges_in_a_presets_file_are_compared(tmp_path):
+    def row(call):
+        start, debit = datetime.fromtimestamp(int(call.setup_s), UTC), 2 * amounts_of([call])["beta"]
+        numbers = f"{call.serial},7,+33199000001,{call.called}"
+        return f"{numbers},{start:%F %T},{call.talk_s},NORMAL_CLEARING [16],{ADDRESSES['beta']},{debit:.6f}\n"
+
+    header = "uniqueid,accountid,callerid,callednum,callstart,billseconds,disposition,callerip,debit\n"
+    with carrier(tmp_path) as alpha:
+        alpha.wait_until_idle()
+        report = alpha.import_file(header + "".join(map(row, CALLS)), choices=IN_UTC)
+        (account,) = report["comparison"]["accounts"]
+        assert (report["platform"], account["partner"], account["total"]["differing"]) == ("astpp", "beta", 20)
+        assert [question["kind"] for question in wait_for_rows(alpha, 20)["questions"]] == ["misread"]
+
+
 def test_a_failed_file_that_is_deleted_before_it_was_listed_stops_the_closing(tmp_path):
     inbox, config = watch_exports(tmp_path, '[columns]\ntalk = "Billsec"\n')
     with carrier(tmp_path, config) as alpha:
