@@ -110,3 +110,10 @@ def test_the_callers_country_is_not_assumed_for_numbers_dialled_with_011(tmp_pat
     numbers = [f"{start}{n}" for start in ("0113319900123", "212555012") for n in range(5)]
     (tmp_path / "calls.csv").write_text(HEADER + "".join(row(100).replace("+33199001234", n) for n in numbers))
     assert "--country 1" in str(connect(tmp_path / "calls.csv").exception)
+
+
+def test_ringing_that_is_accepted_is_saved_in_the_profile(tmp_path):
+    (file := tmp_path / "calls.csv").write_text(HEADER + row(100) + row(130) + row(20, status="NO ANSWER"))
+    assert "--ringing billed" in str(connect(file, "--duration-unit", "seconds").exception)
+    assert connect(file, "--duration-unit", "seconds", "--ringing", "billed").exit_code == 0
+    assert read_toml(tmp_path / "calls.profile.toml")["ringing"] == "billed"
