@@ -78,7 +78,7 @@ def describe_export(export: ExportFile, report: ImportReport) -> None:
     source.layout, source.samples = _layout_of(cells, file.switch or file.offered_switch), _samples_of(cells)
     source.switch = file.switch.layout.title if file.switch else ""
     source.notes = [page_text(note) for note in _notes_on(export)]
-    report.excluded = sum(excluded.rows for excluded in export.excluded_rows())
+    report.excluded, report.doubts = export.count_skipped(), export.doubts()
 
 
 def describe_refused(path: Path, choices: Choices, report: ImportReport) -> None:
@@ -164,8 +164,8 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
         title, setting = file.offered_switch.layout.title, Setting("switch", file.offered_switch.name)
         yield Text(f"the file fits the profile for {title}. To use it, choose ", setting)
     yield from (Text(guess.statement(), f", because {guess.evidence}") for guess in export.guesses() if guess.evidence)
-    if file.talk_sources[0].begun == "start":
-        yield "the file contains only start and end times, so any ringing between them is billed"
+    if export.ringing:
+        yield f"any ringing is billed, because {export.ringing}"
     yield from export.details.notes
     if unclear := count_unclear_rows(export.db, export.details):
         yield (

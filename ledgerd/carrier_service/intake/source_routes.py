@@ -39,6 +39,7 @@ from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.schemas.types import Count
 
+_FINDINGS: Final = {"misread": "the calls are correct", "parallel_sources": "the calls are separate"}
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
 
 
@@ -122,6 +123,7 @@ def _describe_question(service: CarrierService, question: Question, priced: Sequ
         worth=item.worth,
         can_confirm=question.confirm is not None,
         can_retire=question.retire is not None,
+        finding=_FINDINGS.get(item.kind, "no calls are missing"),
         stops_closing=question.stops_closing,
     )
 
@@ -141,8 +143,7 @@ async def post_decision(request: web.Request) -> QuestionView:
         raise FieldError("only a source that has had no call since can be retired", where="is_retired")
     view = _describe_question(service, question, await _read_priced(service))
     await asyncio.to_thread(decide)
-    finding = "the calls are separate" if view.kind == "parallel_sources" else "no calls are missing"
-    decision = f"the source ({question.source}) is no longer used" if asked.is_retired else finding
+    decision = f"the source ({question.source}) is no longer used" if asked.is_retired else view.finding
     text = f"Confirmed that {decision} ({view.size}): {question.text.partition('. ')[0]}"
     await asyncio.to_thread(record_activity, service.carrier, "books", text)
     return view

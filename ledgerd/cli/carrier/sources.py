@@ -63,11 +63,7 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
         print_line(f"Question {question['id']} (about {format_count(question['size']['calls'], 'call')}{worth}):")
         print_line(question["text"])
         if question["can_confirm"]:
-            print_line(f"If {_finding_of(question['kind'])}, run: ledgerctl sources confirm {question['id']}")
-
-
-def _finding_of(kind: str) -> str:
-    return "the calls are separate" if kind == "parallel_sources" else "no calls are missing"
+            print_line(f"If {question['finding']}, run: ledgerctl sources confirm {question['id']}")
 
 
 @sources_app.command()
@@ -76,13 +72,13 @@ def confirm(
     is_retired: Annotated[bool, typer.Option("--retired", help="The source is no longer used.")] = False,
     home: Home = None,
 ) -> None:
-    """Close a question: no calls are missing, or two sources have separate calls.
+    """Confirm that no calls are missing, wrong or repeated, so that a question no longer stops any closing.
 
     Example: ledgerctl sources confirm 5c1f09ab
     """
     path = f"/v1/sources/questions/{quote(question_id, safe='')}/confirmation"
     question = connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
-    print_line(f"Confirmed that {'the source is no longer used' if is_retired else _finding_of(question['kind'])}.")
+    print_line(f"Confirmed that {'the source is no longer used' if is_retired else question['finding']}.")
 
 
 @sources_app.command("import")
@@ -128,6 +124,8 @@ def import_file(
     skipped = report["reread"] + report["too_old"] + report["too_new"] + report["excluded"]
     if left_out := skipped + sum(report["unreadable"].values()):
         print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")
+    elif report["doubts"]:
+        print_line("The durations or charges of some calls are in doubt. See: ledgerctl sources list")
 
 
 @sources_app.command()

@@ -5,7 +5,7 @@ import { field } from "../lib/components.js";
 import { ask, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { lastMonths, runForm, select, showProblem, signingForm, textInput } from "../settlement/forms.js";
-import { longListing, utcMinute } from "../settlement/parts.js";
+import { capitalised, longListing, utcMinute } from "../settlement/parts.js";
 import { errorText, money } from "../settlement/settlement_api.js";
 
 const PATH = "v1/sources";
@@ -75,21 +75,26 @@ function totalsText({ rows, read_ms: readMs }) {
   return `${f.plural(rows.read, "row")} read${parts.length ? `: ${parts.join(", ")}` : ""}.${readMs ? ` The last was read at ${utcMinute(readMs)}.` : ""}`;
 }
 
+/** @type {Record<string, string[]>} by the kind of a question, its title and the effect of a confirmation */
+const DECISIONS = {
+  misread: ["Calls may be billed wrongly", "Periods can then be closed with them."],
+  parallel_sources: ["Calls may be billed twice", "You will not be asked about these two sources again."],
+};
+
 function questionView(question, { mayEdit, refresh }) {
   const size = `About ${f.plural(question.size.calls, "call")}${question.worth ? `, worth about ${money(question.worth.amount, question.worth.currency)}` : ""}`;
-  const isParallel = question.kind === "parallel_sources";
+  const [title, effect] = DECISIONS[question.kind] ?? ["Calls may be missing", "Periods can then be closed without them."];
   const decide = async (/** @type {boolean} */ isRetired) => {
-    const effect = isRetired ? "Stop expecting calls from this source or switch until it sends another?" : "Confirm that no calls are missing?";
-    const text = isParallel ? "Confirm that these sources have separate calls? You will not be asked about them again." : `${effect} Periods can then be closed without them.`;
-    if (!await ask(text, "Confirm")) return;
+    const retirement = "Stop expecting calls from this source or switch until it sends another? Periods can then be closed without them.";
+    if (!await ask(isRetired ? retirement : `Confirm that ${question.finding}? ${effect}`, "Confirm")) return;
     await runForm(form, async () => {
       await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body: { is_retired: isRetired } });
       await refresh();
     });
   };
-  const form = signingForm(isParallel ? "Calls may be billed twice" : "Calls may be missing", () => decide(false),
+  const form = signingForm(title, () => decide(false),
     h("p", { class: "banner warn" }, `${question.text} ${size}.`),
-    mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, isParallel ? "The calls are separate" : "No calls are missing"),
+    mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, capitalised(question.finding)),
       question.can_retire ? h("button", { type: "button", onclick: () => decide(true) }, "The source is no longer used") : null) : null);
   return form;
 }
