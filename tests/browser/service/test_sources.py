@@ -37,3 +37,26 @@ async def test_a_gap_is_confirmed_and_an_import_is_undone(alpha, page, faults): 
     await page.get_by_role("button", name="Undo the import").click()
     until_equal(lambda: [file["state"] for file in alpha.request("GET", "/v1/sources")["files"]], ["undone"])
     await expect(page.get_by_role("table", name="Files")).to_contain_text("264 records withdrawn")
+
+
+async def test_ringing_and_sources_in_parallel_are_confirmed(alpha, page, faults):  # noqa: F811 - the fixture
+    answered = (f"{day(2)} 12:{minute:02}:00,+331990001{minute:02},+4420794601{minute:02},40\n" for minute in (1, 9))
+    ringing = (
+        f"{day(2)} 12:{minute:02}:30,{day(2)} 12:{minute + 2:02}:10,+331990002{minute:02},+4420794602{minute:02}\n"
+        for minute in (0, 5)
+    )
+    for name, text in (
+        ("a.csv", "Answer Time,Calling Number,Called Number,Billsec\n" + "".join(answered)),
+        ("b.csv", "Start Time,End Time,Calling Number,Called Number\n" + "".join(ringing)),
+    ):
+        alpha.run_job(alpha.upload(text, name), "import", choices={"timezone": "UTC"}, partner="beta")
+    statement = f"/chains/beta-own/v1/settlement/statements/beta/{day(2)}"
+    until(lambda: alpha.request("GET", statement) and alpha.request("GET", "/v1/chains")["tasks"])
+    await sign_in(alpha, page, faults)
+    await page.get_by_role("listitem").filter(has_text="may be billed twice").get_by_role("link").click()
+    for title, answer in (("billed twice", "The calls are separate"), ("billed wrongly", "The calls are correct")):
+        question = page.get_by_role("form", name=f"Calls may be {title}")
+        await question.get_by_role("button", name=answer).click()
+        await page.get_by_role("button", name="Confirm").click()
+        await expect(question).to_have_count(0)
+    assert alpha.request("GET", "/v1/chains")["tasks"] == []
