@@ -51,6 +51,7 @@ from ledgerd.billing.statements.account_views import iter_posted_calls, read_acc
 from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
 from ledgerd.billing.statements.booked_amounts import with_total
 from ledgerd.billing.statements.issuer_keys import IssuerKeys
+from ledgerd.billing.statements.period_totals import with_period_totals
 from ledgerd.billing.statements.period_workbook import render_period_workbook
 from ledgerd.billing.sums.billing_totals import CarrierTotals, line_amounts, read_destination_lines
 from ledgerd.billing.sums.difference_totals import read_balances_by_partner
@@ -283,7 +284,7 @@ class PageService:
                 problems.append(responses.AccountProblem(partner=name, text=account.what))
             else:
                 accounts.append(account)
-        return responses.Accounts(accounts=accounts, problems=problems)
+        return responses.Accounts(accounts=list(with_period_totals(accounts, self._settlement)), problems=problems)
 
     def _read_alone(self, partner: str) -> Account | LedgerError:
         try:

@@ -79,6 +79,8 @@ class OpenAmount(msgspec.Struct, frozen=True):
     """Identifies a statement that was sent or received."""
     is_anticipated: bool = False
     """Whether the period's statement already counts the claimant's records, so that only a failed claim changes it."""
+    additions: int = 0
+    """What the period's draft adds to ``amount``, such as adjustments and fees. The totals count these elsewhere."""
 
 
 class OpenOffer(msgspec.Struct, frozen=True):

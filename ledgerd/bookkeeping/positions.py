@@ -22,6 +22,7 @@ from ledgerd.bookkeeping.views import (
     PeriodBalance,
     Position,
     TaskKind,
+    TaskTotal,
 )
 from ledgerd.rating.currencies import format_money, iso_places
 from ledgerd.rating.money import format_total, round_to_total
@@ -98,7 +99,7 @@ def _round_days(amounts: Mapping[tuple[int, str], int]) -> dict[tuple[int, str],
 def find_tasks(debts: Sequence[Debt], accounts: Accounts, today: int) -> list[MoneyTask]:
     """Return what needs action, the largest amount first."""
     tasks = [*_payment_tasks(debts, today), *_statement_tasks(accounts)]
-    return sorted(tasks, key=lambda task: -Decimal(task.amount))
+    return sorted(tasks, key=lambda task: -Decimal((task.total or task).amount))
 
 
 def _payment_tasks(debts: Sequence[Debt], today: int) -> Iterator[MoneyTask]:
@@ -129,6 +130,7 @@ def _statement_tasks(accounts: Accounts) -> Iterator[MoneyTask]:
             groups[kind, chain, account.partner, item.currency, subject].append(item)
     for (kind, chain, partner, currency, _), group in groups.items():
         amount = sum(item.amount for item in group)
+        total = amount + sum(item.additions for item in group)
         yield MoneyTask(
             kind=kind,
             partner=partner,
@@ -140,6 +142,7 @@ def _statement_tasks(accounts: Accounts) -> Iterator[MoneyTask]:
             chain=chain,
             dispute_id=group[0].dispute_id,
             deadline_ms=group[0].deadline_ms,
+            total=None if total == amount else TaskTotal(_direction_of(total), format_money(abs(total), currency)),
         )
 
 

@@ -171,7 +171,8 @@ def daily_summary(overview: MoneyOverview, day: int) -> Reminder:
     if overview.tasks:
         lines += ["", "Needs action:"]
     for task in overview.tasks[:SUMMARY_TASKS_MAX]:
-        lines.append(f"- {task.partner}: {_TASKS[task.kind]}, {task.amount} {task.currency} {task.direction}")
+        stake = task.total or task
+        lines.append(f"- {task.partner}: {_TASKS[task.kind]}, {stake.amount} {task.currency} {stake.direction}")
     if more := overview.tasks[SUMMARY_TASKS_MAX:]:
         lines.append(f"- and {len(more)} more")
     return Reminder("daily summary", "", f"Summary for {format_day(day)}", "\n".join(lines), "", summary_key(day))

@@ -42,6 +42,13 @@ class Position(msgspec.Struct, frozen=True):
     """Overdue and unpaid amounts, offset for each partner: the closing balance of its statement of account."""
 
 
+class TaskTotal(msgspec.Struct, frozen=True):
+    """The amount to pay on the statements that a task concerns."""
+
+    direction: Direction
+    amount: str
+
+
 class MoneyTask(msgspec.Struct, frozen=True):
     """Something to do, with the amount at stake."""
 
@@ -59,6 +66,8 @@ class MoneyTask(msgspec.Struct, frozen=True):
     due_date: str = ""
     dispute_id: str = ""
     deadline_ms: int | None = None
+    total: TaskTotal | None = None
+    """For ``prepare``, with the adjustments, fees and notes of the drafts; null if that equals ``amount``."""
 
 
 class DayTotal(msgspec.Struct, frozen=True):

@@ -80,6 +80,7 @@ from ledgerd.runtime.toml_writer import update_toml
 from ledgerd.setup.founding import parse_public_key
 
 S = TypeVar("S", bound=msgspec.Struct)
+CONTACTS_FILE: Final = "contacts.json"
 _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing is bound here
 _FORMATS: Final = {
     "page_url": (r"https?://[^\s/?#]+[^\s?#]*", "a URL such as https://ledger.example.net"),
@@ -270,7 +271,7 @@ class Carrier:
         self.last_run = path / "last-run"
         self.alarms = path / "alarms.json"
         self.outbox = path / "outbox.json"
-        self.contacts = path / "contacts.json"
+        self.contacts = path / CONTACTS_FILE
         self.statement_mails = path / "statement-mails.json"
         self.invitations_path = path / "invitations"
         self.chains_path = path / "chains"

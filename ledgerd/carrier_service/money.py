@@ -9,14 +9,16 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Hashable
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from decimal import Decimal
 from typing import Final, NamedTuple
 
 import msgspec
 
-from ledger.errors import StoreError
+from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.billing.service.follower import AccountFollower
+from ledgerd.billing.statements.period_totals import with_due_totals
 from ledgerd.bookkeeping.balances import Balances, compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
@@ -81,7 +83,8 @@ class MoneyKeeper:
             removed = set() if runner is None else runner.listings.keys() - runner.partners
             for account in self._with_disputes(name, reading.accounts, problems):
                 if account.partner not in removed:
-                    accounts[chain.name_for(account.partner)].append(with_expected_offsets(books, account))
+                    facts = with_expected_offsets(books, self._with_due_totals(name, account, books))
+                    accounts[chain.name_for(account.partner)].append(facts)
         balances = self.balances(books, today)
         totals, partners = sum_positions(balances, accounts)
         unsynced = {name for name, facts in accounts.items() if not all(each.is_synced for each in facts)}
@@ -95,6 +98,15 @@ class MoneyKeeper:
             updating=sorted(unsynced | unread | self._tasks.keys()),
             loading=sorted({*unread, *self._tasks} - self._readings.keys()),
         )
+
+    def _with_due_totals(self, name: str, account: AccountFacts, books: CarrierBooks) -> AccountFacts:
+        runner = self._service.chains.get(name)
+        if runner is not None and runner.accounts is not None and any(item.state == "due" for item in account.open):
+            # The next reading reports a damaged account.
+            with suppress(LedgerError):
+                journal = runner.accounts.of(account.partner).journal
+                return with_due_totals(account, books, journal, self._service.carrier.name)
+        return account
 
     def _with_disputes(
         self, name: str, accounts: list[AccountFacts], problems: list[MoneyProblem]

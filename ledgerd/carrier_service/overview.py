@@ -19,6 +19,7 @@ from aiohttp import web
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.account_pages.page_service import ChainOverview, PageService
+from ledgerd.billing.journal.own_accounts import OwnAccounts
 from ledgerd.bookkeeping.views import MoneyOverview
 from ledgerd.carrier.reconciliation import Reconciliation
 from ledgerd.carrier_service.json_requests import read_query
@@ -166,6 +167,12 @@ class OverviewKeeper:
         follower = self._service.chains[name].settlement.follower
         return follower and (id(follower), follower.change_count, follower.message_version, now_ms() // DAY_MS)
 
+    def _steps_of(self, accounts: OwnAccounts) -> Hashable:
+        """Return a value that changes with each closing, fee and note. None of these makes a block."""
+        with suppress(LedgerError):
+            return sum(accounts.revisions().values()), len(self._money.books.read().log)
+        return None
+
     def _start_reading(self, name: str) -> None:
         runner = self._service.chains.get(name)
         if runner is None or runner.running is None:
@@ -175,7 +182,8 @@ class OverviewKeeper:
             self._versions.pop(name, None)
             return
         # Periods end and records become overdue without a new block.
-        version = self._changes_of(name), runner.running.node.engine.final.height, now_ms() // MINUTE_MS
+        height, minute = runner.running.node.engine.final.height, now_ms() // MINUTE_MS
+        version = self._changes_of(name), height, minute, runner.accounts and self._steps_of(runner.accounts)
         if version != self._versions.get(name):
             self._start(name, partial(self._read_chain, name, pages, version))
 

@@ -73,7 +73,7 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     assert (await analyst.download("Download as CSV")).endswith(b",-50.00\r\n")
 
     await page.get_by_role("link", name="Overview").click()
-    await analyst.sees("Last agreed, for calls")
+    await analyst.sees("Last agreed")
     await expect(page.locator(".tile", has_text="Agreed, unpaid")).to_contain_text("You owe gamma")
     await page.go_back()
     await page.get_by_role("link", name="Due dates").click()

@@ -186,7 +186,7 @@ class StatementReview(msgspec.Struct, frozen=True):
 
 
 class AccountPeriod(msgspec.Struct, frozen=True):
-    """A period that has calls or a statement."""
+    """A period that has calls, a fee or a statement."""
 
     period: str
     first_day: str
@@ -197,6 +197,11 @@ class AccountPeriod(msgspec.Struct, frozen=True):
     """Digest of the agreed, received or sent statement; empty if there is none."""
     payments: list[Payment]
     """The payments in this statement or, if there is none, according to your records without adjustments."""
+    total: list[Payment] = []
+    """The amount to pay on its PDF, with adjustments, fees and notes; empty if that equals ``payments``.
+
+    Of several open periods, the earliest has the adjustments and the late fees.
+    """
 
 
 class NoteView(msgspec.Struct, frozen=True):

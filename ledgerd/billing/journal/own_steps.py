@@ -100,6 +100,10 @@ class Closing(msgspec.Struct, frozen=True):
     """How many records the books had. None in the closings of earlier releases."""
     fees_and_notes: list[Entry] = []
     """Those in its amount to pay. Books that have lost them get them back from here."""
+    addresses: dict[str, str] = {}
+    """By short name, each company's name, address and bank details, if they had been entered."""
+    quality: list[str] | None = None
+    """The PDF's sentences on quality and emissions. None in the closings of earlier releases."""
 
 
 def in_name_order(own: str, partner: str, currencies: list[str]) -> list[str]:

@@ -147,8 +147,12 @@ def _open_periods(account: AccountState, periods: Iterable[AccountPeriod]) -> It
             else:
                 yield from _nonzero(account, "difference", change, period.period)
         digest = pending[days].digest.hex() if period.state in {"sent", "received"} else ""
+        totals = _owed_to_us(account, period.total or period.payments)
         for currency, amount in amounts.items():
-            yield OpenAmount(period.state, currency, amount, period.period, is_outdated, digest=digest)
+            additions = totals[currency] - amount
+            yield OpenAmount(
+                period.state, currency, amount, period.period, is_outdated, digest=digest, additions=additions
+            )
     yield from _nonzero(account, "adjustments", unstated)
 
 

@@ -18,6 +18,7 @@ import msgspec
 from ledgerd.audit.statements.files import ClosedStatement
 from ledgerd.billing.accounts.views import BilledCalls, Payment, PostedCall, StatementReview
 from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.billing.journal.own_steps import Closing
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.balance_pdf import OwnDetails, render_balance_pdf
@@ -25,6 +26,7 @@ from ledgerd.billing.statements.booked_amounts import add_booked_amounts
 from ledgerd.billing.statements.closed_charges import read_closed_charges
 from ledgerd.billing.statements.closed_files import read_closed_statement
 from ledgerd.billing.statements.issuer_keys import issuer_chain_id
+from ledgerd.billing.statements.letterhead import read_addresses
 from ledgerd.billing.statements.statement_rows import (
     SignedRow,
     signed_amount,
@@ -49,25 +51,34 @@ def render_statement_pdf(
     *,
     fonts: Sequence[Path] = (),
 ) -> bytes:
-    """Return the PDF of a statement. names: name, address and account by member; by default the names on the chain."""
-    journal = log.journal_of(review.partner)
-    if journal is not None and journal.listing.title:
-        names = {review.partner: journal.listing.title, **names}
-    both = {member: names.get(member, member) for member in (log.member_id, review.partner)}
+    """Return the PDF of a statement.
+
+    names: name, address and account by member. By default, an own account has those at the closing, or else the
+    present ones.
+    """
+    journal, members, details = log.journal_of(review.partner), (log.member_id, review.partner), None
+    if journal is not None:
+        closing = next((each for each in journal.closings if each.digest.hex() == review.digest), None)
+        names = {**read_addresses(journal, members), **(closing.addresses if closing else {}), **names}
+        details = _read_own_details(journal, tables, review, closing)
+    both = {member: names.get(member, member) for member in members}
     chain_id = issuer_chain_id(journal, log.signer.chain_id)
-    details = None if journal is None else _read_own_details(journal, tables, review)
     return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts, details=details)
 
 
-def _read_own_details(journal: OwnJournal, tables: DatabaseReader | None, review: StatementReview) -> OwnDetails:
+def _read_own_details(
+    journal: OwnJournal, tables: DatabaseReader | None, review: StatementReview, closing: Closing | None
+) -> OwnDetails:
     closed = read_closed_statement(journal, review.digest) if review.state == "agreed" else None
     number = f"{review.partner}-{msgspec.json.decode(closed, type=ClosedStatement).number:04}" if closed else ""
-    days = parse_period_days(review.period)
+    quality = closing.quality if closing else None
+    if quality is None and tables is not None:
+        quality = describe_period_quality(tables, review.partner, parse_period_days(review.period))
     return OwnDetails(
         booked=add_booked_amounts(review, journal),
         number=number,
         charges=read_closed_charges(journal, review) or [],
-        quality=[] if tables is None else describe_period_quality(tables, review.partner, days),
+        quality=quality or [],
     )
 
 

@@ -98,19 +98,27 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
         if group.day not in books.closed_by and not any(first <= group.day <= last for first, last in pending):
             parts = open_parts(period_of(group.day, account.billing_on(group.day).cycle))
             unbilled.setdefault(next(part for part in parts if part[0] <= group.day <= part[1]), []).append(group)
+    next_days = min([*pending, *unbilled], default=None)
     for days, groups in unbilled.items():
-        if rulings := [one for one in books.rulings if days[0] <= one.day <= days[1]]:
-            alone = replace(books, groups=groups, statements=(), notes=(), rulings=rulings)
-            entries = draft_statement(alone, days, Basis(account.own, is_one_sided=True)).entries
-        else:
-            entries = _undisputed_entries(account.own, tuple(groups), days)
+        ours = _draft_calls(books, groups, days, Basis(account.own, is_one_sided=True))
+        stated = [*_draft_calls(books, groups, days, Basis(account.own))]
+        stated += account.adjustments if days == next_days else ()
+        payments, total = (make_payments(each, account.members, account.places_of) for each in (ours, stated))
         state = "running" if any(find_unfinished(account.calendar, days)) else "due"
-        yield make(days, state, b"", make_payments(entries, account.members, account.places_of))
+        yield msgspec.structs.replace(make(days, state, b"", payments), total=[] if total == payments else total)
 
 
-@lru_cache(maxsize=4_096)
-def _undisputed_entries(own: Side, groups: tuple[CallGroup, ...], days: Days) -> list[Entry]:
-    return draft_statement(Books(own, groups), days, Basis(own, is_one_sided=True)).entries
+def _draft_calls(books: Books, groups: Sequence[CallGroup], days: Days, basis: Basis) -> list[Entry]:
+    """Return the lines of an open period without the adjustments to others."""
+    if rulings := [one for one in books.rulings if days[0] <= one.day <= days[1]]:
+        alone = replace(books, groups=groups, statements=(), notes=(), rulings=rulings)
+        return draft_statement(alone, days, basis).entries
+    return _undisputed_entries(basis, tuple(groups), days)
+
+
+@lru_cache(maxsize=8_192)
+def _undisputed_entries(basis: Basis, groups: tuple[CallGroup, ...], days: Days) -> list[Entry]:
+    return draft_statement(Books(basis.sender, groups), days, basis).entries
 
 
 def review_statement(

@@ -8,12 +8,14 @@ Source: docs/settle/balances.md, "Agree on a balance".
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from itertools import groupby
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledgerd.billing.accounts.views import DOUBT_KINDS, MISSING_CALLS, Payment, StatementReview
@@ -34,7 +36,7 @@ NAME_CHARACTERS: Final = 1_000
 CHARGE_ROWS_MAX: Final = 1_000
 """For each carrier and currency. The smallest further ones share a row."""
 _PARTIES: Final[Sequence[Column]] = ((87, "L"), (87, "L"))
-_LINES: Final[Sequence[Column]] = ((78, "L"), (28, "L"), (18, "R"), (22, "R"), (28, "R"))
+_LINES: Final[Sequence[Column]] = ((72, "L"), (40, "L"), (16, "R"), (20, "R"), (26, "R"))
 _ACCOUNT: Final[Sequence[Column]] = ((24, "L"), (122, "L"), (28, "R"))
 _CHARGES: Final[Sequence[Column]] = ((26, "L"), (60, "L"), (18, "R"), (22, "R"), (22, "R"), (26, "R"))
 _SIGNATURES: Final[Sequence[Column]] = ((34, "L"), (40, "L"), (100, "L"))
@@ -65,6 +67,10 @@ def render_balance_pdf(
     """
     details = details or OwnDetails(BookedStatement(review), "", (), ())
     booked = details.booked
+    if review.is_own_records:
+        # Our own details begin with the company's name.
+        own_title = names[review.made_by].partition("\n")[0] or review.made_by
+        booked = booked._replace(titles={**booked.titles, review.made_by: own_title})
     texts = [
         *booked.titles.values(),
         *(row.actor for row in signatures),
@@ -74,7 +80,8 @@ def render_balance_pdf(
     ]
     page = Page(names.values(), texts, user_fonts)
     page.file.set_creation_date(datetime.fromisoformat(review.last_day).replace(tzinfo=UTC))
-    page.file.set_title(f"Statement between {' and '.join(sorted(names))}, {review.first_day} to {review.last_day}")
+    parties = " and ".join(map(booked.title_of, sorted(names)))
+    page.file.set_title(f"Statement between {parties}, {review.first_day} to {review.last_day}")
     _write_head(page, booked, names, details.number)
     for payment in booked.review.payments:
         is_prepaid = Decimal(booked.amounts_due.get(payment.currency, payment.amount)) < Decimal(payment.amount)
@@ -91,10 +98,9 @@ def render_balance_pdf(
         page.row(["\n".join(details.quality)])
     has_entries = any(line.causes == [ENTRY] for line in booked.review.lines)
     if signatures:
-        scope = " for the calls" if has_entries else ""
-        _write_signatures(page, [row._replace(amount=row.amount and row.amount + scope) for row in signatures])
+        _write_signatures(page, [_with_titles(row, booked, review, has_entries=has_entries) for row in signatures])
     if review.state != "draft":
-        _write_verification(page, review, has_entries=has_entries)
+        _write_verification(page, _titled(review, booked), has_entries=has_entries)
         page.row([f"Digest {review.digest}\nChain {chain_id.hex()}"], size=8, colour=SOFT)
     if details.charges:
         page.file.add_page()
@@ -103,6 +109,21 @@ def render_balance_pdf(
     ):
         _write_charges(page, booked.title_of(charged_by), list(charges))
     return bytes(page.file.output())
+
+
+def _titled(review: StatementReview, booked: BookedStatement) -> StatementReview:
+    """Return a statement whose issuer and payments have the companies' names, for use in sentences."""
+    title_of = booked.title_of
+    payments = [replace(each, pays=title_of(each.pays), to=title_of(each.to)) for each in review.payments]
+    return replace(review, made_by=title_of(review.made_by), payments=payments)
+
+
+def _with_titles(row: SignedRow, booked: BookedStatement, review: StatementReview, *, has_entries: bool) -> SignedRow:
+    """Return a signature with the companies' names. That of an own account is for the payments in ``review``."""
+    if not review.is_own_records:
+        return row
+    amount = describe_payments(_titled(review, booked).payments) + (" for the calls" if has_entries else "")
+    return row._replace(member=booked.title_of(row.member), amount=row.amount and amount)
 
 
 def _describe_due(booked: BookedStatement, number: str) -> str:
@@ -120,17 +141,27 @@ def _write_head(page: Page, booked: BookedStatement, names: Mapping[str, str], n
     review = booked.review
     page.row([f"Interconnect statement {number}".strip()], size=20, is_bold=True)
     page.row([f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"], colour=SOFT)
-    page.row([describe_state(review)], is_bold=True, colour=GOOD if review.state == "agreed" else WARN)
+    page.row([describe_state(_titled(review, booked))], is_bold=True, colour=GOOD if review.state == "agreed" else WARN)
     for obstacle in review.obstacles if review.state == "agreed" else ():
         warning = obstacle.hint if obstacle.code == "supersedes" else "Do not pay"
         page.row([f"{warning}: {obstacle.text}."], is_bold=True, colour=WARN)
     page.file.ln(3)
     members = [review.made_by, review.partner] if review.is_own_records else sorted(names)
-    titles = [f"From {members[0]}", f"To {booked.title_of(members[1])}"] if review.is_own_records else members
+    titles = (
+        [f"From {booked.title_of(members[0])}", f"To {booked.title_of(members[1])}"]
+        if review.is_own_records
+        else members
+    )
     page.row(titles, _PARTIES, size=11, is_bold=True, has_rule=True)
-    addresses = ["" if names[member] in {member, booked.title_of(member)} else names[member] for member in members]
+    addresses = [_without_name(names[member], {member, booked.title_of(member)}, review) for member in members]
     if any(addresses):
         page.row(addresses, _PARTIES, size=10)
+
+
+def _without_name(address: str, names: Collection[str], review: StatementReview) -> str:
+    """Return an address without a first line that the heading above it already has."""
+    first_line, _, rest = address.partition("\n")
+    return rest if first_line in names and (review.is_own_records or not rest) else address
 
 
 def _write_verification(page: Page, review: StatementReview, *, has_entries: bool) -> None:
@@ -216,7 +247,7 @@ def _write_payment(page: Page, booked: BookedStatement, payment: Payment, *, is_
     page.row(header, _LINES, size=8, colour=SOFT, has_rule=True)
     for line, signed in line_rows(booked.review, payment):
         counts = [f"{line.calls:,}", f"{minutes_of(line.seconds):,}"] if line.calls or line.seconds else ["", ""]
-        page.row([line.text, line.charged_by, *counts, f"{signed:,}"], _LINES, has_rule=True)
+        page.row([line.text, booked.title_of(line.charged_by), *counts, f"{signed:,}"], _LINES, has_rule=True)
     page.row(["Total", "", "", "", f"{amount:,}"], _LINES, is_bold=True)
 
 

@@ -5,6 +5,7 @@ Source: docs/settle/own-statements.md, "The PDF".
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -29,6 +30,7 @@ from ledgerd.billing.statements.billed_entries import (
     list_fees_and_notes,
     with_due_fees,
 )
+from ledgerd.billing.statements.letterhead import read_title
 from ledgerd.bookkeeping.balances import compute_balances, usable_part
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
@@ -64,7 +66,7 @@ class BookedStatement(NamedTuple):
     amounts_due: Mapping[str, str] = {}
     """By currency, what is left of the amount to pay after any prepayment or other money on account."""
     titles: Mapping[str, str] = {}
-    """By short name, the display name of the account's partner, if it has one."""
+    """By short name, the name of each company that has another."""
 
     def title_of(self, member: str) -> str:
         """Return the name by which the statement addresses a carrier."""
@@ -79,17 +81,22 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
     days, partner = parse_period_days(review.period), review.partner
     if journal is None or home_of_account(journal.path.parent) is None:
         return BookedStatement(review)
-    present, closings = _with_closings(read_books_of(journal), journal, review), list_closings(journal)
+    present, closings = with_closings(read_books_of(journal), journal, review.made_by, partner), list_closings(journal)
     if review.state == "draft":
         if any(each.partner == partner and overlaps(each.days, days) for each in present.periods_in_force):
             return BookedStatement(review)
         present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, partner)))
     digests = [closing.digest for closing in closings]
     place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
-    books = _books_at(present, closings, place, days[1])
-    is_of_earlier_release = place < len(closings) and closings[place].position is None
-    entries = find_billed_entries(books, partner, days, [] if is_of_earlier_release else closings[:place])
+    books = books_at(present, closings, place, days[1])
+    entries = find_stated_entries(books, closings, place, partner, days)
     movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
+    title = read_title(journal, review.digest)
+    entries, movements, previous = (
+        _with_title(entries, title),
+        _with_title(movements, title),
+        previous and _with_title(previous, title),
+    )
     lines = [*review.lines, *(_line_of(each, review) for each in entries)]
     payments = {payment.currency: payment for payment in review.payments}
     payments |= {each.currency: _payment_of(lines, each.currency, review) for each in entries}
@@ -100,8 +107,16 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
         due_date=format_day(books.due_day(partner, days)),
         accounts={name: list(_account_rows(movements, previous, entries, name, days)) for name in currencies},
         amounts_due={name: _amount_due(payment, partner, unpaid[name]) for name, payment in payments.items()},
-        titles={partner: journal.listing.title} if journal.listing.title else {},
+        titles={partner: title} if title else {},
     )
+
+
+def find_stated_entries(
+    books: CarrierBooks, closings: Sequence[ClosedAt], place: int, partner: str, days: Days
+) -> list[Movement]:
+    """Return the entries on the statement at ``place``. books: as ``books_at`` returns them."""
+    is_of_earlier_release = place < len(closings) and closings[place].position is None
+    return find_billed_entries(books, partner, days, [] if is_of_earlier_release else closings[:place])
 
 
 def _find_unpaid(books: CarrierBooks, partner: str, days: Days, entries: Sequence[Movement]) -> Counter[str]:
@@ -121,7 +136,7 @@ def _amount_due(payment: Payment, partner: str, unpaid: int) -> str:
     return format_money(abs(usable_part(unpaid, amount if payment.pays == partner else -amount)), payment.currency)
 
 
-def _books_at(books: CarrierBooks, closings: Sequence[ClosedAt], place: int, last_day: int) -> CarrierBooks:
+def books_at(books: CarrierBooks, closings: Sequence[ClosedAt], place: int, last_day: int) -> CarrierBooks:
     """Return the books as they were at the closing at ``place``, or else now, with all entries that were due."""
     time_ms = now_ms()
     if place < len(closings):
@@ -155,7 +170,7 @@ def _find_previous(
     if not earlier:
         return None
     last_day, index = max(earlier)
-    return _movements_until(_books_at(books, closings, index, last_day), review.partner, last_day)
+    return _movements_until(books_at(books, closings, index, last_day), review.partner, last_day)
 
 
 def with_total(review: StatementReview, journal: OwnJournal | None) -> StatementReview:
@@ -208,9 +223,9 @@ def read_books_of(journal: OwnJournal) -> CarrierBooks:
     return CarrierBooks() if home is None else BooksFile(home).read()
 
 
-def _with_closings(books: CarrierBooks, journal: OwnJournal, review: StatementReview) -> CarrierBooks:
+def with_closings(books: CarrierBooks, journal: OwnJournal, own: str, partner: str) -> CarrierBooks:
     """Add what the service copies to the books only when it next reads the account."""
-    partner, members = review.partner, sorted((review.made_by, review.partner))
+    members = sorted((own, partner))
     known, periods = {period.digest for period in books.periods}, list(books.periods)
     for closing in journal.closings:
         if closing.digest.hex() not in known:
@@ -266,6 +281,16 @@ def _movements_until(books: CarrierBooks, partner: str, last_day: int) -> list[M
     )
     valid = (each for each in movements if each.id.removesuffix(REVERSAL_SUFFIX) not in mistakes)
     return sorted(valid, key=lambda each: each.effective_day)
+
+
+def _with_title(movements: Sequence[Movement], title: str) -> list[Movement]:
+    """Return movements whose texts have the partner's display name. Their references are not in these texts."""
+
+    def retitle(each: Movement) -> Movement:
+        name = rf"\b(to|from|by) {re.escape(each.partner)}(?= for |$)"
+        return each._replace(text=re.sub(name, lambda match: f"{match[1]} {title}", each.text))
+
+    return list(map(retitle, movements) if title else movements)
 
 
 def _text_of(movement: Movement) -> str:

@@ -33,8 +33,10 @@ from ledgerd.billing.statements.booked_amounts import is_ours, read_books_of
 from ledgerd.billing.statements.chain_comparison import compare_with_chain
 from ledgerd.billing.statements.closed_files import store_closed_files
 from ledgerd.billing.statements.final_records import FinalRecords
+from ledgerd.billing.statements.letterhead import read_addresses
 from ledgerd.billing.statements.statement_history import ClosingHistory
 from ledgerd.billing.statements.unshifted_calls import find_unshifted
+from ledgerd.billing.sums.period_quality import describe_period_quality
 from ledgerd.billing.terms.own_account_terms import read_account_terms, read_own_corrections
 from ledgerd.carrier.books_log import BooksChanged
 from ledgerd.carrier.checkpoints import BooksBehind, next_books_range, read_anchor
@@ -139,6 +141,8 @@ class OwnAccountState(AccountState):
             overrides=list(map(normalize_comment, overrides)),
             books_position=position,
             fees_and_notes=list_fees_and_notes(books, entries),
+            addresses=read_addresses(self._journal, self.members),
+            quality=describe_period_quality(self.tables, self.partner, days),
         )
         with self._journal.changing():
             height = self._journal.next_height(self._client.read_final_height())

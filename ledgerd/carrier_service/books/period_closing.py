@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Sequence
 from datetime import date
 from typing import Final, Literal, TypeVar, cast
 
@@ -23,7 +22,8 @@ from ledgerd.account_pages.stated_balances import StatedBalance
 from ledgerd.billing.accounts.lines import UNREAD_GAP
 from ledgerd.billing.accounts.views import Account, AccountPeriod, Payment, StatementReview
 from ledgerd.billing.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
-from ledgerd.billing.statements.booked_amounts import after_drafts, find_fee_days
+from ledgerd.billing.statements.booked_amounts import after_drafts
+from ledgerd.billing.statements.period_totals import find_further_period
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.requests import ShortText
@@ -35,7 +35,7 @@ from ledgerd.carrier_service.money_routes import author_of, check_partner
 from ledgerd.carrier_service.reconcile import Scope, reconcile
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.routes import Content, Route
-from ledgerd.rating.periods import EPOCH, Cycle, format_day, format_period, parse_period_days, period_of
+from ledgerd.rating.periods import EPOCH, Cycle, parse_period_days, period_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.workers.open_items import find_missing_messages
 
@@ -103,7 +103,7 @@ class _ChainCloser:
                 report.problems.append(
                     MoneyProblem(self._chain.name_for(account.partner), "the latest calls have not been read yet")
                 )
-            is_awaiting_partner, periods = False, _with_fee_periods(account, books)
+            is_awaiting_partner, periods = False, sorted(account.periods, key=lambda each: each.first_day)
             due = [each for each in periods if each.last_day <= last_day and each.state not in {"agreed", "superseded"}]
             for period in due or _find_period_for_late_items(account, books, last_day):
                 outcome = self._close(account.partner, period, books, is_awaiting_partner=is_awaiting_partner)
@@ -159,14 +159,6 @@ class _ChainCloser:
         return msgspec.json.decode(response.document, type=kind)
 
 
-def _with_fee_periods(account: Account, books: CarrierBooks) -> list[AccountPeriod]:
-    """Return the periods of an account, the earliest first, with those that have only a fee or note."""
-    periods = list(account.periods)
-    for day in sorted(find_fee_days(books, account.partner)) if account.is_own_records else ():
-        periods += _find_further_period(account, periods, day)
-    return sorted(periods, key=lambda each: each.first_day)
-
-
 def _find_period_for_late_items(account: Account, books: CarrierBooks, last_day: str) -> list[AccountPeriod]:
     """Return the last period that has ended, if it has no calls but may bill changes to closed periods."""
     issued = (entry for entry in books.entries.values() if (entry.partner, entry.creditor) == (account.partner, "us"))
@@ -174,19 +166,7 @@ def _find_period_for_late_items(account: Account, books: CarrierBooks, last_day:
         return []
     following_day = min(parse_period_days(last_day)[0] + 1, now_ms() // DAY_MS)
     first_day, _ = period_of(following_day, cast("Cycle", account.cycle))
-    return _find_further_period(account, account.periods, first_day - 1)
-
-
-def _find_further_period(account: Account, periods: Sequence[AccountPeriod], day: int) -> list[AccountPeriod]:
-    """Return the period of a day, unless the day is in one of some periods, or before a closed one."""
-    taken = [parse_period_days(each.period) for each in periods]
-    closed_until = max((each.last_day for each in periods if each.state == "agreed"), default="")
-    if format_day(day) <= closed_until or any(first <= day <= last for first, last in taken):
-        return []
-    first, last = period_of(day, cast("Cycle", account.cycle))
-    first = max([first, *(other_last + 1 for _, other_last in taken if other_last < day)])
-    last = min([last, *(other_first - 1 for other_first, _ in taken if other_first > day)])
-    return [AccountPeriod(format_period((first, last)), format_day(first), format_day(last), "due", "", [])]
+    return find_further_period(account, account.periods, first_day - 1)
 
 
 def _list_obstacles(review: StatementReview, *, is_awaiting_partner: bool) -> list[str]:

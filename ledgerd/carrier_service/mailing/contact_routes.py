@@ -15,7 +15,7 @@ from aiohttp import web
 from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.contacts import Contact, parse_recipients, read_contacts, save_contacts
-from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.money_routes import check_partner
 from ledgerd.carrier_service.service import SERVICE
@@ -41,9 +41,10 @@ class ContactChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Addresses, separated by commas."""
 
 
-async def stored_names(request: web.Request) -> dict[str, str]:
+async def stored_names(request: web.Request, chain: Chain) -> dict[str, str]:
     """Return the parameters that a request to a chain for a statement's file lacks. Raises StoreError."""
-    if (match := _STATEMENT_FILE.fullmatch(request.match_info["rest"])) is None:
+    # An own account finds them itself, because its closed statements keep those of their time.
+    if chain.is_carriers_own or (match := _STATEMENT_FILE.fullmatch(request.match_info["rest"])) is None:
         return {}
     carrier = request.app[SERVICE].carrier
     contacts = await asyncio.to_thread(read_contacts, carrier)

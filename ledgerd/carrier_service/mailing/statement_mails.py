@@ -17,10 +17,10 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError
 from ledgerd.account_pages.page_requests import WebPageRequest
 from ledgerd.account_pages.page_service import PageService
-from ledgerd.billing.accounts.views import AccountPeriod, Payment, StatementReview
+from ledgerd.billing.accounts.views import AccountPeriod, Payment
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.contacts import Contact, read_by_name, read_contacts, write_by_name
 from ledgerd.carrier.directory import Carrier
@@ -55,7 +55,7 @@ class StatementMail(msgspec.Struct, frozen=True, kw_only=True):
     period: str
     last_day: str
     payments: list[Payment]
-    """For a closed period, with its fees and notes."""
+    """The amount to pay on the PDF, with adjustments, fees and notes."""
     state: Literal["open", "no_address", "ready", "waiting", "refused", "sent"]
     """``open``: the period is not closed. ``waiting``: the mail server has not accepted the message yet."""
     recipients: tuple[str, ...]
@@ -105,13 +105,12 @@ class _Mailer:
             partner=partner,
             period=period.period,
             last_day=period.last_day,
-            payments=period.payments,
+            payments=period.total or period.payments,
             state="open",
             recipients=recipients,
         )
         if period.state != "agreed":
             return mail
-        mail = replace(mail, payments=self._read_total(partner, period))
         if (posted := self._posted.get(key := _key_of(period))) is None:
             return replace(mail, state="ready" if recipients else "no_address")
         if refusal := self._outbox.refusal_of(key):
@@ -121,9 +120,8 @@ class _Mailer:
 
     def _send(self, mail: StatementMail, period: AccountPeriod) -> StatementMail:
         own, key = self._contact(self._carrier.name), _key_of(period)
-        names = own.postal_address, self._contact(mail.partner).postal_address
         days = parse_period_days(period.period)
-        response = self._pages.answer(WebPageRequest("file", mail.partner, days, file="balance", names=names))
+        response = self._pages.answer(WebPageRequest("file", mail.partner, days, file="balance"))
         if response.fault is not None:
             return replace(mail, problem=response.fault.what)
         issuer = own.postal_address.partition("\n")[0] or self._carrier.name
@@ -138,12 +136,6 @@ class _Mailer:
         write_by_name(self._carrier.statement_mails, self._posted)
         record_activity(self._carrier, "books", f"Sent the statement for {period.period} by e-mail", mail.partner)
         return self._describe(mail.partner, period)
-
-    def _read_total(self, partner: str, period: AccountPeriod) -> list[Payment]:
-        response = self._pages.answer(WebPageRequest("review", partner, parse_period_days(period.period)))
-        if response.fault is not None:
-            raise LedgerError(response.fault.what, where=f"{partner}, {period.period}")
-        return msgspec.json.decode(response.document, type=StatementReview).total or period.payments
 
     def _contact(self, name: str) -> Contact:
         return self._contacts.get(name, Contact())

@@ -16,7 +16,7 @@ from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.partner_sheets.plan import SheetPlan, apply_plan, plan_sheet
 from ledgerd.carrier_service.partner_sheets.sheet_file import read_sheet
-from ledgerd.carrier_service.service import SERVICE
+from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.http.routes import Content, Route
 
 _EXAMPLE_FILE: Final = {"name": "partners.csv", "data": "UGFydG5lcixDdXJyZW5jeQpkZWx0YSxFVVIK"}
@@ -53,6 +53,13 @@ def _answer(carrier: Carrier, asked: PartnerSheetRequest, actor: str) -> SheetPl
     return plan
 
 
+async def _list_new_partners(service: CarrierService) -> None:
+    """The next page may select all customers, so the response waits until the service lists them."""
+    if (runner := service.chains.get(service.carrier.own_chain.name)) is not None:
+        async with service.paused_router():
+            runner.read_accounts()
+
+
 async def post_sheet(request: web.Request) -> SheetPlan:
     """Add the partners and trunks that do not exist yet, or only list them."""
     service = request.app[SERVICE]
@@ -65,6 +72,7 @@ async def post_sheet(request: web.Request) -> SheetPlan:
             service.routes_changed.set()
         if plan.is_applied:
             service.reload_trunks()
+            await _list_new_partners(service)
     return plan
 
 

@@ -57,11 +57,12 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
 
     from ledgerd.billing.accounts.lines import describe_payments
     from ledgerd.billing.statements.account_views import read_account
+    from ledgerd.billing.statements.period_totals import with_period_totals
     from ledgerd.cli.common.output import print_json, print_rows
 
     settlement = at.open()
     with open_tables(at.folder, settlement) as tables:
-        found = read_account(settlement, tables, partner)
+        (found,) = with_period_totals([read_account(settlement, tables, partner)], settlement)
     if at.as_json:
         print_json(msgspec.to_builtins(found))
         return
@@ -72,7 +73,7 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
         {
             "period": one.period,
             "state": _state_name(settlement, one.state),
-            "balance": describe_payments(one.payments).rstrip("."),
+            "balance": describe_payments(one.total or one.payments).rstrip("."),
         }
         for one in found.periods[:PERIODS_SHOWN]
     ]

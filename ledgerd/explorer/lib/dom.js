@@ -112,10 +112,16 @@ export function factList(...pairs) {
 
 /**
  * Ask a question in a dialog; return whether the user chose `action`. The browser's own `confirm` would stop a call that is
- * under way.
+ * under way. Opening another page cancels the question.
  */
-export const ask = (question, action) => showDialog(question,
-  h("button", { value: "", autofocus: true }, "Cancel"), " ", h("button", { value: "yes", class: "primary" }, action));
+export async function ask(question, action) {
+  const cancel = h("button", { value: "", autofocus: true }, "Cancel");
+  const dismiss = () => cancel.click();
+  addEventListener("hashchange", dismiss);
+  const isConfirmed = await showDialog(question, cancel, " ", h("button", { value: "yes", class: "primary" }, action));
+  removeEventListener("hashchange", dismiss);
+  return isConfirmed;
+}
 
 /** Show a message in a dialog, until the user closes it. */
 export const notify = (message) => showDialog(message, h("button", { class: "primary" }, "Close"));

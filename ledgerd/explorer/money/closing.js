@@ -5,7 +5,7 @@ import { emptyCell, field, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
-import { capitalised, listing, paymentsText, statementPath, tag } from "../settlement/parts.js";
+import { capitalised, listing, paymentsText, statementPath, tag, totalOf } from "../settlement/parts.js";
 import { periodName } from "../settlement/settlement_api.js";
 import { allStatementsForm } from "./all_statements.js";
 import { buttons, grid, note } from "./book_forms.js";
@@ -75,6 +75,6 @@ function reportList(reports, own) {
   const problems = reports.flatMap((report) => report.problems);
   return [missingBanners(problems),
     listing("Periods", [["Partner"], ["Period", "long"], ["Amount", "long"], ["State"], ["Obstacles", "long"]], rows.map((row) => [row.partner,
-      h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(row.total.length ? row.total : row.payments, own),
+      h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(totalOf(row), own),
       tag(STATES[row.state][0], STATES[row.state][1]), row.obstacles.map((text) => `${capitalised(text)}.`).join(" ") || emptyCell()]), problems.length ? "No period can be closed yet." : "There are no open periods to close.")];
 }

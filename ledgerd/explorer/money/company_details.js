@@ -33,6 +33,6 @@ export async function mountCompanyDetails(page, choice, message = "") {
       addressLabel: "Partner's name and address", emailLabel: "E-mail addresses for statements", hint: "Statements are sent only when you select Send on the page Close the period.",
     }) : null,
     form("Your company", own, contacts.own, {
-      addressLabel: "Your name, address and bank details", emailLabel: "E-mail addresses for copies and replies (optional)", hint: "These details are on the statements for all partners. Put your name on the first line.",
+      addressLabel: "Your name, address and bank details", emailLabel: "E-mail addresses for copies and replies (optional)", hint: "These details are on the statements for all partners. Put your name on the first line. A period that is already closed keeps the details that it had.",
     }));
 }

@@ -73,12 +73,13 @@ export function dayCharts({ days, today }) {
 }
 
 /** Return a task of v1/money as an item of the list. */
-export function moneyTask({ kind, partner, period, periods, direction, amount, currency, chain, due_date: due, dispute_id: dispute, deadline_ms: deadline }) {
+export function moneyTask({ kind, partner, period, periods, currency, chain, due_date: due, dispute_id: dispute, deadline_ms: deadline, total, ...plain }) {
+  const { direction, amount } = total ?? plain;
   const owing = owingText(direction, partner, amount, currency);
   const name = period && `${periodName(period)}${periods > 1 ? ` and ${f.plural(periods - 1, "later period")}` : ""}`;
   const task = { stake: Number(amount), kind: "Statement", href: `chains/${chain}/#/${statementPath(partner, period)}`, detail: `${owing}.`, action: "Review" };
   if (kind === "approve") return { ...task, title: `${partner} sent a statement for ${name}` };
-  if (kind === "prepare") return { ...task, title: `The account with ${partner} has no statement for ${name} yet`, detail: `${owing}, based on your records.`, action: "Prepare" };
+  if (kind === "prepare") return { ...task, title: `The account with ${partner} has no statement for ${name} yet`, detail: `${owing}, according to the ${periods > 1 ? "drafts" : "draft"}.`, action: "Prepare" };
   if (kind === "outdated") {
     return { ...task, kind: "Outdated", title: `The statement with ${partner} for ${name} is out of date`, href: `${task.href}?draft=true`, action: "Replace",
       detail: `${owing} according to it, but its calls or rates have changed since it was sent.` };

@@ -25,9 +25,6 @@ export function statementMailsForm(own, chains, signal) {
   // A supplier sends its own invoice, so its statement is only sent on request.
   const isPayable = ({ payments }) => payments.length > 0 && payments.every((payment) => payment.pays === own);
 
-  // Until a period is closed, its payments lack the fees, notes and adjustments.
-  const totalOf = (row) => (row.state === "open" ? emptyCell() : paymentsText(row.payments, own));
-
   /** @param {{first_day: string, last_day: string}} days */
   async function review(days, failures = []) {
     const { statements, problems } = await send({ ...days, is_preview: true }, signal);
@@ -44,7 +41,7 @@ export function statementMailsForm(own, chains, signal) {
       await review(days, failed);
     });
     const rows = statements.map((row) => [choices.get(row) ?? emptyCell(), row.partner,
-      h("a", { href: `chains/${chainOf(row.partner)}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), totalOf(row),
+      h("a", { href: `chains/${chainOf(row.partner)}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(row.payments, own),
       row.state === "sent" ? row.recipients.join(", ") : h("a", { href: viewUrl("details", { partner: row.partner }) }, row.recipients.join(", ") || "Add an address"),
       [tag(...STATES[row.state]), h("span", { class: "second" }, row.problem ? capitalised(row.problem) : row.time_ms && `${f.utcHour(row.time_ms)} UTC`)]]);
     setContent(result, [...problems, ...failures].map((text) => h("p", { class: "banner warn", role: "alert" }, text)),

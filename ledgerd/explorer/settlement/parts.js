@@ -53,6 +53,9 @@ export const asSentence = (text) => text.replace(/^(?:you pay|nothing to) /, cap
 
 export const paymentsText = (payments, own) => payments.map((payment) => paymentText(payment, own)).join(" and ") || "nothing to pay";
 
+/** Return the amount to pay of a period or statement, with its adjustments, fees and notes. */
+export const totalOf = ({ total, payments }) => (total?.length ? total : payments);
+
 export const statementPath = (partner, period) => `settlement/statement/${partner}/${period}`;
 
 export const offerPath = ({ partner, id }) => `settlement/offer/${partner}/${id}`;

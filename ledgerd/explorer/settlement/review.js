@@ -10,7 +10,7 @@ import { namesFor, readContacts, storeAddress, storedAddress } from "./addresses
 import { disputesTable } from "./disputes.js";
 import { readOnlyNote, runForm, signingForm, submitStep } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { amountText, capitalised, doubtBanners, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath } from "./parts.js";
+import { amountText, capitalised, doubtBanners, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath, totalOf } from "./parts.js";
 import { operatorCommand, remedyLink } from "./reconciliation.js";
 import { gapList } from "./statements.js";
 
@@ -210,7 +210,7 @@ function approvalForm(review, own, onSigned) {
         h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency, obstacle.kind)), h("span", { class: "second" }, explanation(obstacle), remedy(obstacle, partner))))
       : h("p", { class: "banner warn" }, explanation(obstacle)))),
     h("p", null, effect, " Later changes will appear as adjustments on the next statement."),
-    h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(review.total.length ? review.total : review.payments, own)}`),
+    h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(totalOf(review), own)}`),
       isOurs ? null : h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Send your own statement instead")));
 }
 

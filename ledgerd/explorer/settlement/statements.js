@@ -9,7 +9,7 @@ import { periodName, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
 import { showProblem, statusArea, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { CYCLES, amountText, asSentence, capitalised, doubtBanners, isDoubt, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
+import { CYCLES, amountText, asSentence, capitalised, doubtBanners, isDoubt, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath, totalOf } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 
@@ -21,12 +21,12 @@ export const showStatements = settlementPage("Statements", async (page, { query,
   return "Statements";
 });
 
-function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, { member_id: own, maySign, own_records: isOwn }) {
+function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, { member_id: own, maySign }) {
   return section(`Account with ${partner}`, muted(`Billing cycle: ${CYCLES[cycle]}, ${zone}`),
     doubtBanners(gaps),
-    listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], [isOwn ? "Amount for calls" : "Amount", "long"], ["Digest"]], periods.map((row) => [
+    listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
       link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
-      [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" based on your records, before adjustments")],
+      [asSentence(paymentsText(totalOf(row), own)), row.digest ? null : muted(" (draft)")],
       row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()]), "No calls yet."),
     serviceUrl() ? h("p", { class: "note" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due dates and payments")) : null,
     maySign ? datesForm(partner, periods.findLast((row) => ["due", "running"].includes(row.state))) : null,

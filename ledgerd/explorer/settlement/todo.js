@@ -8,7 +8,7 @@ import { moneyTask, totalTiles } from "../money/positions.js";
 import { errorText, headlineMoney, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
 import { settlementPage } from "./frame.js";
-import { CYCLES, asSentence, capitalised, doubtTag, isDoubt, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
+import { CYCLES, asSentence, capitalised, doubtTag, isDoubt, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, totalOf, utcMinute } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 /** A deadline is highlighted this long before it ends. */
@@ -52,7 +52,7 @@ const precedence = ({ kind, isUrgent }) => (kind === "Error" ? 2 : Number(kind =
 
 const stakeOf = (payments) => Math.max(0, ...payments.map((payment) => Number(payment.amount)));
 
-function overview(data, { member_id: own, own_records: isOwn }, amounts) {
+function overview(data, { member_id: own }, amounts) {
   const { accounts, problems, notices } = data;
   const isListed = ({ partner }) => accounts.some((account) => account.partner === partner);
   const payments = (amounts?.tasks ?? []).filter((task) => isListed(task) && task.due_date).map(moneyTask).map((task) => ({ ...task, href: serviceUrl() + task.href }));
@@ -65,7 +65,7 @@ function overview(data, { member_id: own, own_records: isOwn }, amounts) {
     totalTiles({ totals: (amounts?.partners ?? []).filter(isListed) }),
     section("Needs action", tasks.length ? muted(f.plural(tasks.length, "item")) : null, tasks.length ? itemList(tasks) : h("p", { class: "empty-note" }, "No action is needed.")),
     news.length ? section("For your information", null, itemList(news)) : null,
-    accountsPanel(accounts, own, isOwn ? ", for calls" : ""),
+    accountsPanel(accounts, own),
   ];
 }
 
@@ -127,10 +127,8 @@ const sentItems = (account, own) => inState(account, "sent").map(({ period, paym
 function dueItems(account, own) {
   const [oldest, ...later] = inState(account, "due");
   return oldest ? [{
-    kind: "Statement", stake: stakeOf(oldest.payments), title: `The account with ${account.partner} has no statement for ${periodName(oldest.period)} ` +
-      "yet",
-    detail: "Based on your records and before adjustments, " +
-      `${paymentsText(oldest.payments, own)}.${later.length ? ` ${f.plural(later.length, "later period")} also ${later.length === 1 ? "needs" : "need"} a statement.` : ""}`,
+    kind: "Statement", stake: stakeOf(totalOf(oldest)), title: `The account with ${account.partner} has no statement for ${periodName(oldest.period)} yet`,
+    detail: `According to the draft, ${paymentsText(totalOf(oldest), own)}.${later.length ? ` ${f.plural(later.length, "later period")} also ${later.length === 1 ? "needs" : "need"} a statement.` : ""}`,
     href: `#/${statementPath(account.partner, oldest.period)}`, action: "Prepare",
   }] : [];
 }
@@ -181,12 +179,12 @@ function gapItems(accounts) {
   return [...new Set(texts)].map((title) => ({ kind: "Not billed", title, detail: "" }));
 }
 
-function accountsPanel(accounts, own, scope) {
+function accountsPanel(accounts, own) {
   const cell = (account, state) => {
     const row = account.periods.find((period) => period.state === state);
-    return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(row.payments, own), doubtTag(account, row))] : emptyCell();
+    return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(totalOf(row), own), doubtTag(account, row))] : emptyCell();
   };
-  return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], [`Current period${scope}`, "long"], [`Last agreed${scope}`, "long"], ["Open adjustments", "n"]],
+  return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Current period", "long"], ["Last agreed", "long"], ["Open adjustments", "n"]],
     accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${CYCLES[account.cycle]}, ${account.time_zone}`,
       cell(account, "running"), cell(account, "agreed"), f.count(account.adjustments.length)]), "You have no agreement with a partner yet."));
 }

@@ -162,7 +162,7 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
     await analyst.sees("no e-mail address", "not closed")
     mails = page.get_by_role("form", name="Send statements by e-mail").get_by_role("row")
     await expect(mails.filter(has_text="a@two.example")).to_contain_text(f"{AMOUNTS['two']} EUR")
-    await expect(mails.filter(has_text="not closed").get_by_role("cell").nth(3)).to_have_text("\N{EN DASH}")
+    await expect(mails.filter(has_text="not closed").get_by_role("cell").nth(3)).to_contain_text("nothing to pay")
     await expect(page.get_by_role("button", name="Send the selected")).to_have_count(0)
     await asyncio.to_thread(
         until_equal, lambda: smtp.subjects("a@two.example"), [f"Statement from Alpha Carrier GmbH, {DAY} to {DAY}"]

@@ -26,6 +26,14 @@ async def test_access_is_given_and_revoked(tmp_path, monkeypatch, page, faults):
         await expect(tab.get_by_text("Signed in as")).to_contain_text("admin")
         await tab.close()
 
+        # Leaving the page cancels its question.
+        await page.get_by_role("button", name="Revoke <b> & clerk").click()
+        await expect(page.get_by_role("dialog")).to_be_visible()
+        await page.goto(f"{alpha.carrier.api_url}/#/erasure")
+        await expect(page.get_by_role("dialog")).to_have_count(0)
+        await expect(page.get_by_role("heading", level=1)).to_contain_text("Eras")
+        await page.go_back()
+
         await page.get_by_role("button", name="Revoke <b> & clerk").click()
         await page.get_by_role("dialog").get_by_role("button", name="Revoke").click()
         await expect(page.get_by_role("row", name="Revoked the token <b> & clerk")).to_contain_text("admin")

@@ -100,7 +100,8 @@ def check_statements(alpha):
             assert add_up(rows_of(archive.read("calls.csv")), "price") == amount
         sheets = alpha.sheets("beta", week)
         assert sheets["Amount to pay"][-1][7] == sheets["Balance"][-1][3] == float(amount + fee)
-        assert add_up(review["total"] or review["payments"], "amount") == amount + fee
+        for each in review, periods[week]:
+            assert add_up(each["total"] or each["payments"], "amount") == amount + fee
         assert Decimal(alpha.due_dates("beta")[week][0]) == amount + fee
         assert f"Total {amount + fee:.2f}" in alpha.pdf("beta", week)
     cdrs = rows_of(alpha.download("beta", f"statements/beta/{WEEKS[1]}/cdrs?direction=incoming"))
@@ -146,6 +147,9 @@ def test_every_amount_equals_the_model(tmp_path):
         rates = {"first_day": str(SUNDAYS[0]), "prices": deck(NEW_RATES["beta"]), "mode": "replace"}
         alpha.request("POST", "/v1/partners/beta/rates", rates | {"is_confirmed": True})
         alpha.advance(90)
+        alpha.wait_until_idle()
+        assert alpha.listed_totals("beta") == dict(zip(WEEKS, [*STATED[:2], STATED[2] + FEE], strict=True))
+        assert alpha.task_total("beta") == STATED[2] + FEE
         alpha.close(SUNDAYS[2])
 
         check_months(journal := read_journal(alpha), CALLS, NEW_RATES)

@@ -22,6 +22,10 @@ from tests.ledgerd.billing.statements.test_balance_pdf import text_of
 NEXT_DAY = DAY + timedelta(1)
 
 
+def owed_by(partner, payments):
+    return sum(Decimal(each["amount"]) * (1 if each["pays"] == partner else -1) for each in payments)
+
+
 class Bookkeeper(Carrier):
     def close(self, day):
         self.wait_until_idle()
@@ -42,6 +46,20 @@ class Bookkeeper(Carrier):
     def due_dates(self, partner):
         periods = self.request("GET", f"/v1/payments?partner={partner}")["periods"]
         return {each["period"]: (each["amount"], each["due_date"]) for each in periods}
+
+    def listed_totals(self, partner):
+        """Return what the partner owes for each period. The account and the overview must agree."""
+        (account,) = self.request("GET", f"/chains/{partner}-own/v1/settlement/accounts")["accounts"]
+        totals = {row["period"]: row["total"] or row["payments"] for row in account["periods"]}
+        (shown,) = self.request("GET", "/v1/overview")["chains"][f"{partner}-own"]["accounts"]
+        assert shown["periods"] == account["periods"]
+        return {period: owed_by(partner, payments) for period, payments in totals.items()}
+
+    def task_total(self, partner):
+        tasks = self.request("GET", "/v1/overview")["money"]["tasks"]
+        (task,) = (each for each in tasks if (each["kind"], each["partner"]) == ("prepare", partner))
+        total = task["total"] or task
+        return Decimal(total["amount"]) * (1 if total["direction"] == "receivable" else -1)
 
     def download(self, partner, path):
         return get(self, f"/{path}", partner=partner)
@@ -99,6 +117,9 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     total = first["beta"] + 150 - 5
     assert f"Total {total}" in alpha.pdf("beta", DAY)
     assert alpha.sheets("beta", DAY)["Balance"][-1][3] == float(total)
+    next_amounts = amounts_of(next_calls)
+    assert alpha.listed_totals("beta") == {str(DAY): total, str(NEXT_DAY): next_amounts["beta"]}
+    assert alpha.task_total("beta") == total + next_amounts["beta"]
     preview = alpha.request("POST", "/v1/books/closing", {"last_day": str(DAY), "partner": "beta", "is_preview": True})
     assert [Decimal(each["amount"]) for period in preview["periods"] for each in period["total"]] == [total]
     alpha.close(DAY)
@@ -128,7 +149,14 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
         Decimal(position[part]["payable"]) - Decimal(position[part]["receivable"]) for part in ("balance", "running")
     )
     assert sum(owed) == amounts_of(calls, cheaper)["gamma"]
+    totals = {
+        "beta": {str(DAY): total, str(NEXT_DAY): amounts_of(late + next_calls)["beta"]},
+        "gamma": {str(DAY): -first["gamma"], str(NEXT_DAY): -amounts_of(next_calls, cheaper)["gamma"]},
+    }
+    for partner, expected in totals.items():
+        assert (alpha.listed_totals(partner), alpha.task_total(partner)) == (expected, expected[str(NEXT_DAY)])
     alpha.close(NEXT_DAY)
+    assert {partner: alpha.listed_totals(partner) for partner in totals} == totals
 
     assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
     assert [row[3] for row in sheets["Balance"]] == [float(first["beta"]), 0, 150 - 5, float(total)]
@@ -158,10 +186,12 @@ def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_ne
     alpha.request("POST", "/v1/payments", payment)
     alpha.deliver(calls[6:], "live")
     draft = alpha.pdf("beta", NEXT_DAY)
+    assert alpha.listed_totals("beta") == {str(DAY): first}
     alpha.send_statement("beta", NEXT_DAY)
 
     assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
     second = amounts_of(calls[6:])["beta"] + 200
+    assert alpha.listed_totals("beta") == {str(DAY): first, str(NEXT_DAY): second}
     balance = first + second - 5 - 150 - 1
     account = {
         f"{NEXT_DAY} Balance brought forward {first}",
@@ -251,10 +281,38 @@ def test_a_statement_names_the_partner_even_if_its_address_does_not(alpha):
     assert expected | {"Account of Müller Telekom"} <= set(lines)
 
 
+def test_a_closed_statement_keeps_its_names_addresses_and_quality(alpha):
+    def rename(own, title, street):
+        alpha.request("POST", "/v1/partners/beta/settings", {"title": title})
+        alpha.request("PUT", "/v1/contacts/alpha", {"postal_address": f"{own}\nIBAN of {own}"})
+        alpha.request("PUT", "/v1/contacts/beta", {"postal_address": f"{title}\n{street}"})
+
+    calls = make_calls(12)
+    alpha.request("POST", "/v1/energy/country", {"country": "DE"})
+    rename("Nord GmbH", "Müller AG", "1 High Street")
+    alpha.post_cdrs(call.cdr() | media(call) for call in calls[:6])
+    alpha.wait_until_idle()
+    alpha.enter("fee", "beta", 150, "Port to beta", creditor="us")
+    alpha.close(DAY)
+    file, lines = alpha.download("beta", f"statements/beta/{DAY}/pdf"), alpha.pdf("beta", DAY)
+    text = " ".join(lines)
+    assert {"From Nord GmbH To Müller AG", "IBAN of Nord GmbH 1 High Street"} <= set(lines)
+    assert "Fee to Müller AG: Port to beta Nord GmbH 150.00" in lines
+    assert not re.search("alpha|beta", re.sub("beta-0001|Port to beta", "", text))
+    assert re.search(r"Mean MOS .* over 6 calls.* g CO2e for 6 calls", text)
+
+    rename("Süd GmbH", "Meier AG", "2 Low Street")
+    alpha.post_cdrs(call.cdr() | media(call) for call in calls[6:])
+    alpha.wait_until_idle()
+    assert alpha.download("beta", f"statements/beta/{DAY}/pdf") == file
+    assert {"From Süd GmbH To Meier AG", "IBAN of Süd GmbH 2 Low Street"} <= set(alpha.pdf("beta", NEXT_DAY))
+
+
 def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
     alpha.wait_until_idle()
     alpha.enter("fee", "beta", 150, "Trunk rental", creditor="us")
     alpha.enter("fee", "gamma", 20, "Their rental", creditor="partner")
+    assert alpha.listed_totals("beta") == {str(DAY): 150}
     alpha.close(NEXT_DAY)
     accounts = [
         alpha.request("GET", f"/chains/{name}-own/v1/settlement/accounts")["accounts"] for name in ("beta", "gamma")
@@ -318,4 +376,6 @@ def test_the_preview_of_several_periods_has_the_amounts_that_are_then_closed(alp
 
     previewed = amounts("ready")
     assert previewed[1::2] == ["3.00", "3.00"]
+    listed = [alpha.listed_totals(name)[str(day)] for name in ("beta", "gamma") for day in (NEXT_DAY, third_day)]
+    assert [f"{abs(amount):.2f}" for amount in listed] == previewed
     assert amounts("closed") == previewed

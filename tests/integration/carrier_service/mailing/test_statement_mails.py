@@ -72,6 +72,12 @@ def test_each_partner_gets_its_own_statement_once(alpha, smtp):
         alpha.request("PUT", "/v1/contacts/three", {"email": "a@three.example\r\nBcc: <x@elsewhere.example>"})
     until_equal(lambda: states(alpha), {"one": "ready", "two": "ready", "three": "no_address", "four": "open"})
     assert statements_in(smtp) == []
+    fee = {"kind": "fee", "partner": "four", "amount": "150", "reference": "Rental", "creditor": "us"}
+    alpha.request("POST", "/v1/books/entries", fee | {"period": str(DAY), "date": str(DAY)})
+    (draft,) = alpha.request("POST", "/v1/statement-mails", DAYS | {"is_preview": True, "partner": "four"})[
+        "statements"
+    ]
+    assert [payment["amount"] for payment in draft["payments"]] == ["154.00"]
 
     smtp.refused.add("misspelt@two.example")
     states(alpha, is_preview=False)
