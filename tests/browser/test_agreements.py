@@ -108,7 +108,11 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
         await beta.go("Trunks")
         await beta.sees("An agent is not responding")
 
+        await beta.go("Rates")
+        await beta.sees("Rates that you charge alpha", "0.3000")
         await beta.go("Agreements")
+        await beta.sees("Weekly, time zone UTC", "The form has the terms of agreement 1")
+        await expect(beta.page.get_by_label("Billing cycle")).to_have_value("week")
         await beta.page.get_by_role("link", name="Agreement 1").click()
         await beta.page.get_by_label("Governance key file").set_input_files(keys["beta"])
         await beta.press("End the agreement", confirm=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from decimal import Decimal
+from decimal import ROUND_HALF_UP, Decimal
 from typing import Final, NamedTuple
 
 from ledgerd.billing.accounts.views import Line, Payment, StatementReview
@@ -85,5 +85,5 @@ def statement_signatures(review: StatementReview) -> list[SignedRow]:
 
 
 def minutes_of(seconds: int) -> Decimal:
-    """Return a duration in minutes, with one decimal."""
-    return (Decimal(seconds) / 60).quantize(Decimal("0.1"))
+    """Return a duration in minutes, with one decimal, rounded as on the pages."""
+    return (Decimal(seconds) / 60).quantize(Decimal("0.1"), ROUND_HALF_UP)

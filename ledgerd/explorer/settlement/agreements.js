@@ -8,24 +8,26 @@ import { reloadPage } from "../lib/sign_in.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, submitStep, textInput, UPLOAD_BYTES_MAX } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { keyField, submitGoverned } from "./governance_key.js";
-import { offerPanels } from "./offer.js";
+import { chosenPartner, offerPanels, readAgreement, termsList } from "./offer.js";
 import { listing, offerPath, offerTag, section, tag } from "./parts.js";
-import { requestSettlement } from "./settlement_api.js";
+import { isZero, requestSettlement } from "./settlement_api.js";
 
 const NUMBER_TERMS = ["talk_tolerance", "clock_tolerance", "answer_days", "valid_days", "notice_days"];
 
-export const showAgreements = settlementPage("Agreements", async (page, { session }, signal) => {
+export const showAgreements = settlementPage("Agreements", async (page, { query, session }, signal) => {
   const { partners, has_mailbox: hasMailbox, has_key: hasKey } = await requestSettlement("/agreements", { signal });
   const offers = allows("offer") ? partners.flatMap((partner) => partner.offers) : [];
   const reachable = partners.filter((partner) => partner.has_mailbox);
-  const preview = h("div");
+  const [preview, chosen] = [h("div"), chosenPartner(partners, query)];
+  const latest = await readAgreement(chosen, signal);
   setContent(page, pageHeading("Agreements"),
     section("Partners", null, listing("Agreements by partner", [["Partner"], ["Agreement"], ["First day"], ["State", "long"]], partners.map(partnerRow), "This chain has no other members yet.")),
+    latest && section(`Terms of agreement ${latest.offer.number}`, link(offerPath(latest.offer), "Rates and history"), termsList(latest)),
     offers.length ? section("Offers", null, listing("Offers", [["Offer"], ["From"], ["To"], ["First day"], ["Expires, UTC"], ["State"]], offers.map((offer) => [
       link(offerPath(offer), h("code", null, offer.id.slice(0, 16))), offer.sender, offer.sender === offer.partner ? session.member_id : offer.partner,
       f.dayName(offer.first_day), offer.state === "open" ? f.utcHour(offer.expires_ms) : emptyCell(), offerTag(offer),
     ]))) : null,
-    session.maySign ? [hasMailbox ? null : mailboxForm(hasKey), reachable.length ? offerForm(reachable, hasKey, preview) : null] : readOnlyNote(), preview);
+    session.maySign ? [hasMailbox ? null : mailboxForm(hasKey), reachable.length ? offerForm(reachable, { hasKey, preview, latest }) : null] : readOnlyNote(), preview);
   return "Agreements";
 });
 
@@ -46,15 +48,28 @@ function mailboxForm(hasKey) {
 const numberInput = (name, value, min, max) => h("input", { type: "number", name, value, min, max, required: value !== "" });
 const fileInput = (name) => h("input", { type: "file", name });
 
-/** Return the form that previews an offer in `preview`. The offer is sent from there. */
-function offerForm(partners, hasKey, preview) {
+/** Return the form that previews an offer in `preview`. The offer is sent from there. `latest`: the agreement that the page shows. */
+function offerForm(partners, { hasKey, preview, latest }) {
   const heldSince = (name) => partners.find(({ partner }) => partner === name)?.held_since;
   const firstDayOf = (name) => heldSince(name) ?? f.utcDay(Date.now());
-  const firstDay = h("input", { type: "date", name: "first_day", value: firstDayOf(partners[0]?.partner), required: true });
+  const partnerChoice = select("partner", partners.map(({ partner }) => [partner, partner]), latest?.offer.partner);
+  const firstDay = h("input", { type: "date", name: "first_day", value: firstDayOf(partnerChoice.value), required: true });
   let isDayChosen = false;
   firstDay.addEventListener("input", () => { isDayChosen = true; });
-  const partnerChoice = select("partner", partners.map(({ partner }) => [partner, partner]));
-  partnerChoice.addEventListener("change", () => firstDay.setAttribute("value", firstDayOf(partnerChoice.value)));
+  const replacement = h("p", { class: "note" });
+  const startFrom = (details) => {
+    fillTerms(form, details?.terms);
+    setContent(replacement, details && `The form has the terms of agreement ${details.offer.number}. A new agreement also replaces its rates, so upload the rate decks even if they are unchanged.`);
+  };
+  const readChosen = async () => {
+    const name = partnerChoice.value;
+    const details = await readAgreement(partners.find(({ partner }) => partner === name));
+    if (name === partnerChoice.value) startFrom(details);
+  };
+  partnerChoice.addEventListener("change", () => {
+    firstDay.setAttribute("value", firstDayOf(partnerChoice.value));
+    readChosen();
+  });
   const showPreview = (values, form) => runForm(form, async () => {
     setContent(preview);
     // The service knows on which day the oldest held call falls in the agreement's time zone.
@@ -68,7 +83,7 @@ function offerForm(partners, hasKey, preview) {
     setContent(preview, heading, offerPanels(details), sendForm(body, hasKey));
     heading.focus();
   });
-  const form = signingForm("Propose an agreement", showPreview,
+  const form = signingForm("Propose an agreement", showPreview, replacement,
     h("div", { class: "fields-grid wide" }, field("Partner", partnerChoice),
       field("First day (may be in the past)", firstDay),
       field("Currency (if not specified in the decks)", textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 })),
@@ -78,7 +93,32 @@ function offerForm(partners, hasKey, preview) {
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Preview"), muted("If only one side charges " +
       "for calls, one rate deck is enough. Nothing is sent until you confirm.")));
   form.addEventListener("input", () => setContent(preview));
+  if (latest) startFrom(latest);
+  else readChosen();
   return form;
+}
+
+/** For each form, the values that an agreement's terms have replaced. */
+const replacedValues = new WeakMap();
+
+/** Fill in the terms of an agreement, so that changing one of them keeps the others. Without any, restore what they replaced. */
+function fillTerms(form, terms) {
+  for (const [name, value] of Object.entries(replacedValues.get(form) ?? {})) form.elements[name].value = value;
+  const values = terms ? formValuesOf(terms) : {};
+  replacedValues.set(form, Object.fromEntries(Object.keys(values).map((name) => [name, form.elements[name].value])));
+  for (const [name, value] of Object.entries(values)) form.elements[name].value = value;
+}
+
+function formValuesOf(terms) {
+  const rounding = `${terms.call_decimals}${terms.call_rounding === "up" ? "-up" : ""}`;
+  const unlessZero = (amount) => (isZero(amount) ? "" : amount);
+  return {
+    cycle: terms.cycle === "month" ? "" : terms.cycle, billing_timezone: terms.billing_timezone === "UTC" ? "" : terms.billing_timezone,
+    call_rounding: rounding === "4" ? "" : rounding, notice_days: terms.notice_days ?? "",
+    talk_tolerance: terms.talk_tolerance_ms / 1000, clock_tolerance: terms.clock_tolerance_ms / 1000,
+    dispute_threshold: unlessZero(terms.dispute_threshold), dispute_threshold_percent: unlessZero(terms.dispute_threshold_percent),
+    answer_days: terms.answer_days, unanswered: terms.unanswered, arbiter: terms.arbiter ?? "",
+  };
 }
 
 const moreFields = () => [

@@ -3,6 +3,7 @@
 import { downloadButton, emptyCell, fullId, muted, pageHeading } from "../lib/components.js";
 import { ask, factList, h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { allows } from "../lib/navigation.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { commentField, readOnlyNote, runForm, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -44,20 +45,29 @@ const history = (steps) => h("ol", { class: "course" }, steps.map((step) => h("l
   h("p", null, signer(step.member, step.actor), ` ${STEPS[step.step]}`, muted(` · ${f.utcSecond(step.time_ms)} UTC`)),
   step.words ? h("blockquote", null, step.words) : null)));
 
+/** Return the details of the latest agreement with an entry of /agreements; null if it has none, or they cannot be read. */
+export const readAgreement = (entry, signal) => (entry?.agreement && allows("offer")
+  ? requestSettlement(`/agreements/${entry.partner}/${entry.agreement.id}`, { signal }).catch(() => null) : null);
+
+/** Return the entry of /agreements that a page is about: the one in its address, or the only one. */
+export const chosenPartner = (partners, query) => (partners.length === 1 ? partners[0] : partners.find((each) => each.partner === query.partner));
+
 /** Return the terms and the rate decks of an offer or of a preview. */
-export function offerPanels({ offer, terms, decks, notes }) {
+export const offerPanels = (details) => [
+  details.notes.map((note) => h("p", { class: "banner" }, `${note}.`)), section("Terms", null, termsList(details)), ratePanels(details)];
+
+/** Return the rate decks of an offer, in both directions. */
+export function ratePanels({ offer, decks }) {
   const theirs = decks.filter((deck) => deck.charged_by === offer.partner);
   const ours = decks.filter((deck) => !theirs.includes(deck));
   const deckPanels = (title, listed) => (listed.length ? listed : [null]).map((deck) => deckPanel(deck?.product ? `${title} for ${deck.product}` : title, deck, offer));
   return [
-    notes.map((note) => h("p", { class: "banner" }, `${note}.`)),
-    section("Terms", null, termsList(offer, terms)),
     deckPanels(`Rates that ${offer.partner} charges you`, theirs),
     deckPanels(`Rates that you charge ${offer.partner}`, ours),
   ];
 }
 
-function termsList(offer, terms) {
+export function termsList({ offer, terms }) {
   const thresholds = [!isZero(terms.dispute_threshold) && terms.dispute_threshold, !isZero(terms.dispute_threshold_percent) && `${terms.dispute_threshold_percent}% of the charges`].filter(Boolean);
   return factList(
     ["First day", `${f.dayName(offer.first_day)}, 00:00 ${terms.start_timezone}${offer.number > 1 ? `. Replaces agreement ${offer.number - 1} from that day.` : ""}`],

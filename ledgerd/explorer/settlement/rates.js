@@ -1,4 +1,4 @@
-// Rate notices: those sent and received, what each changes and would have cost last month, and the form to send one.
+// The agreed rates, and rate notices: those sent and received, what each changes and would have cost last month, and the form to send one.
 
 import { emptyCell, field, muted, pageHeading, tile } from "../lib/components.js";
 import { h, link, setContent } from "../lib/dom.js";
@@ -6,7 +6,8 @@ import * as f from "../lib/format.js";
 import { isZero, money, periodName, requestSettlement, signedMoney } from "./settlement_api.js";
 import { readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { capitalised, listing, minutes, section, signer, tag, utcMinute } from "./parts.js";
+import { chosenPartner, ratePanels, readAgreement } from "./offer.js";
+import { capitalised, listing, minutes, offerPath, section, signer, tag, utcMinute } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 /** The suggested date allows this long to fill in the form and to deliver the notice, for which the service adds 10 minutes. */
@@ -15,8 +16,9 @@ const CHANGE_TAGS = { increase: "bad", removed: "bad", decrease: "good" };
 
 const stateTag = (notice) => (notice.problem ? tag("void", "bad") : notice.effective_ms > Date.now() ? tag("announced", "warn-tag") : tag("in effect", "good"));
 
-export const showRates = settlementPage("Rates", async (page, { session }, signal) => {
-  const { notices, notice_days: noticeDays } = await requestSettlement("/rates", { signal });
+export const showRates = settlementPage("Rates", async (page, { query, session }, signal) => {
+  const [{ notices, notice_days: noticeDays }, { partners }] = await Promise.all(["/rates", "/agreements"].map((path) => requestSettlement(path, { signal })));
+  const latest = await readAgreement(chosenPartner(partners, query), signal);
   const preview = h("div");
   const form = Object.keys(noticeDays).length ? noticeForm(noticeDays, preview)
     : h("p", { class: "panel empty-note" }, "You cannot send rate notices, because none of your agreements specifies a notice period.");
@@ -25,7 +27,9 @@ export const showRates = settlementPage("Rates", async (page, { session }, signa
       notices.map((notice) => [link(`settlement/rates/${notice.id}`, f.utcHour(notice.sent_ms)), notice.sender, notice.sender === notice.partner ? session.member_id : notice.partner,
         notice.product || muted("default"), f.utcHour(notice.effective_ms),
         ...[notice.increases, notice.decreases, notice.added, notice.removed].map(f.count), stateTag(notice)]), "No rate notices.")),
-    session.maySign ? form : readOnlyNote(), preview);
+    session.maySign ? form : readOnlyNote(), preview,
+    latest && [h("p", { class: "note" }, "These are the rates of ", link(offerPath(latest.offer), `agreement ${latest.offer.number}`),
+      `, from ${f.dayName(latest.offer.first_day)}, without the changes in any rate notices.`), ratePanels(latest)]);
   return "Rates";
 });
 

@@ -18,11 +18,11 @@ from ledgerd.billing.accounts.views import Approval, StatementReview
 from ledgerd.billing.corrections.corrections import RecordChange, send_corrections
 from ledgerd.billing.formats.price_lists import PriceRow
 from ledgerd.billing.service.statement_files import write_calls_csv
-from ledgerd.billing.statements.account_views import iter_posted_calls, review_statement
+from ledgerd.billing.statements.account_views import iter_posted_calls, read_account, review_statement
 from ledgerd.billing.statements.statements import send_statement
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.double_entry import list_postings
-from ledgerd.rating.periods import Days
+from ledgerd.rating.periods import Days, format_period
 from ledgerd.settlement.service.call_price_sender import PAUSE_MS, CallPriceSender
 from ledgerd.settlement.statements.approval import agree_to_statement
 from tests.ledgerd.billing.accounts.model import DAY_MS, Call, Model, Record
@@ -100,6 +100,9 @@ class Weeks:
     def send(self, side: int, days: Days) -> list[str]:
         """Send a statement, and return what stops the partner's signature, apart from known differences."""
         self.pair.sync()
+        listed = {each.period: each for each in read_account(*self.of(side)).periods if not each.digest}
+        if (period := listed.get(format_period(days))) is not None:
+            assert (period.total or period.payments) == review_statement(*self.of(side), days).payments
         send_statement(*self.of(side), days, ANY_DIFFERENCE)
         self.pair.sync()
         return [each.code for each in review_statement(*self.of(1 - side), days).obstacles if each.code != "difference"]
