@@ -23,6 +23,7 @@ _IF_UNNAMED: Final = (
     "are your subscribers'"
 )
 _IF_SHIFTED: Final = "If their times were shifted and {partner} runs ledgerd, shift them in that account too"
+_OR_KEEP: Final = ". If the change is only for new calls, keep earlier calls on the Trunks page"
 _OR_CONFIRM: Final = ", or confirm on the Import page that no calls are missing"
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
@@ -100,6 +101,21 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "{size} whose move to or from {partner} is incomplete",
         "Apply the current trunks to {period} again, for the partner that had these calls. " + _IF_SHIFTED,
         "ledger-settle correction reroute PARTNER {period} --reason TEXT",
+    ),
+    "misrouted": (
+        "{size}{with_partner} that the current trunks would bill differently",
+        "Apply the trunks to earlier calls from {first_day} on, for the partner that has or had them" + _OR_KEEP,
+        "ledger-settle correction reroute PARTNER {period} --reason TEXT",
+    ),
+    "unbilled_side": (
+        "{size} on a trunk that was assigned to {partner} after they were recorded",
+        "Send or import the CDRs since {day} again" + _OR_KEEP,
+        "ledger-agent feed PLATFORM < FILE",
+    ),
+    "unstored": (
+        "up to {size} that counted as your own, on a trunk that now belongs to {partner}",
+        "If any are {partner}'s, send or import the CDRs since {day} again. Then keep earlier calls on the Trunks page",
+        "ledgerctl trunks keep",
     ),
     "incomplete": (
         "{size}{with_partner} whose start or end has not arrived",

@@ -50,6 +50,7 @@ from ledgerd.carrier_service.intake.source_questions import (
 )
 from ledgerd.carrier_service.moves.completion import find_unexpected
 from ledgerd.carrier_service.moves.resumption import find_unfinished
+from ledgerd.carrier_service.moves.trunk_check import find_misrouted
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
 from ledgerd.carrier_service.rate_review.rated_numbers import as_open_item, find_calls_in_doubt
@@ -120,6 +121,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
         doubts += await service.read_router(_find_lost)
         doubts += await service.read_router(partial(find_erased, chains, days[0], window_ms))
         doubts += await service.read_router(partial(_find_unpaired, from_ms, until_ms))
+    doubts += await find_misrouted(service, [*missing, *doubts], is_period=is_period)
     missing += [calls for calls in doubts if _is_within(calls, scope.partner, from_ms, until_ms)]
     if scope.partner and any(calls.other_partner for calls in missing):
         missing = await asyncio.to_thread(_without_impossible_sides, service, scope.partner, missing)

@@ -39,6 +39,7 @@ from ledgerd.carrier_service.closing_notice import announce_closing
 from ledgerd.carrier_service.dead_calls import DeadCallFinder
 from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier_service.migration.former_chains import FormerChains
+from ledgerd.carrier_service.moves.trunk_changes import TrunkChange, TrunkChanges
 from ledgerd.carrier_service.own_partners import found_own_chain
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.platform import RunningIntake, running_intake, vault_of
@@ -111,7 +112,7 @@ class CarrierService:
         self.traffic = TrafficService(self)
         self.handover_lock = asyncio.Lock()
         self.moves_lock, self.moves_due = asyncio.Lock(), asyncio.Event()
-        self.move_gate = MoveGate()
+        self.move_gate, self.trunk_changes = MoveGate(), TrunkChanges()
         self.moves_checked = asyncio.Event()
         """Set at the end of the next round of completing moves, which ``moves_due`` starts early."""
         self._log = get_log("service")
@@ -246,6 +247,17 @@ class CarrierService:
         async with self._trunks_lock:
             await self._apply_file(self.carrier.trunks)
 
+    async def _before_step(self, router: Router) -> None:
+        await self._apply_trunks()
+        if not self.trunk_changes.is_current(router):
+            with contextlib.suppress(StoreError):
+                await asyncio.to_thread(self.trunk_changes.note, router)
+
+    async def read_trunk_changes(self) -> list[TrunkChange]:
+        """Return the changes of the trunks whose calls may need a decision. Raises StoreError."""
+        await self._apply_trunks()
+        return await self.read_router(self.trunk_changes.note)
+
     async def _apply_file(self, file: Path) -> None:
         """Apply a file if it has changed. If it is invalid, its earlier contents stay in use."""
         if (contents := _contents_of(file)) == self._contents[file]:
@@ -297,7 +309,7 @@ class CarrierService:
         )
         self.intake = await self._intake_stack.enter_async_context(intake)
         self.router.plans.builders, self.router.plans.pricing = self._builder_copies, self._pricing_copy
-        self.router.before_step = self._apply_trunks
+        self.router.before_step = partial(self._before_step, self.router)
         self.routes_changed.set()
 
     def _builder_copies(self) -> dict[str, BuilderCopy]:

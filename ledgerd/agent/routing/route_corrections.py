@@ -57,11 +57,11 @@ def correct_routes(vault: Vault, linking: PartnerReferences, region: str, query:
     """Return the state that each call's route had. An erased call counts as current. Raises StoreError."""
     stored, states, corrected = vault.routes_of(query.record_keys), list[RouteState](), dict[bytes, str]()
     for key in query.record_keys:
-        call = RecordedCall(key, *query.details.get(key, (now_ms(), "")))
+        setup_ms, direction = query.details.get(key, (now_ms(), ""))
         routes, view = decode_routes(stored.get(key, "")), vault.private_view(key)
         fields = {} if view is None or view.erased else {name: field.value for name, field in view.fields.items()}
         present = tuple(
-            _by_present_trunks(route, call, fields, linking=linking, region=region)
+            correct_route(route, fields, setup_ms=setup_ms, direction=direction, linking=linking, region=region)
             if fields and route.partner == query.member_id
             else route
             for route in routes
@@ -75,12 +75,19 @@ def correct_routes(vault: Vault, linking: PartnerReferences, region: str, query:
     return states
 
 
-def _by_present_trunks(
-    route: CallRoute, call: RecordedCall, fields: Mapping[str, bytes], *, linking: PartnerReferences, region: str
+def correct_route(
+    route: CallRoute,
+    fields: Mapping[str, bytes],
+    *,
+    setup_ms: int,
+    direction: str,
+    linking: PartnerReferences,
+    region: str,
 ) -> CallRoute:
-    sides, recorded = CallSides.of_record(fields, call.setup_ms), fields["callee"].decode("utf-8", "replace")
+    """Return a record's route with the product and number of the present trunks. direction: as in ``RecordedCall``."""
+    sides, recorded = CallSides.of_record(fields, setup_ms), fields["callee"].decode("utf-8", "replace")
     matched = linking.match(sides)
-    trunk = matched.of_partner(route.partner, call.direction or route.trunk_direction)
+    trunk = matched.of_partner(route.partner, direction or route.trunk_direction)
     if trunk is None or trunk.rivals:
         return route
     side, before = trunk.side or OUTGOING, route.renumbering or Renumbering()

@@ -15,6 +15,7 @@ from ledgerd.carrier.reconciliation import OpenItem
 _ON_THEIR_WAY: Final = frozenset({"waiting", "unread_messages"})
 _OTHERWISE: Final = {
     "moving": "without them",
+    "misrouted": "with them as recorded",
     "rate_by": "with the dialled numbers",
     "unshifted": "with their times",
     "undoing": "with them",

@@ -31,6 +31,7 @@ from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.destinations import cover_of_agreements
 from ledgerd.carrier_service.moves.account_sides import AccountSide, AccountSides, read_call_id
 from ledgerd.carrier_service.moves.resumption import open_reroutings, resume_interrupted
+from ledgerd.carrier_service.moves.trunk_check import keep_comparing
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.vault.vault import Vault
@@ -42,15 +43,17 @@ PAUSE_MAX_S: Final = 60.0
 
 @asynccontextmanager
 async def completing_moves(service: CarrierService) -> AsyncIterator[None]:
-    """Complete open moves in the background until the ``with`` block ends."""
+    """Complete open moves, and compare calls with changed trunks, in the background until the ``with`` block ends."""
     in_round = asyncio.Lock()
     task = run_in_background(_keep_completing(service, in_round))
+    comparing = run_in_background(keep_comparing(service))
     try:
         yield
     finally:
+        comparing.cancel()
         async with in_round, service.moves_lock:
             task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
+        await asyncio.gather(task, comparing, return_exceptions=True)
 
 
 async def _keep_completing(service: CarrierService, in_round: asyncio.Lock) -> None:

@@ -13,7 +13,6 @@ from ledgerd.billing.corrections.rerouting import resume_rerouting
 from ledgerd.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.call_flow import PASSING_MS, Missing
-from ledgerd.carrier_service.moves.transferred_calls import find_transferred
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
@@ -51,11 +50,8 @@ def resume_interrupted(service: CarrierService) -> None:
 
 
 def find_unfinished(service: CarrierService) -> list[Missing]:
-    """Return the calls that await a decision after a transfer, and those of the open decisions.
-
-    At first, the latter may be any partner's. Blocks; raises StoreError.
-    """
-    missing = find_transferred(service)
+    """Return the calls of the open decisions. At first, they may be any partner's. Blocks; raises StoreError."""
+    missing = []
     for decision in open_reroutings(service).read():
         # The account's days may begin before or after those in UTC.
         span = (decision.days[0] - 1) * DAY_MS, (decision.days[1] + 2) * DAY_MS

@@ -15,6 +15,7 @@ from aiohttp import hdrs, web
 from ledgerd.agent.routing.held_calls import UNASSIGNED
 from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
 from ledgerd.agent.routing.trunks import trunks_in
+from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.directory import find_own_chain
 from ledgerd.carrier.trunk_views import OneSidedPolicy, TrunkPreview, TrunkProposals
 from ledgerd.carrier.trunks_file import (
@@ -145,6 +146,17 @@ async def put_one_sided_calls(request: web.Request) -> Trunks:
     return await get_trunks(request)
 
 
+async def post_keep(request: web.Request) -> Trunks:
+    """Keep all earlier calls as they were recorded, although the trunks have changed since."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle")
+    if changes := await service.read_trunk_changes():
+        await service.read_router(partial(service.trunk_changes.finish, changes))
+        text = "Kept earlier calls as they were recorded"
+        await asyncio.to_thread(record_activity, service.carrier, "trunks", text, service.carrier.name)
+    return await get_trunks(request)
+
+
 async def post_preview(request: web.Request) -> TrunkPreview:
     """Return what a trunk would do, without storing it."""
     service, name, describer = request.app[SERVICE], request.match_info["name"], _describer_for(request)
@@ -247,6 +259,15 @@ TRUNK_ROUTES: Final = (
         body=Content(Transfer, example={"trunk": "203.0.113.7", "partner": "gamma", "since": "2027-01-15"}),
         roles=["settle"],
         errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/trunk-changes/keep",
+        post_keep,
+        "keepEarlierCalls",
+        "Keep earlier calls as they were recorded",
+        roles=["settle"],
+        errors=[503],
     ),
     Route(
         "PUT",

@@ -47,6 +47,8 @@ Partner = Annotated[
 ]
 _FORMAT_HELP = "international, 00, 011, or national:COUNTRY, e.g. national:DE. [default: inferred from the traffic]"
 _TIME_HELP = "a date or a time, by default in UTC, e.g. 2027-01-15T00:00+01:00"
+_UNDECIDED_KINDS = ("misrouted", "unbilled_side", "unstored")
+_OR_KEEP = "If the change is only for new calls, run: ledgerctl trunks keep"
 _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
 
 
@@ -210,10 +212,25 @@ def transfer(
     if parse_time_ms(since) < now_ms():
         warning = (
             "Calls that are already in an account stay there. To move them, run this for the partner that has "
-            "them: ledger-settle correction reroute PARTNER PERIOD --reason TEXT"
+            f"them: ledger-settle correction reroute PARTNER PERIOD --reason TEXT\n{_OR_KEEP}"
         )
         typer.echo(warning, err=True)
     _warn_of_unknown_partner(carrier, partner)
+
+
+@trunks_app.command()
+def keep(home: Home = None) -> None:
+    """Keep all earlier calls as they were recorded, so that the changes of trunks so far apply only to new calls.
+
+    Example: ledgerctl trunks keep
+    """
+    carrier = Carrier.open(home)
+    client = Client(carrier.api_url, carrier.read_admin_token())
+    items = [item for item in client.get("/v1/reconciliation")["items"] if item["kind"] in _UNDECIDED_KINDS]
+    client.post("/v1/trunk-changes/keep", b"{}")
+    for item in items:
+        print_line(f"Kept as recorded: {item['text']}.")
+    print_line("The changes of trunks so far apply only to new calls.")
 
 
 @trunks_app.command("one-sided")
@@ -288,6 +305,7 @@ def _warn_of_earlier_calls(carrier: Carrier, former: str) -> None:
             f"then run: ledger-settle correction reroute {former} PERIOD --reason TEXT"
         )
     typer.echo(escape_unprintable(warning), err=True)
+    typer.echo(_OR_KEEP, err=True)
 
 
 def _print_trunks(carrier: Carrier, partner: str) -> None:

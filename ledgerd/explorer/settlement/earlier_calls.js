@@ -9,6 +9,7 @@ import { lastMonths, runForm, select, signingForm, submitStep, textInput } from 
 import { periodName } from "./settlement_api.js";
 
 const COUNTS = ["redirected", "reassigned", "repriced", "withdrawn", "restored", "passed_on"];
+const UNDECIDED_KINDS = ["misrouted", "unbilled_side", "unstored"];
 /** A customer's number format also prices the supplier's side. */
 export const OTHER_PARTNERS = "These changes may affect other accounts. Afterwards, apply the trunks to all partners on the Trunks page.";
 
@@ -74,12 +75,20 @@ export function earlierCallsForm(partners) {
       report(`The trunks were applied. ${strandedText(sumOf(results))} ${partner && OTHER_PARTNERS}`);
     }
   });
+  const keep = ({ target: { form } }) => runForm(form, async () => {
+    const { items } = await fetchJson("v1/reconciliation");
+    const undecided = items.filter(({ kind }) => UNDECIDED_KINDS.includes(kind)).map(({ text }) => text).join("; ");
+    if (!await ask(`Keep the earlier calls of all partners as they were recorded?${undecided && ` This affects ${undecided}.`}`, "Keep the calls")) return;
+    await fetchJson("v1/trunk-changes/keep", { method: "POST", body: {} });
+    setContent(outcome, h("p", { class: "banner" }, "The changes of trunks so far apply only to new calls."));
+  });
   const earliest = `${lastMonths().at(-1)}-01`;
   const day = (name, value) => h("input", { type: "date", name, min: earliest, value });
   return signingForm("Apply to earlier calls", apply,
     h("p", { class: "note" }, "After correcting a trunk's partner, direction, number format or product, use this to change the calls that have already arrived. " +
-      "You will first see how many calls change. Changes to closed periods appear on the next statement."),
+      "You will first see how many calls change. Changes to closed periods appear on the next statement. " +
+      "Calls that a change affects stop their partners' statements until you apply the trunks or keep the calls as recorded."),
     h("div", { class: "fields-grid wide" }, field("Calls now with", select("partner", [["", "All partners"], ...partners.map((name) => [name, name])])),
       field("First day", day("first", earliest)), field("Last day (optional)", day("last", "")), field("Reason", textInput("reason", { required: true, maxlength: 500 }))),
-    h("p", { class: "filter-end" }, h("button", null, "Review the changes")), outcome);
+    h("p", { class: "filter-end" }, h("button", null, "Review the changes"), " ", h("button", { type: "button", class: "plain", onclick: keep }, "Keep earlier calls as recorded")), outcome);
 }

@@ -1,18 +1,23 @@
 """A trunk is changed after its calls were recorded."""
 
 import asyncio
+import shutil
 import time
+from datetime import timedelta
+from decimal import Decimal
 
 import pytest
 
+from ledgerd.carrier_service.moves import trunk_check
 from ledgerd.carrier_service.service import CarrierService
-from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, amounts_of, deck, make_calls
+from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
 
 CALLS = make_calls(4)
 OAK = {"oak": {"44": 5, "447": 9}}
 AFTER_TWO_CALLS = f"{DAY}T00:30Z"
+NEXT_DAY = DAY + timedelta(1)
 
 
 @pytest.fixture
@@ -28,41 +33,236 @@ def transfer(alpha, trunk, partner):
     alpha.request("POST", "/v1/trunk-transfers", {"trunk": trunk, "partner": partner, "since": AFTER_TWO_CALLS})
 
 
-def moving_calls(alpha):
-    items = alpha.request("GET", "/v1/reconciliation")["items"]
-    return {item["partner"]: item["size"]["calls"] for item in items if item["kind"] == "moving"}
+def replace(alpha, name="beta", **changes):
+    trunk = alpha.request("GET", "/v1/trunks")["declared"][name]
+    alpha.request("PUT", f"/v1/declared-trunks/{name}", trunk | changes)
+
+
+def tasks(alpha):
+    """Return the number of calls and their value, by kind and partner."""
+    return {
+        (item["kind"], item["partner"]): (item["size"]["calls"], item["worth"] and Decimal(item["worth"]["amount"]))
+        for item in alpha.request("GET", "/v1/reconciliation")["items"]
+    }
+
+
+def misrouted(calls, *partners):
+    amounts = amounts_of(calls, CENTS_A_MINUTE | OAK)
+    return {("misrouted", partner): (len(calls), amounts[partner]) for partner in partners}
+
+
+def close(alpha, partner, day, **accepted):
+    account = f"/chains/{partner}-own/v1/settlement"
+    alpha.request("POST", f"{account}/balances", {"partner": partner, "period": str(day), "step": "send"} | accepted)
+    payments = alpha.request("GET", f"{account}/statements/{partner}/{day}")["payments"]
+    return sum(Decimal(payment["amount"]) * (1 if payment["pays"] == partner else -1) for payment in payments)
+
+
+def assert_stopped(alpha, *partners, day=DAY, text="that the current trunks would bill differently"):
+    for partner in partners:
+        with pytest.raises(RefusedError, match=text):
+            close(alpha, partner, day)
+
+
+def apply_trunks(alpha, *partners):
+    for partner in partners:
+        alpha.correct(partner, "reroute")
+    alpha.wait_until_idle()
+    assert tasks(alpha) == {}
 
 
 def test_a_backdated_transfer_stops_both_closings_until_the_trunks_are_applied(alpha):
     alpha.deliver(CALLS, "live")
     transfer(alpha, "beta", "oak")
     transfer(alpha, "gamma", "alpha")
-    assert moving_calls(alpha) == {"beta": 2, "oak": 2, "gamma": 2}
-    with pytest.raises(RefusedError, match="whose move to or from beta is incomplete"):
-        alpha.close_day("beta")
+    assert tasks(alpha) == misrouted(CALLS[2:], "beta", "oak", "gamma")
+    assert_stopped(alpha, "beta", "oak", "gamma")
 
-    for partner in ADDRESSES:
-        alpha.correct(partner, "reroute")
-    alpha.wait_until_idle()
+    apply_trunks(alpha, *ADDRESSES)
     assert alpha.close_day("oak", *ADDRESSES) == amounts_of(CALLS[:2]) | amounts_of(CALLS[2:], OAK)
 
 
-def test_a_transfer_into_a_closed_period_is_no_task(alpha):
+def remove_and_assign(alpha):
+    alpha.command("trunks", "remove", "beta")
+    assert tasks(alpha) == {}
+    alpha.restart()
+    alpha.command("trunks", "assign", "oak", ADDRESSES["beta"])
+
+
+def edit_while_stopped(alpha):
+    alpha.stop()
+    alpha.carrier.trunks.write_text(alpha.carrier.trunks.read_text().replace('partner = "beta"', 'partner = "oak"'))
+    alpha.restart()
+
+
+def transfer_from_first_moment(alpha):
+    replace(alpha, since=AFTER_TWO_CALLS)
+    transfer(alpha, "beta", "oak")
+
+
+def transfer_one_address(alpha):
+    replace(alpha, address=[ADDRESSES["beta"], "203.0.113.9"])
+    transfer(alpha, ADDRESSES["beta"], "oak")
+
+
+def narrow_a_network(alpha):
+    replace(alpha, address=["198.51.100.0/24"])
+    alpha.command("trunks", "add", "oak", "oak", "--direction", "incoming", "--address", ADDRESSES["beta"])
+
+
+@pytest.mark.parametrize(
+    ("change", "kept"),
+    [
+        (remove_and_assign, 0),
+        (edit_while_stopped, 0),
+        (transfer_from_first_moment, 2),
+        (transfer_one_address, 2),
+        (narrow_a_network, 0),
+    ],
+)
+def test_any_change_of_partner_stops_both_closings_until_the_trunks_are_applied(alpha, change, kept):
+    alpha.deliver(CALLS, "live")
+    change(alpha)
+    assert tasks(alpha) == misrouted(CALLS[kept:], "beta", "oak")
+    assert_stopped(alpha, "beta", "oak")
+    assert alpha.close_day("gamma") == {"gamma": amounts_of(CALLS)["gamma"]}
+
+    apply_trunks(alpha, "beta")
+    assert close(alpha, "beta", DAY) == amounts_of(CALLS[:kept])["beta"]
+    assert alpha.close_day("oak") == amounts_of(CALLS[kept:], OAK)
+
+
+def test_a_new_product_stops_the_closing_until_the_calls_are_priced_again(alpha):
+    premium = {"beta": {"44": 20, "447": 30}}
+    rates = {"prices": deck(premium["beta"]), "product": "premium", "first_day": str(DAY)}
+    alpha.request("POST", "/v1/partners/beta/rates", rates)
+    alpha.deliver(CALLS, "live")
+    replace(alpha, product="premium")
+    assert tasks(alpha) == misrouted(CALLS, "beta")
+    assert_stopped(alpha, "beta")
+    apply_trunks(alpha, "beta")
+    assert alpha.close_day("beta") == amounts_of(CALLS, premium)
+
+
+def test_a_new_number_format_stops_the_closings_of_both_sides(alpha):
+    replace(alpha, number_format="national:DE")
+    replace(alpha, "gamma", number_format="")
+    calls = [call._replace(called=f"77009001{call.serial:02}") for call in CALLS]
+    alpha.deliver(calls, "live")
+    replace(alpha, number_format="national:GB")
+    assert {name: count for name, (count, _) in tasks(alpha).items()} == {("misrouted", name): 4 for name in ADDRESSES}
+    apply_trunks(alpha, *ADDRESSES)
+    assert alpha.close_day() == amounts_of([call._replace(called=f"+44{call.called}") for call in calls])
+
+
+def test_changes_that_route_no_call_differently_ask_nothing_and_are_forgotten(alpha, monkeypatch):
+    alpha.deliver(CALLS, "live")
+    replace(alpha, address=["198.51.100.0/31"], number_format="")
+    alpha.command("trunks", "assign", "alpha", "198.51.0.0/16")
+    alpha.command("trunks", "assign", "oak", "198.51.100.77")
+    alpha.command("trunks", "transfer", "oak", "gamma", "--since", str(NEXT_DAY))
+    assert tasks(alpha) == {}
+    alpha.restart(after_s=2 * 3_600)
+    alpha.wait_until_idle()
+    monkeypatch.delattr(trunk_check, "read_checksums")
+    assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_calls_that_a_person_keeps_are_billed_as_recorded(alpha):
+    alpha.deliver(CALLS, "live")
+    words = "oak", "beta", "--replace", "--direction", "incoming", "--address", ADDRESSES["beta"]
+    assert "ledgerctl trunks keep" in alpha.command("trunks", "add", *words)
+    assert "Kept as recorded: 4 calls" in alpha.command("trunks", "keep")
+    alpha.restart()
+    assert tasks(alpha) == {}
+    assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_a_transfer_into_a_closed_period_stops_the_next_statement_and_becomes_an_adjustment(alpha):
     alpha.deliver(CALLS, "live")
     alpha.close_day("beta")
     transfer(alpha, "beta", "oak")
-    assert moving_calls(alpha) == {}
+    assert_stopped(alpha, "beta", day=NEXT_DAY)
+    apply_trunks(alpha, "beta")
+    assert close(alpha, "beta", NEXT_DAY) == -amounts_of(CALLS[2:])["beta"]
+    assert alpha.close_day("oak") == amounts_of(CALLS[2:], OAK)
 
 
-def test_calls_of_a_trunk_that_was_the_carriers_own_are_sent_again_as_advised(alpha):
-    trunk = {"direction": "incoming", "address": [ADDRESSES["beta"]], "number_format": "international"}
-    alpha.request("PUT", "/v1/declared-trunks/beta", trunk | {"partner": "alpha"})
+def test_calls_that_a_closing_has_accepted_do_not_stop_later_ones(alpha):
+    later = [call._replace(serial=9, setup_s=call.setup_s + 86_400) for call in CALLS[:1]]
+    alpha.deliver(CALLS + later, "live")
+    replace(alpha, until=str(NEXT_DAY), partner="oak")
+    alpha.advance(1)
+    assert close(alpha, "beta", DAY, missing=4) == amounts_of(CALLS)["beta"]
+    assert tasks(alpha) == misrouted(CALLS, "oak")
+    assert close(alpha, "beta", NEXT_DAY) == amounts_of(later)["beta"]
+
+
+def test_a_statement_waits_while_the_calls_are_compared_in_the_background(alpha, monkeypatch):
+    monkeypatch.setattr(trunk_check, "CLOSING_WAIT_S", 0)
+    monkeypatch.setattr(trunk_check, "SYNC_WAIT_S", 0)
     alpha.deliver(CALLS, "live")
-    alpha.request("PUT", "/v1/declared-trunks/beta", trunk | {"partner": "oak"})
+    replace(alpha, partner="oak")
+    items = alpha.request("GET", f"/v1/reconciliation?partner=gamma&from_ms={int(1000 * MIDNIGHT_S)}")["items"]
+    assert [item["kind"] for item in items] == ["waiting"]
+    alpha.advance(5)
+    assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
+
+
+def test_a_trunk_that_returns_from_the_carriers_own_name_is_noticed(alpha):
+    alpha.deliver(CALLS, "live")
+    replace(alpha, partner="alpha")
+    apply_trunks(alpha, "beta")
+    replace(alpha, partner="beta")
+    assert tasks(alpha) == misrouted(CALLS, "beta")
+    apply_trunks(alpha, "beta")
+    assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_a_side_that_was_the_carriers_own_stops_the_closing_until_it_is_sent_again(alpha):
+    replace(alpha, partner="alpha")
+    alpha.deliver(CALLS, "live")
+    replace(alpha, partner="oak")
+    replace(alpha, "gamma", address=[ADDRESSES["gamma"], "203.0.113.9"])
+    assert tasks(alpha) == {("unbilled_side", "oak"): (4, amounts_of(CALLS, OAK)["oak"])}
+    assert_stopped(alpha, "oak", text="assigned to oak after they were recorded")
     with pytest.raises(RefusedError, match="send their CDRs again"):
         alpha.correct("oak", "reroute")
-    alpha.deliver(CALLS, "live")
+    alpha.deliver(CALLS, "import")
     assert alpha.close_day("oak", "gamma") == amounts_of(CALLS, OAK) | {"gamma": amounts_of(CALLS)["gamma"]}
+
+
+def test_a_side_that_was_the_other_partners_stops_the_closing_until_it_is_sent_again(alpha):
+    alpha.command("trunks", "remove", "gamma")
+    alpha.command("trunks", "assign", "beta", ADDRESSES["gamma"])
+    alpha.deliver(CALLS, "live")
+    alpha.command("trunks", "remove", "beta", ADDRESSES["gamma"])
+    alpha.command("trunks", "assign", "gamma", ADDRESSES["gamma"])
+    assert tasks(alpha) == {("unbilled_side", "gamma"): (4, amounts_of(CALLS)["gamma"])}
+    assert_stopped(alpha, "gamma", text="assigned to gamma after they were recorded")
+    alpha.deliver(CALLS, "live")
+    assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_calls_that_had_no_partner_at_all_stop_the_closing_until_a_person_confirms(alpha):
+    for name in ADDRESSES:
+        replace(alpha, name, partner="alpha")
+    alpha.deliver(CALLS, "live")
+    replace(alpha, partner="oak")
+    assert_stopped(alpha, "oak", text="up to 4 calls .* that counted as your own")
+    alpha.deliver(CALLS, "live")
+    alpha.command("trunks", "keep")
+    assert alpha.close_day("oak") == amounts_of(CALLS, OAK)
+
+
+def test_a_change_is_still_noticed_after_the_routers_vault_is_lost(alpha):
+    alpha.deliver(CALLS, "live")
+    replace(alpha, partner="oak")
+    alpha.stop()
+    shutil.rmtree(alpha.carrier.spool / "vault")
+    alpha.restart()
+    alpha.wait_until_idle()
+    assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
 
 
 def test_calls_that_arrive_right_after_a_command_use_its_trunks(alpha):
@@ -71,7 +271,7 @@ def test_calls_that_arrive_right_after_a_command_use_its_trunks(alpha):
     alpha.advance(1.1 - time.time() % 1)
     alpha.command("trunks", "transfer", "oak", "beta", "--since", AFTER_TWO_CALLS)
     alpha.deliver(CALLS, "live")
-    assert moving_calls(alpha) == {}
+    assert tasks(alpha) == {}
     assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:2])["beta"]} | amounts_of(CALLS[2:], OAK)
 
 

@@ -139,6 +139,9 @@ def test_a_supplier_that_was_really_the_customer_passes_its_side_to_another_chai
     assign(with_beta)
     assign(with_gamma, BETA)
     assign(with_delta, GAMMA)
+    for account, calls in zip(accounts, ("1 call", "2 calls", "1 call"), strict=True):
+        (obstacle,) = (each for each in account.review(DAY)["obstacles"] if each["kind"] == "misrouted")
+        assert f"may be wrong by {calls}" in obstacle["text"]
     for account in (with_gamma, with_beta):
         request = {"partner": account.partner, "period": str(DAY), "reason": "Wrong trunks"}
         assert until(partial(account.settlement, "/corrections/reroute", request))["stranded"] == []

@@ -1,0 +1,202 @@
+"""Remembers each change of the trunks that may concern recorded calls, until none of these needs a decision.
+
+A change only narrows down which calls to compare with the present trunks. It is found by comparing the router's trunks
+with those that it had before, so it does not matter whether a command, a page or an editor made it.
+
+Source: docs/operate/trunks.md, "Correct earlier calls".
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from ledger.errors import StoreDamaged, StoreError
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import OWN, read_counts_since
+from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.agent.routing.recent_deliveries import RECENT_MS
+from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.trunks import IMPORTED
+from ledgerd.cdr.trunks.overlaps import TrunkOutline, subtract
+from ledgerd.runtime.clock import now_ms
+from ledgerd.vault.vault import Vault
+
+UNKNOWN_CHANGE_MS: Final = 62 * DAY_MS
+"""How far back calls are compared if the former trunks are unknown."""
+_ROW: Final = "trunk changes"
+_HASH_BYTES: Final = 8
+
+
+class UnstoredCalls(NamedTuple):
+    """The most calls of a day in UTC that a partner may lack, because they counted as the carrier's own."""
+
+    partner: str
+    day: int
+    calls: int
+    seconds: int
+
+
+class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
+    """Which calls a change may concern."""
+
+    time_ms: int
+    from_ms: int
+    until_ms: int
+    partners: frozenset[str] | None = None
+    """Whose records to compare; None for all."""
+    trunks: frozenset[str] | None = None
+    """The hashed names of the trunks that may have gained calls. None if the former trunks are unknown, as after an
+    upgrade; only open periods are compared then."""
+    former_trunks: frozenset[str] = frozenset()
+    """The same for those that may have lost some."""
+    unstored: tuple[UnstoredCalls, ...] = ()
+
+    def may_concern(self, partner: str, setup_ms: int) -> bool:
+        """Return whether a record has to be compared."""
+        return self.from_ms <= setup_ms < self.until_ms and (self.partners is None or partner in self.partners)
+
+
+class _State(msgspec.Struct, frozen=True):
+    present: list[TrunkOutline]
+    removed: list[TrunkOutline] = []
+    """Their calls stay where they are, but a later trunk may claim them."""
+    changes: list[TrunkChange] = []
+
+
+def hash_name(vault: Vault, name: str) -> str:
+    """Return a keyed hash, because the name of an assigned trunk may be personal data. vault: the router's."""
+    return vault.content_hash(b"trunk name/" + name.encode())[:_HASH_BYTES].hex()
+
+
+class TrunkChanges:
+    """The changes in the router's vault. Methods block, and raise StoreError.
+
+    Attributes:
+        corrected_routes: counts the times that stored routes were corrected.
+    """
+
+    def __init__(self) -> None:
+        self.corrected_routes = 0
+        self._lock = threading.Lock()
+        self._router: Router | None = None
+        self._table: RoutingTable | None = None
+        self._state: _State | None = None
+
+    def is_current(self, router: Router) -> bool:
+        """Return whether the router's trunks have been noted. This does not block."""
+        return router is self._router and router.table is self._table
+
+    def note(self, router: Router) -> list[TrunkChange]:
+        """Note any change of the router's trunks; return the open changes."""
+        with self._lock:
+            if router is not self._router:
+                self._state, self._router, self._table = _read_state(router.vault), router, None
+            if (table := router.table) is not self._table:
+                state = _advance(self._state, router, table)
+                if state != self._state:
+                    # On a full disk, the next start finds the same change.
+                    with suppress(StoreError):
+                        _write_state(router.vault, state)
+                self._state, self._table = state, table
+            assert self._state is not None
+            return self._state.changes
+
+    def finish(self, changes: Collection[TrunkChange], router: Router) -> None:
+        """Forget changes whose calls need no decision any more."""
+        self.note(router)
+        with self._lock:
+            assert self._state is not None
+            state = replace(self._state, changes=[change for change in self._state.changes if change not in changes])
+            _write_state(router.vault, state)
+            self._state = state
+
+
+def _read_state(vault: Vault) -> _State | None:
+    with vault.read_connection() as db:
+        row = db.execute("SELECT value FROM routing WHERE name = ?", (_ROW,)).fetchone()
+    try:
+        return (
+            msgspec.json.decode(vault.decrypt_with_member_secret(row[0], _ROW.encode()), type=_State) if row else None
+        )
+    except StoreDamaged:
+        return None
+
+
+def _write_state(vault: Vault, state: _State) -> None:
+    encrypted = vault.encrypt_with_member_secret(msgspec.json.encode(state), _ROW.encode())
+    with vault.transaction() as db:
+        db.execute("INSERT OR REPLACE INTO routing VALUES (?, ?)", (_ROW, encrypted))
+
+
+def _advance(state: _State | None, router: Router, table: RoutingTable) -> _State:
+    """Return the state with the trunks of a table."""
+    time_ms, vault = now_ms(), router.vault
+    rules = table.references.matcher.rules
+    present = [TrunkOutline.of(rule, partial(hash_name, vault)) for rule in rules]
+    if state is not None and present == state.present:
+        return state
+    if not (router.held.has_routed() or router.earlier.vaults.unread):
+        return _State(present)
+    # The platform's clock may be ahead.
+    until_ms = time_ms + RECENT_MS
+    if state is None:
+        unknown = TrunkChange(time_ms=time_ms, from_ms=time_ms - UNKNOWN_CHANGE_MS, until_ms=until_ms)
+        return _State(present, changes=[unknown])
+    lost, gained = list(subtract(state.present, present, until_ms)), list(subtract(present, state.present, until_ms))
+    # An import declares such a trunk for its own rows, before it delivers them.
+    imported = {hash_name(vault, rule.name) for rule in rules if rule.name.startswith(f"{IMPORTED}_")}
+    imported -= {old.name for old in (*state.present, *state.removed)}
+    gained = [new for new in gained if new.name not in imported]
+    pairs = [(old, new) for new in gained for old in (*state.present, *state.removed) if old.overlaps(new)]
+    pairs += [(old, new) for old in lost for new in present if old.overlaps(new)]
+    removed = [*state.removed, *(old.without_personal_data() for old in lost)]
+    return _State(
+        present=present,
+        removed=[old for old in removed if old.until_ms > time_ms - KEEP_MS],
+        changes=[*state.changes, *([_describe(pairs, router, time_ms)] if pairs else [])],
+    )
+
+
+def _describe(pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], router: Router, time_ms: int) -> TrunkChange:
+    """Return a change, given each former trunk with a present one that may have taken over some of its calls."""
+    carrier = router.table.carrier
+    # An own trunk has no records, and a trunk's number format may also decide the number at a call's other side.
+    concerns_all = any((old.partner == carrier != new.partner) or not old.reads_numbers_like(new) for old, new in pairs)
+    return TrunkChange(
+        time_ms=time_ms,
+        from_ms=min(max(old.since_ms, new.since_ms) for old, new in pairs),
+        until_ms=max(min(old.until_ms, new.until_ms) for old, new in pairs),
+        partners=None if concerns_all else frozenset(old.partner for old, _ in pairs),
+        trunks=frozenset(new.name for _, new in pairs),
+        former_trunks=frozenset(old.name for old, _ in pairs),
+        unstored=tuple(
+            _find_unstored([(old, new) for old, new in pairs if old.partner == carrier != new.partner], router)
+        ),
+    )
+
+
+def _find_unstored(pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], router: Router) -> Iterator[UnstoredCalls]:
+    """Yield the calls without any partner that may have used an own trunk which is now a partner's."""
+    seen_calls, days = Counter[str](), dict[str, range]()
+    for seen in router.seen_trunks() if pairs else ():
+        for old, new in pairs:
+            from_ms, until_ms = max(old.since_ms, new.since_ms), min(old.until_ms, new.until_ms, seen.last_ms + 1)
+            if from_ms < until_ms and old.may_have(seen.field, seen.value) and new.may_have(seen.field, seen.value):
+                own = range(from_ms // DAY_MS, (until_ms - 1) // DAY_MS + 1)
+                other = days.get(new.partner, own)
+                days[new.partner] = range(min(own.start, other.start), max(own.stop, other.stop))
+                seen_calls[new.partner] += seen.calls
+                break
+    for partner, own_days in days.items():
+        for count in read_counts_since(router.vault, own_days.start, (OWN,)):
+            if count.day in own_days and (calls := min(count.calls, seen_calls[partner])) > 0:
+                yield UnstoredCalls(partner, count.day, calls, count.seconds * calls // count.calls)

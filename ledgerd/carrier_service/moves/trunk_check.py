@@ -1,0 +1,212 @@
+"""Finds the recorded calls that a change of the trunks would bill differently, and that nobody has decided on.
+
+A difference ends when the trunks are applied, when a person keeps the calls as they are, or when its account closes
+a period in spite of it. The result for each quarter of an hour is reused until its calls or the trunks change.
+
+Source: docs/operate/trunks.md, "Correct earlier calls".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from typing import Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+from ledger.errors import LedgerError
+from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
+from ledgerd.agent.routing.quotes import Quote
+from ledgerd.billing.sums.account_calls import read_calendar
+from ledgerd.carrier.reconciliation import Size
+from ledgerd.carrier_service.call_flow import SYNC_WAIT_S, Missing
+from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.moves.misrouted_calls import Difference, SlotComparison, Total, read_checksums
+from ledgerd.carrier_service.moves.trunk_changes import TrunkChange
+from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up
+from ledgerd.carrier_service.service import CarrierService
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.logs import get_log
+
+CLOSING_WAIT_S: Final = 10.0
+"""How long a statement waits for the comparison, which then continues in the background."""
+SETTLED_MS: Final = HOUR_MS
+"""After this time, no call with the former trunks is still in the router."""
+_ON_THEIR_WAY: Final = frozenset({"waiting", "moving", "no_agreement", "number_format"})
+_NEIGHBOURS_MS: Final = (-QUARTER_HOUR_MS, 0, QUARTER_HOUR_MS)
+
+
+class _ClosedPeriod(NamedTuple):
+    from_ms: int
+    until_ms: int
+    signed_ms: int
+
+
+class _Result(NamedTuple):
+    undecided: list[tuple[Missing, bool]]
+    """Each with whether its account lacks the calls."""
+    settled: list[TrunkChange]
+    is_complete: bool
+
+
+class _Comparisons:
+    """The results so far, by the start of their quarter of an hour, each with what it depends on."""
+
+    def __init__(self) -> None:
+        self.lock, self.due = threading.Lock(), asyncio.Event()
+        self.version: Hashable = None
+        self.by_slot: dict[int, tuple[Hashable, dict[Difference, Total]]] = {}
+
+
+_COMPARISONS: Final = WeakKeyDictionary[CarrierService, _Comparisons]()
+
+
+def _comparisons_of(service: CarrierService) -> _Comparisons:
+    return _COMPARISONS.setdefault(service, _Comparisons())
+
+
+async def find_misrouted(service: CarrierService, known: Sequence[Missing], *, is_period: bool) -> list[Missing]:
+    """Return the calls that need a decision. Raises StoreError.
+
+    known: the other open items, which may already explain why an account lacks a call.
+    is_period: the result is for a statement, which must wait until all calls are compared.
+    """
+    try:
+        result = await _check(service, CLOSING_WAIT_S if is_period else SYNC_WAIT_S)
+    except LedgerError as error:
+        get_log("service").warning("moving calls failed", error=error.sentence())
+        result = _Result([], [], is_complete=False)
+    spans = defaultdict[str, set[tuple[int, int]]](set)
+    for calls in (calls for calls in known if calls.kind in _ON_THEIR_WAY and calls.size.calls > 0):
+        spans[calls.partner].add((calls.from_ms, calls.until_ms))
+    missing = [
+        calls
+        for calls, is_lacking in result.undecided
+        if not (is_lacking and any(first <= calls.from_ms < after for first, after in spans[calls.partner]))
+    ]
+    return missing if result.is_complete or not is_period else [*missing, Missing("waiting", "", 0, now_ms(), Size(1))]
+
+
+async def keep_comparing(service: CarrierService) -> None:
+    """Continue each comparison that a request has left unfinished, until cancelled."""
+    due = _comparisons_of(service).due
+    while True:
+        await due.wait()
+        due.clear()
+        # The next request reports the error.
+        with suppress(LedgerError):
+            await _check(service, SYNC_WAIT_S)
+
+
+async def _check(service: CarrierService, wait_s: float) -> _Result:
+    comparisons = _comparisons_of(service)
+    if not (changes := await service.read_trunk_changes()):
+        comparisons.by_slot = {}
+        return _Result([], [], is_complete=True)
+    result = await asyncio.to_thread(_find_undecided, service, comparisons, changes, time.monotonic() + wait_s)
+    if not result.is_complete:
+        comparisons.due.set()
+    elif result.settled:
+        with suppress(LedgerError):
+            await service.read_router(partial(service.trunk_changes.finish, result.settled))
+    return result
+
+
+def _find_undecided(
+    service: CarrierService, comparisons: _Comparisons, changes: Sequence[TrunkChange], deadline_s: float
+) -> _Result:
+    chains = {name: runner for name, runner in dict(service.chains).items() if name not in service.closed}
+    # A chain that does not run must not stop the statements of all others.
+    runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
+    stopped = {partner for name, runner in chains.items() if name not in runners for partner in runner.partners}
+    old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS]
+    old = [
+        change for change in old if all(has_caught_up(each, change.time_ms + SETTLED_MS) for each in chains.values())
+    ]
+    closed_periods = cache(partial(_read_closed_periods, runners))
+    with comparisons.lock:
+        is_complete = _compare(service, comparisons, runners, changes, deadline_s=deadline_s)
+        differences = [pair for _, totals in comparisons.by_slot.values() for pair in totals.items()]
+    undecided, unsettled = list[tuple[Missing, bool]](), set[TrunkChange]()
+    for change, calls, is_lacking in _list_calls(differences, changes):
+        if calls.partner not in stopped and (until_ms := _stops_until(calls, change, closed_periods(calls.partner))):
+            undecided.append((calls._replace(until_ms=until_ms), is_lacking))
+            unsettled.add(change)
+    return _Result(undecided, [change for change in old if change not in unsettled], is_complete)
+
+
+def _compare(
+    service: CarrierService,
+    comparisons: _Comparisons,
+    runners: Mapping[str, ChainRunner],
+    changes: Sequence[TrunkChange],
+    *,
+    deadline_s: float,
+) -> bool:
+    """Bring the results up to date; return False if there was not enough time. Raises LedgerError."""
+    version = service.router.table.assignments, service.trunk_changes.corrected_routes, tuple(changes)
+    earlier = comparisons.by_slot if version == comparisons.version else {}
+    span = min(change.from_ms for change in changes), max(change.until_ms for change in changes)
+    checksums, wanted = defaultdict[int, int](int), set[int]()
+    for runner in runners.values():
+        for slot_ms, checksum, partners in read_checksums(runner, *span):
+            checksums[slot_ms] ^= checksum
+            if any(_may_concern(change, slot_ms, partners) for change in changes):
+                wanted.add(slot_ms)
+    keys = {slot_ms: tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS) for slot_ms in wanted}
+    results = {slot_ms: result for slot_ms, result in earlier.items() if result[0] == keys.get(slot_ms)}
+    comparisons.version, comparisons.by_slot = version, results
+    for slot_ms in sorted(wanted - results.keys(), reverse=True):
+        results[slot_ms] = keys[slot_ms], SlotComparison(service, runners, slot_ms).compare(changes)
+        if time.monotonic() >= deadline_s:
+            break
+    return len(results) == len(wanted)
+
+
+def _may_concern(change: TrunkChange, slot_ms: int, partners: Sequence[str]) -> bool:
+    has_partner = change.partners is None or not change.partners.isdisjoint(partners)
+    return has_partner and change.from_ms - QUARTER_HOUR_MS < slot_ms < change.until_ms
+
+
+def _list_calls(
+    differences: Sequence[tuple[Difference, Total]], changes: Sequence[TrunkChange]
+) -> Iterator[tuple[TrunkChange, Missing, bool]]:
+    """Yield the calls with their change, and whether their account lacks them."""
+    for each, (size, units) in differences:
+        span, price = (each.slot_ms, each.slot_ms + QUARTER_HOUR_MS), Quote(units, each.currency)
+        calls = Missing(each.kind, each.partner, *span, size, price=price if each.currency else None)
+        yield each.change, calls, each.is_lacking
+    for change in changes:
+        for partner, day, count, seconds in change.unstored:
+            yield change, Missing("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds)), False
+
+
+def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod]) -> int:
+    """Return until when periods have to wait for a decision on some calls; 0 if it has been taken."""
+    if not all(
+        any(period.from_ms <= time_ms < period.until_ms for period in closed)
+        for time_ms in (calls.from_ms, calls.until_ms - 1)
+    ):
+        return calls.until_ms
+    # A closed period stays closed, so the adjustment belongs on the next statement.
+    is_accepted = any(period.until_ms > calls.from_ms and period.signed_ms > change.time_ms for period in closed)
+    return 0 if is_accepted or change.trunks is None else now_ms() + DAY_MS
+
+
+def _read_closed_periods(runners: Mapping[str, ChainRunner], partner: str) -> list[_ClosedPeriod]:
+    periods = []
+    for runner in runners.values():
+        if partner not in runner.partners or (follower := runner.settlement.follower) is None:
+            continue
+        # A damaged account reports its own failure.
+        with suppress(LedgerError):
+            history, calendar = follower.settlement.read_statements(partner), read_calendar(follower.tables, partner)
+            for billed in history.agreed:
+                sent, (first_day, last_day) = history.find(billed.digest), billed.days
+                span = calendar.start_ms(first_day), calendar.start_ms(last_day + 1)
+                periods.append(_ClosedPeriod(*span, signed_ms=sent.time_ms if sent else 0))
+    return periods

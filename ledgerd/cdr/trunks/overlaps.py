@@ -1,0 +1,109 @@
+"""Compares two sets of trunks, to narrow down the calls that they may route differently. No I/O.
+
+Source: docs/operate/trunks.md, "Correct earlier calls".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from ipaddress import ip_address
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkRule
+
+_WILDCARD: Final = re.compile(r"[*?\[]")
+_HOST_MASKS: Final = {4: 2**8 - 1, 6: 2**80 - 1}
+"""By IP version, the bits of an address that may identify a person."""
+
+
+class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Enough of a trunk to tell whether it has changed, and whether another one may match the same calls."""
+
+    digest: str
+    """Of everything but its dates."""
+    name: str
+    """A keyed hash."""
+    partner: str
+    since_ms: int
+    until_ms: int
+    addresses: tuple[int, int, int] | None = None
+    """The IP version, the first address and the last."""
+    port: int = 0
+    tech_prefix: str = ""
+    number_format: str = ""
+    leads: dict[str, str] = {}
+    """By field, what precedes the first wildcard of its pattern."""
+
+    @classmethod
+    def of(cls, rule: TrunkRule, hash_text: Callable[[str], str]) -> TrunkOutline:
+        """Return the outline of a trunk."""
+        network, patterns = rule.network, {".".join(field.path): field.text for field in rule.fields}
+        undated = [rule.name, rule.as_declaration(), rule.ranks_as_declared]
+        return cls(
+            digest=hash_text(msgspec.json.encode(undated).decode()),
+            name=hash_text(rule.name),
+            partner=rule.partner,
+            since_ms=rule.since_ms,
+            until_ms=rule.until_ms,
+            addresses=None if network is None else (network.version, int(network[0]), int(network[-1])),
+            port=rule.port,
+            tech_prefix=rule.tech_prefix,
+            number_format=rule.number_format,
+            leads={field: _WILDCARD.split(text, maxsplit=1)[0] for field, text in patterns.items()},
+        )
+
+    def overlaps(self, other: TrunkOutline) -> bool:
+        """Return False if no call can match both trunks at one side."""
+        if (own := self.addresses) and (their := other.addresses):  # noqa: SIM102 - one condition at a time
+            if own[0] != their[0] or max(own[1], their[1]) > min(own[2], their[2]):
+                return False
+        leads = [(lead, other.leads.get(field, "")) for field, lead in self.leads.items()]
+        return (
+            max(self.since_ms, other.since_ms) < min(self.until_ms, other.until_ms)
+            and len({self.port, other.port} - {0}) < 2
+            and all(a.startswith(b) or b.startswith(a) for a, b in [*leads, (self.tech_prefix, other.tech_prefix)])
+        )
+
+    def may_have(self, field: str, value: str) -> bool:
+        """Return whether one of its conditions may hold for an address, or for the value of a CDR field."""
+        if field != ADDRESS_FIELD:
+            return field in self.leads and value.startswith(self.leads[field])
+        try:
+            address = ip_address(value)
+        except ValueError:
+            return False
+        version, first, last = self.addresses or (0, 0, 0)
+        return address.version == version and first <= int(address) <= last
+
+    def reads_numbers_like(self, other: TrunkOutline) -> bool:
+        """Return whether both have the same tech prefix and number format."""
+        return (self.tech_prefix, self.number_format) == (other.tech_prefix, other.number_format)
+
+    def without_personal_data(self) -> TrunkOutline:
+        """Return an outline that overlaps at least the same trunks, but has no exact address and no pattern."""
+        leads = dict.fromkeys(self.leads, "")
+        if self.addresses is None:
+            return replace(self, leads=leads)
+        version, first, last = self.addresses
+        return replace(
+            self, leads=leads, addresses=(version, first & ~_HOST_MASKS[version], last | _HOST_MASKS[version])
+        )
+
+
+def subtract(trunks: Sequence[TrunkOutline], others: Sequence[TrunkOutline], until_ms: int) -> Iterator[TrunkOutline]:
+    """Yield each trunk for the times before ``until_ms`` at which ``others`` do not have it."""
+    by_digest = {other.digest: other for other in others}
+    for trunk in trunks:
+        spans = [(trunk.since_ms, trunk.until_ms)]
+        if (other := by_digest.get(trunk.digest)) is not None:
+            spans = [
+                (trunk.since_ms, min(trunk.until_ms, other.since_ms)),
+                (max(trunk.since_ms, other.until_ms), trunk.until_ms),
+            ]
+        for first_ms, after_ms in spans:
+            if first_ms < min(after_ms, until_ms):
+                yield replace(trunk, since_ms=first_ms, until_ms=min(after_ms, until_ms))
