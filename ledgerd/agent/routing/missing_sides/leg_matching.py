@@ -3,7 +3,8 @@
 Two legs of a call end together, or begin together if one has its duration in billed increments. The clocks of their
 sources may differ, but then by the same amount for other calls. One call's legs may differ in a number or in length. If
 they differ in more, a trunk has caused that, and does so for other calls too. Without such evidence, legs that merely
-resemble each other stay unpaired.
+resemble each other stay unpaired. So do two whose platform says that they are of different calls, unless it says so of
+other pairs too, as when a call passes two switches.
 
 Source: docs/operate/trunks.md, "Calls with only one side".
 """
@@ -50,6 +51,8 @@ class SingleLeg(NamedTuple):
     called: int = UNKNOWN
     """One byte of a keyed hash of the number's last digits."""
     caller: int = UNKNOWN
+    bridge: int = UNKNOWN
+    """A short keyed hash of what the platform calls both legs together."""
     row: int = 0
     """Tells stored legs apart."""
 
@@ -70,6 +73,11 @@ class _Pair(NamedTuple):
             "end" if begin_together else "start": abs(first.seconds - second.seconds) > _WIDER_DURATION_TOLERANCE_S,
         }
         return [name for name in differs if differs[name]]
+
+    @property
+    def has_two_bridges(self) -> bool:
+        """Whether the platform connected each leg to a different one."""
+        return len({leg.bridge for leg in self} - {UNKNOWN}) > 1
 
     @property
     def overlaps(self) -> bool:
@@ -96,12 +104,15 @@ _SETUP: Final[_Value] = attrgetter("setup_ms")
 _SECONDS: Final[_Value] = attrgetter("seconds")
 _CALLED: Final[_Group] = attrgetter("called")
 _CALLER: Final[_Group] = attrgetter("caller")
+_BRIDGE: Final[_Group] = attrgetter("bridge")
 _PARTIES: Final[_Group] = attrgetter("called", "caller")
 
 
 def find_unpaired(legs: Sequence[SingleLeg]) -> list[SingleLeg]:
     """Return the legs that have no counterpart. legs: with distinct rows, in the order of their ends."""
     pool, offsets_ms = _Pool(legs), [0]
+    if any(leg.bridge for leg in legs):
+        pool.take(pair for pair in pool.match(_END, NEAR_MS, _BRIDGE) if pair.incoming.bridge)
     while len(offsets_ms) <= _OFFSETS_MAX and (offset_ms := pool.find_offset()) is not None:
         offsets_ms.append(offset_ms)
         if not pool.pair_equally_long(offset_ms):
@@ -116,7 +127,8 @@ def find_unpaired(legs: Sequence[SingleLeg]) -> list[SingleLeg]:
     pool.take(pair for pair in equally_long if has_wrong_clock or (pair.incoming.called and pair.differs_by_zone))
     for value, offset_ms in pool.rank_alignments(offsets_ms, _together):
         pool.take_if_witnessed(pool.match(value, _WIDER_TOLERANCE_MS, _together, offset_ms), value)
-    return sorted(pool.incoming + pool.outgoing)
+    unwitnessed = pool.with_two_bridges if len(pool.with_two_bridges) < WITNESSES_MIN else ()
+    return sorted([*pool.incoming, *pool.outgoing, *(leg for pair in unwitnessed for leg in pair)])
 
 
 class _Pool:
@@ -126,6 +138,7 @@ class _Pool:
         self.incoming = [leg for leg in legs if leg.direction == INCOMING]
         self.outgoing = [leg for leg in legs if leg.direction != INCOMING]
         self._witnesses = Counter[str]()
+        self.with_two_bridges: list[_Pair] = []
 
     def find_offset(self) -> int | None:
         """Return by how much most outgoing legs end later than equally long incoming ones; None without witnesses."""
@@ -174,6 +187,8 @@ class _Pool:
         for pair in pairs:
             rows.update((pair.incoming.row, pair.outgoing.row))
             self._witnesses.update(pair.differences(begin_together=value is _SETUP))
+            if pair.has_two_bridges:
+                self.with_two_bridges.append(pair)
         self.incoming = [leg for leg in self.incoming if leg.row not in rows]
         self.outgoing = [leg for leg in self.outgoing if leg.row not in rows]
 

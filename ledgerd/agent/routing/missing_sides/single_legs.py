@@ -120,6 +120,7 @@ class SingleLegs:
                 partner=partners.get(direction, ""),
                 called=called,
                 caller=caller,
+                bridge=UNKNOWN if call.is_sensitive else self._hash_bridge(parse_cdr(call.raw)),
             )
             if direction in offered:
                 unpaired_legs.add_leg(db, leg)
@@ -129,6 +130,15 @@ class SingleLegs:
     def _hash_number(self, digits: str) -> int:
         """Return one byte, which is too little to identify a number."""
         return (self._vault.content_hash(f"leg/{digits!a}".encode())[0] or 1) if digits else UNKNOWN
+
+    def _hash_bridge(self, cdr: Mapping[str, object]) -> int:
+        """Return what both legs of a call have in common: FreeSWITCH's two UUIDs, or a gateway's conference ID."""
+        variables, names = cdr.get("variables"), [cdr.get("h323-conf-id")]
+        if isinstance(variables, Mapping):
+            names = [variables.get("uuid"), variables.get("bridge_uuid")]
+        if not all(names):
+            return UNKNOWN
+        return int.from_bytes(self._vault.content_hash(f"bridge/{sorted(map(str, names))!a}".encode())[:_NAME_BYTES])
 
     def _counts_of(
         self, db: sqlite3.Connection, routed: RoutedCall, call: SourceCall, table: RoutingTable

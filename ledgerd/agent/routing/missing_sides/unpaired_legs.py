@@ -34,7 +34,7 @@ _PAIR: Final = f"""DELETE FROM unpaired_leg WHERE rowid = (
         AND (called = :called OR {UNKNOWN} IN (called, :called))
     LIMIT 1)"""  # noqa: S608 - constants
 _INSERT: Final = """INSERT INTO unpaired_leg
-    VALUES (:end_ms, :direction, :setup_ms, :seconds, :partner, :called, :caller)"""
+    VALUES (:end_ms, :direction, :setup_ms, :seconds, :partner, :called, :caller, :bridge)"""
 _NAME_PARTNER: Final = """UPDATE unpaired_leg SET partner = :partner WHERE rowid = (
     SELECT rowid FROM unpaired_leg
     WHERE (end_ms, direction, setup_ms, seconds, partner) = (:end_ms, :direction, :setup_ms, :seconds, '') LIMIT 1)"""
@@ -56,9 +56,11 @@ class LegCount(NamedTuple):
 
 
 def create_table(db: sqlite3.Connection) -> None:
-    """Create the table in the open transaction of ``db``."""
+    """Create or upgrade the table, in the open transaction of ``db``."""
     for statement in _SCHEMA:
         db.execute(statement)
+    if db.execute("SELECT 1 FROM pragma_table_info('unpaired_leg') WHERE name = 'bridge'").fetchone() is None:
+        db.execute(f"ALTER TABLE unpaired_leg ADD COLUMN bridge INTEGER NOT NULL DEFAULT {UNKNOWN}")
 
 
 def add_leg(db: sqlite3.Connection, leg: SingleLeg) -> None:

@@ -30,13 +30,13 @@ TABLE = RoutingTable(
 NOON_MS = DAY_MS + 12 * HOUR_MS
 
 
-def leg(origin, owner, end_ms=NOON_MS, seconds=60, called="", caller=""):
+def leg(origin, owner, end_ms=NOON_MS, seconds=60, called="", caller="", cdr=None):
     call = SourceCall(
         callee=called,
         caller=caller,
         call_id=origin,
         platform="radius",
-        raw=json.dumps({"h323-call-origin": origin}),
+        raw=json.dumps(cdr or {"h323-call-origin": origin}),
         source_address=ADDRESSES[owner],
         setup_ms=end_ms - 1000 * (seconds + 5),
         answer_ms=end_ms - 1000 * seconds,
@@ -185,6 +185,48 @@ def test_forwarded_calls_ask_nothing(tmp_path, count, longer_s):
 @pytest.mark.parametrize("how", ["a redial", "simultaneous"])
 def test_lost_legs_with_the_same_numbers_or_times_are_found(tmp_path, how):
     assert find_lone(tmp_path, whole_calls(20, "announcement") + two_lost(how)) == BOTH
+
+
+def named_legs(platform, end_ms, incoming, outgoing, times_and_numbers):
+    """Return two legs, each with the name of its call. The second has other times or numbers."""
+    cdrs = {
+        "freeswitch": [
+            {"variables": {"direction": "inbound", "uuid": f"a{incoming}", "bridge_uuid": f"b{incoming}"}},
+            {"variables": {"direction": "outbound", "uuid": f"b{outgoing}", "bridge_uuid": f"a{outgoing}"}},
+        ],
+        "radius": [
+            {"h323-call-origin": "answer", "h323-conf-id": f"c{incoming}"},
+            {"h323-call-origin": "originate", "h323-conf-id": f"c{outgoing}"},
+        ],
+    }[platform]
+    later_ms, *rest = times_and_numbers
+    return [
+        leg("answer", "beta", end_ms, 100, *numbers(1), cdr=cdrs[0]),
+        leg("originate", "gamma", end_ms + later_ms, *rest, cdr=cdrs[1]),
+    ]
+
+
+LIKE_ONE_CALL = {
+    "forwarded": (0, 100, numbers(2)[0], numbers(1)[1]),
+    "announcement": (0, 80, *numbers(1)),
+    "overlapping": (60_000, 100, *numbers(1)),
+    "time zone": (HOUR_MS, 100, *numbers(1)),
+}
+
+
+@pytest.mark.parametrize("how", LIKE_ONE_CALL)
+@pytest.mark.parametrize("platform", ["freeswitch", "radius"])
+def test_lost_legs_that_look_like_one_call_are_told_apart_by_their_identifiers(tmp_path, platform, how):
+    assert find_lone(tmp_path / "one", named_legs(platform, NOON_MS, 1, 1, LIKE_ONE_CALL[how])) == []
+    assert find_lone(tmp_path / "two", named_legs(platform, NOON_MS, 1, 2, LIKE_ONE_CALL[how])) == BOTH
+
+
+def test_calls_that_pass_two_switches_ask_nothing(tmp_path):
+    forwarded = LIKE_ONE_CALL["forwarded"]
+    legs = named_legs("freeswitch", NOON_MS, 1, 2, forwarded) + named_legs(
+        "freeswitch", NOON_MS + 10**6, 3, 4, forwarded
+    )
+    assert find_lone(tmp_path, legs) == []
 
 
 @pytest.mark.parametrize("kind", ["slow clock", "announcement"])
