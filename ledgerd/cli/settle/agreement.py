@@ -479,12 +479,15 @@ def _request_reference_key_deletion(
     """
     from ledger.errors import LedgerError
     from ledgerd.settlement.agreements.reference_key_deletion import request_reference_key_deletion
+    from ledgerd.settlement.messages.steps import Step
 
     asked, problems = list[str](), dict[str, str]()
     for partner in partners:
         try:
-            request_reference_key_deletion(at.open(), partner, day)
-            asked.append(partner)
+            # The partner of an own account has no keys.
+            if (settlement := at.open()).allows(Step.PROPOSE):
+                request_reference_key_deletion(settlement, partner, day)
+                asked.append(partner)
         except LedgerError as error:
             problems[partner] = error.sentence()
     return asked, problems
