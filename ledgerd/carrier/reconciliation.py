@@ -43,6 +43,7 @@ ItemKind = Literal[
     "misrouted",
     "unbilled_side",
     "unstored",
+    "uncomparable",
     "incomplete",
     "silent_days",
     "unread_files",

@@ -117,6 +117,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "If any are {partner}'s, send or import the CDRs since {day} again. Then keep earlier calls on the Trunks page",
         "ledgerctl trunks keep",
     ),
+    "uncomparable": (
+        "{size}{with_partner} whose trunk has changed, but whose CDRs were erased",
+        "Settle any difference with a credit or debit note. Then keep earlier calls on the Trunks page",
+        "ledgerctl trunks keep",
+    ),
     "incomplete": (
         "{size}{with_partner} whose start or end has not arrived",
         "Wait for calls in progress to end, and resend any lost CDRs",

@@ -16,6 +16,7 @@ _ON_THEIR_WAY: Final = frozenset({"waiting", "unread_messages"})
 _OTHERWISE: Final = {
     "moving": "without them",
     "misrouted": "with them as recorded",
+    "uncomparable": "with them as recorded",
     "rate_by": "with the dialled numbers",
     "unshifted": "with their times",
     "undoing": "with them",

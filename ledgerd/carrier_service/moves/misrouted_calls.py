@@ -29,11 +29,13 @@ from ledgerd.carrier_service.rereading.recorded_parties import locate_records, q
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS
+from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.trunks.call_numbers import NumberReader
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
 from ledgerd.vault.vault import Vault
 
+_Kind = Literal["misrouted", "unbilled_side", "uncomparable"]
 _UNITS: Final = 10_000
 _OWN_SIDES: Final = f"""SELECT partner, {PLACE} AS place, start_ms, start_ms - coalesce(shift_ms, 0) AS setup_ms,
         recorded_talk_ms AS talk_ms, (coalesce(corrected_talk_ms, recorded_talk_ms) + 999) // 1000 AS seconds,
@@ -76,7 +78,7 @@ class _Side(NamedTuple):
 class Difference(NamedTuple):
     """What the calls have in common that the present trunks would bill differently."""
 
-    kind: Literal["misrouted", "unbilled_side"]
+    kind: _Kind
     partner: str
     is_lacking: bool
     """Whether the partner's account lacks them. Otherwise it has them wrongly."""
@@ -119,6 +121,7 @@ class SlotComparison:
         self._by_second = defaultdict[tuple[str, int], list[_Side]](list)
         for side in sides:
             self._by_second[side.direction, side.setup_ms // 1000].append(side)
+        self._callees = cache(self._read_callees)
         self._totals = defaultdict[Difference, Total](Total)
         self._lacking: dict[tuple[object, ...], tuple[Difference, int, QuotedCall]] = {}
 
@@ -151,9 +154,9 @@ class SlotComparison:
         total = self._totals[key := difference._replace(currency=currency)]
         self._totals[key] = Total(total.size + Size(1, seconds), total.units + units)
 
-    def _count_wrong(self, side: _Side, change: TrunkChange) -> None:
+    def _count_wrong(self, kind: _Kind, side: _Side, change: TrunkChange) -> None:
         quote = None if side.price is None else Quote(int(side.price * _UNITS), side.currency or "")
-        self._count(_difference("misrouted", side.partner, side, change, is_lacking=False), side.seconds, quote)
+        self._count(_difference(kind, side.partner, side, change, is_lacking=False), side.seconds, quote)
 
     def _has_moved_out(self, side: _Side) -> bool:
         """Return whether a record was withdrawn because of its trunk, and not by a user."""
@@ -174,7 +177,7 @@ class SlotComparison:
                 for rule in self._table.references.matcher.rules
             )
         ):
-            self._count_wrong(side, change)
+            self._count_wrong("uncomparable", side, change)
 
     def _compare_record(
         self, side: _Side, fields: Mapping[str, bytes], route: CallRoute | None, changes: Sequence[TrunkChange]
@@ -183,7 +186,7 @@ class SlotComparison:
         matched = self._table.references.match(cdr)
         change = self._change_of(matched.trunks, changes)
         if change is not None and side.seconds and self._is_wrong(side, fields, route, matched):
-            self._count_wrong(side, change)
+            self._count_wrong("misrouted", side, change)
         for trunk in filter(_is_decided, matched.trunks):
             partner, change = trunk.rule.partner, self._change_of([trunk], changes)
             # A partner that is at both sides has one record, unless the call has used two declared trunks.
@@ -211,18 +214,29 @@ class SlotComparison:
             route, fields, setup_ms=side.setup_ms, direction=side.direction, linking=references, region=region
         )
 
+    def _may_be_same_call(self, side: _Side, fields: Mapping[str, bytes], other: _Side) -> bool:
+        """Return whether a record that began with a call may be its other side, made from another source's CDR."""
+        if abs(other.talk_ms - side.talk_ms) <= START_TOLERANCE_MS:
+            return True
+        return self._callees(other.chain, other.partner)[other.place][-DIGITS_MIN:] == fields["callee"][-DIGITS_MIN:]
+
+    def _read_callees(self, chain: str, partner: str) -> dict[str, bytes]:
+        every = (side for sides in self._by_second.values() for side in sides)
+        sides = [side for side in every if (side.chain, side.partner) == (chain, partner)]
+        records = _read_records(self._runners[chain], partner, sides)
+        return {side.place: fields.get("callee", b"") for side, fields, _ in records}
+
     def _note_if_lacking(
         self, side: _Side, fields: Mapping[str, bytes], cdr: CallSides, trunk: MatchedTrunk, *, change: TrunkChange
     ) -> None:
         """Note the side of a call that a trunk gives to a partner, unless that partner has it."""
         partner, second, reach = trunk.rule.partner, side.setup_ms // 1000, START_TOLERANCE_MS // 1000
-        # If another CDR has supplied that side, its times may differ slightly.
         records = [
             other
             for near in range(second - reach, second + reach + 1)
             for other in self._by_second.get((trunk.side, near), ())
             if (other.setup_ms, other.talk_ms, other.call_id) == (side.setup_ms, side.talk_ms, side.call_id)
-            or (other.partner == partner and abs(other.talk_ms - side.talk_ms) <= START_TOLERANCE_MS)
+            or (other.partner == partner and self._may_be_same_call(side, fields, other))
         ]
         if any(other.partner == partner and not self._has_moved_out(other) for other in records):
             return
@@ -247,9 +261,7 @@ def _is_decided(trunk: MatchedTrunk) -> bool:
     return bool(trunk.side) and trunk.side == trunk.shown_side and not trunk.rivals
 
 
-def _difference(
-    kind: Literal["misrouted", "unbilled_side"], partner: str, side: _Side, change: TrunkChange, *, is_lacking: bool
-) -> Difference:
+def _difference(kind: _Kind, partner: str, side: _Side, change: TrunkChange, *, is_lacking: bool) -> Difference:
     slot_ms = side.start_ms // QUARTER_HOUR_MS * QUARTER_HOUR_MS
     return Difference(kind=kind, partner=partner, is_lacking=is_lacking, slot_ms=slot_ms, currency="", change=change)
 

@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
+from itertools import chain
 from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -83,10 +84,19 @@ async def find_misrouted(service: CarrierService, known: Sequence[Missing], *, i
     spans = defaultdict[str, set[tuple[int, int]]](set)
     for calls in (calls for calls in known if calls.kind in _ON_THEIR_WAY and calls.size.calls > 0):
         spans[calls.partner].add((calls.from_ms, calls.until_ms))
+    # While a decision is being carried out, its calls are in no particular partner's items.
+    decided = {
+        (calls.from_ms, calls.until_ms)
+        for calls in known
+        if calls.kind == "waiting" and calls.from_ms and not calls.partner
+    }
     missing = [
         calls
         for calls, is_lacking in result.undecided
-        if not (is_lacking and any(first <= calls.from_ms < after for first, after in spans[calls.partner]))
+        if not any(
+            first <= calls.from_ms and calls.until_ms <= after
+            for first, after in chain(decided, spans[calls.partner] if is_lacking else ())
+        )
     ]
     return missing if result.is_complete or not is_period else [*missing, Missing("waiting", "", 0, now_ms(), Size(1))]
 

@@ -47,7 +47,7 @@ Partner = Annotated[
 ]
 _FORMAT_HELP = "international, 00, 011, or national:COUNTRY, e.g. national:DE. [default: inferred from the traffic]"
 _TIME_HELP = "a date or a time, by default in UTC, e.g. 2027-01-15T00:00+01:00"
-_UNDECIDED_KINDS = ("misrouted", "unbilled_side", "unstored")
+_UNDECIDED_KINDS = ("misrouted", "unbilled_side", "unstored", "uncomparable")
 _OR_KEEP = "If the change is only for new calls, run: ledgerctl trunks keep"
 _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
 

@@ -9,7 +9,7 @@ import { lastMonths, runForm, select, signingForm, submitStep, textInput } from 
 import { periodName } from "./settlement_api.js";
 
 const COUNTS = ["redirected", "reassigned", "repriced", "withdrawn", "restored", "passed_on"];
-const UNDECIDED_KINDS = ["misrouted", "unbilled_side", "unstored"];
+const UNDECIDED_KINDS = ["misrouted", "unbilled_side", "unstored", "uncomparable"];
 /** A customer's number format also prices the supplier's side. */
 export const OTHER_PARTNERS = "These changes may affect other accounts. Afterwards, apply the trunks to all partners on the Trunks page.";
 

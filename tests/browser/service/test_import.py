@@ -70,6 +70,12 @@ async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults
         await page.get_by_role("button", name="Apply the trunks").click()
         await expect(page.get_by_role("main")).to_contain_text("The trunks were applied")
         until_equal(lambda: [alpha.owed_to(name) for name in ADDRESSES], amounts)
+    alpha.request("PUT", "/v1/declared-trunks/imported_to_beta", trunk | {"partner": "beta"})
+    await page.get_by_role("button", name="Keep earlier calls as recorded").click()
+    await expect(page.get_by_role("dialog")).to_contain_text("with gamma that the current trunks would bill")
+    await page.get_by_role("button", name="Keep the calls").click()
+    await expect(page.get_by_role("main")).to_contain_text("apply only to new calls")
+    assert "misrouted" not in [item["kind"] for item in alpha.request("GET", "/v1/reconciliation")["items"]]
 
     await page.goto(f"{alpha.carrier.api_url}/#/reconciliation?month={day(360):%Y-%m}")
     await expect(page.get_by_role("main")).to_contain_text("To be billed")

@@ -255,6 +255,18 @@ def test_calls_that_had_no_partner_at_all_stop_the_closing_until_a_person_confir
     assert alpha.close_day("oak") == amounts_of(CALLS, OAK)
 
 
+def test_an_erased_call_whose_trunk_has_moved_stops_the_closing_until_a_person_keeps_it(alpha):
+    alpha.deliver(CALLS, "live")
+    alpha.command("erase", CALLS[0].called, "--reason", "On request")
+    replace(alpha, partner="oak")
+    alpha.correct("beta", "reroute")
+    alpha.wait_until_idle()
+    assert tasks(alpha) == {("uncomparable", "beta"): (1, amounts_of(CALLS[:1])["beta"])}
+    assert_stopped(alpha, "beta", text="whose CDRs were erased")
+    alpha.command("trunks", "keep")
+    assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:1])["beta"]} | amounts_of(CALLS[1:], OAK)
+
+
 def test_a_change_is_still_noticed_after_the_routers_vault_is_lost(alpha):
     alpha.deliver(CALLS, "live")
     replace(alpha, partner="oak")

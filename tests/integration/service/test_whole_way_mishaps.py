@@ -158,6 +158,12 @@ class History:
             # A history's calls drift through the hours of the day. ``Company.check`` shows that none is missing.
             for question in self.alpha.request("GET", "/v1/sources")["questions"] if "sent none" in str(error) else ():
                 self.alpha.request("POST", f"/v1/sources/questions/{question['id']}/confirmation", {})
+            if "whose CDRs were erased" in str(error):
+                # The model leaves erased calls with their partner when their trunk moves.
+                assert any(call.is_erased and SPARE in call.trunks for call in self.model.calls)
+                kinds = {item["kind"] for item in self.alpha.request("GET", "/v1/reconciliation")["items"]}
+                if kinds.isdisjoint({"misrouted", "unbilled_side", "unstored"}):
+                    self.alpha.command("trunks", "keep")
             raise
 
     def pay(self):
