@@ -32,6 +32,7 @@ from ledgerd.carrier.own_chains import (
     OWN_SUFFIX,
 )
 from ledgerd.carrier.service_status import ServiceTask
+from ledgerd.carrier.trunk_changes import TrunkChange, TrunkChanges
 from ledgerd.carrier.trunks_file import check_for_older_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.chain_settings import read_platform, read_routing
@@ -39,7 +40,6 @@ from ledgerd.carrier_service.closing_notice import announce_closing
 from ledgerd.carrier_service.dead_calls import DeadCallFinder
 from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier_service.migration.former_chains import FormerChains
-from ledgerd.carrier_service.moves.trunk_changes import TrunkChange, TrunkChanges
 from ledgerd.carrier_service.own_partners import found_own_chain
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.platform import RunningIntake, running_intake, vault_of

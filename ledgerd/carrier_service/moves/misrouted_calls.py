@@ -22,8 +22,8 @@ from ledgerd.billing.legs.leg_table import PLACE
 from ledgerd.billing.legs.moved_calls import read_moved_records
 from ledgerd.billing.service.former_vaults import vaults_of
 from ledgerd.carrier.reconciliation import Size
+from ledgerd.carrier.trunk_changes import TrunkChange, hash_name
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.moves.trunk_changes import TrunkChange, hash_name
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.rereading.recorded_parties import locate_records, query_calls
 from ledgerd.carrier_service.service import CarrierService

@@ -24,10 +24,10 @@ from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
 from ledgerd.agent.routing.quotes import Quote
 from ledgerd.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.reconciliation import Size
+from ledgerd.carrier.trunk_changes import TrunkChange
 from ledgerd.carrier_service.call_flow import SYNC_WAIT_S, Missing
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.misrouted_calls import Difference, SlotComparison, Total, read_checksums
-from ledgerd.carrier_service.moves.trunk_changes import TrunkChange
 from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
