@@ -31,6 +31,7 @@ from ledgerd.carrier.own_chains import (
     OWN_SUFFIX,
 )
 from ledgerd.carrier.service_status import ServiceTask
+from ledgerd.carrier.trunk_changes import TrunkChange, TrunkChanges
 from ledgerd.carrier.trunks_file import check_for_older_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.chain_settings import read_platform, read_routing
@@ -109,7 +110,7 @@ class CarrierService:
         self.traffic = TrafficService(self)
         self.handover_lock = asyncio.Lock()
         self.moves_lock, self.moves_due = asyncio.Lock(), asyncio.Event()
-        self.move_gate = MoveGate()
+        self.move_gate, self.trunk_changes = MoveGate(), TrunkChanges()
         self.moves_checked = asyncio.Event()
         """Set at the end of the next round of completing moves, which ``moves_due`` starts early."""
         self._log = get_log("service")
@@ -244,6 +245,17 @@ class CarrierService:
         async with self._trunks_lock:
             await self._apply_file(self.carrier.trunks)
 
+    async def _before_step(self, router: Router) -> None:
+        await self._apply_trunks()
+        if not self.trunk_changes.is_current(router):
+            with contextlib.suppress(StoreError):
+                await asyncio.to_thread(self.trunk_changes.note, router)
+
+    async def read_trunk_changes(self) -> list[TrunkChange]:
+        """Return the changes of the trunks whose calls may need a decision. Raises StoreError."""
+        await self._apply_trunks()
+        return await self.read_router(self.trunk_changes.note)
+
     async def _apply_file(self, file: Path) -> None:
         """Apply a file if it has changed. If it is invalid, its earlier contents stay in use."""
         if (contents := _contents_of(file)) == self._contents[file]:
@@ -293,7 +305,7 @@ class CarrierService:
         intake = running_intake(self.carrier, platform, self.trunks, self.tokens_in_force, accounts=self)
         self.intake = await self._intake_stack.enter_async_context(intake)
         self.router.plans.builders, self.router.plans.pricing = self._builder_copies, self._pricing_copy
-        self.router.before_step = self._apply_trunks
+        self.router.before_step = partial(self._before_step, self.router)
         self.routes_changed.set()
 
     def _builder_copies(self) -> dict[str, BuilderCopy]:
