@@ -84,7 +84,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "dead_letters": (
         "{size}{with_partner} that could not be recorded (dead letters)",
-        "Correct and retry or discard them",
+        "See their causes on the start page. Discard duplicates, and correct and retry or discard the others",
         "ledger-agent dead list --spool {spool}",
     ),
     "recorded_twice": (

@@ -18,12 +18,15 @@ from ledgerd.agent.routing.sources.source_counts import source_name
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier.service_status import ServiceTask
 from ledgerd.carrier_service.call_flow import Missing
-from ledgerd.carrier_service.intake.source_questions import ID_BYTES, Question
+from ledgerd.carrier_service.intake.source_questions import ID_BYTES, Question, list_names
 from ledgerd.cdr.identity.fingerprint import PRESETS
 from ledgerd.cdr.identity.parallel_calls import ParallelCalls
+from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS
+from ledgerd.rating.periods import format_time_offset
 from ledgerd.runtime.clock import format_time
 
-_REMEDY: Final = "If both describe the same calls, undo the import or withdraw the calls of one, and stop sending them."
+_IN_PARALLEL: Final = "have calls with the same partners at the same times, which do not match"
+_CLOCK_MS: Final = 2 * START_TOLERANCE_MS
 
 
 def find_parallel_questions(router: Router) -> list[Question]:
@@ -42,7 +45,9 @@ def find_parallel_tasks(router: Router) -> list[ServiceTask]:
     """Return a task for each of the other questions. Blocks; raises StoreError."""
     remedy = "On the Import page, confirm that these are separate calls, or undo the import that repeats them."
     return [
-        ServiceTask("sources", f"{_size_of(found)} may be billed twice: {_describe(router, pair)}", remedy)
+        ServiceTask(
+            "sources", f"{_size_of(found)} may be billed twice: {_name_sources(router, pair)} {_IN_PARALLEL}", remedy
+        )
         for pair, found in router.earlier.delivered.parallel.read().items()
         if not _is_mirrored(found)
     ]
@@ -51,26 +56,31 @@ def find_parallel_tasks(router: Router) -> list[ServiceTask]:
 def _ask(router: Router, pair: SourcePair, found: Sequence[ParallelCalls]) -> Question:
     first_ms, last_ms = min(calls.first_ms for calls in found), max(calls.last_ms for calls in found)
     first, last = (format_time(time_ms)[:16].replace("T", " ") for time_ms in (first_ms, last_ms))
-    judgement = (
-        "Both have nearly the same number of calls of each duration, so they are probably the same calls."
-        if _is_mirrored(found)
-        else "That is normal if two switches share the traffic, so it does not stop a closing."
-    )
+    is_mirrored, sources = _is_mirrored(found), _name_sources(router, pair)
+    if is_mirrored:
+        least_ms, most_ms = (select(abs(calls.shift_ms) for calls in found) for select in (min, max))
+        has_one_offset = least_ms > _CLOCK_MS and most_ms - least_ms <= _CLOCK_MS
+        clocks = f", {format_time_offset(least_ms)} apart" if has_one_offset else ""
+        finding = f"{sources} have calls with the same partners, gaps and lengths{clocks}. They are probably copies"
+    else:
+        finding = f"{sources} {_IN_PARALLEL}. They are separate calls if two switches share the traffic"
+    files = router.sources.files.files()
+    names = {files[each].name for calls in found for each in (calls.writer, calls.other) if each in files} - {""}
+    advice = f"undo the import that repeats them ({list_names(names)})" if names else "withdraw those of one source"
     return Question(
-        id=sha256(f"parallel {pair.layout} {pair.other}".encode()).digest()[:ID_BYTES].hex(),
+        id=sha256(ascii((*pair, is_mirrored)).encode()).digest()[:ID_BYTES].hex(),
         source=router.sources.read_titles()(_source_of(router, pair.layout)),
-        text=f"Between {first} and {last} UTC, {_describe(router, pair)}. All are billed. {judgement} {_REMEDY}",
+        text=f"Between {first} and {last} UTC, {finding}. All are billed. If they are copies, {advice}.",
         missing=[_as_missing(calls) for calls in found],
-        confirm=partial(router.earlier.delivered.parallel.confirm, pair),
-        stops_closing=_is_mirrored(found),
+        confirm=partial(router.earlier.delivered.parallel.confirm, pair, is_mirrored=is_mirrored),
+        stops_closing=is_mirrored,
     )
 
 
-def _describe(router: Router, pair: SourcePair) -> str:
+def _name_sources(router: Router, pair: SourcePair) -> str:
     title_of = router.sources.read_titles()
     own, other = (title_of(_source_of(router, layout)) or "another source" for layout in pair)
-    sources = f"two {own}" if pair.layout == pair.other else f"{own} and {other}"
-    return f"{sources} have calls with the same partners at the same times, which do not match"
+    return f"two {own}" if pair.layout == pair.other else f"{own} and {other}"
 
 
 def _source_of(router: Router, layout: int) -> str:

@@ -229,7 +229,7 @@ class SourceQuestions:
         return Question(
             id=_id_of("removed", keys),
             source="",
-            text=f"A watch could not read {_list_names(file.name for file in files)}. Each file has since been removed "
+            text=f"A watch could not read {list_names(file.name for file in files)}. Each file has since been removed "
             "from failed/. Send it again, or import it.",
             missing=[Missing("unread_files", "", 0, f.modified_ms + 1, self._size_of_rows(f.rows)) for f in files],
             confirm=partial(self._log.save_failed_files, forgotten=keys),
@@ -404,10 +404,11 @@ def _describe_files(watch: str, problem: Problem, files: Sequence[UnreadFile]) -
     if problem == "waiting":
         return ""
     names = (without_numbers(Path(file.path).name.encode(errors="replace").decode()) for file in files)
-    return _FILE_TEXTS[problem].format(watch=watch, files=_list_names(names))
+    return _FILE_TEXTS[problem].format(watch=watch, files=list_names(names))
 
 
-def _list_names(unsorted: Iterable[str]) -> str:
+def list_names(unsorted: Iterable[str]) -> str:
+    """Return the first few names in order, and the number of the others."""
     names = sorted(unsorted)
     more = f" and {len(names) - NAMED_FILES_MAX:,} more" if len(names) > NAMED_FILES_MAX else ""
     return ", ".join(names[:NAMED_FILES_MAX]) + more

@@ -69,8 +69,7 @@ class RecordedCall(NamedTuple):
 
     def shares_partner(self, other: RecordedCall) -> bool:
         """Return whether two calls have the same partner at a side, and differ at neither."""
-        both = [(own, theirs) for own, theirs in zip(self.partners, other.partners, strict=True) if own and theirs]
-        return bool(both) and all(own == theirs for own, theirs in both)
+        return share_partner(self.partners, other.partners)
 
 
 class Counterpart(NamedTuple):
@@ -79,6 +78,12 @@ class Counterpart(NamedTuple):
     cdr: Fingerprint
     """One of its CDRs."""
     sides: list[SideName]
+
+
+def share_partner(partners: Partners, others: Partners) -> bool:
+    """Return whether the partners are the same at a side, and differ at neither."""
+    both = [(own, theirs) for own, theirs in zip(partners, others, strict=True) if own and theirs]
+    return bool(both) and all(own == theirs for own, theirs in both)
 
 
 def shared_sides(row: Row, call: Call) -> list[SideName]:

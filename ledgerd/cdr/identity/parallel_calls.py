@@ -9,7 +9,7 @@ Source: docs/operate/duplicates.md, "Sources that run in parallel".
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import combinations
 from typing import Final, NamedTuple
 
@@ -22,12 +22,12 @@ CELLS_MIN: Final = 20
 DURATIONS_MIN: Final = 3
 DISPERSION_MAX: Final = 0.25
 """Independent counts differ by about the square root of their sum, which is a dispersion of 1. Copies have nearly 0."""
-_UNNAMED: Final = frozenset({PLATFORM, UNKNOWN_SOURCE, UNNAMED_EXPORT})
-"""Writers that may stand for any source."""
+UNNAMED_WRITERS: Final = frozenset({PLATFORM, UNKNOWN_SOURCE, UNNAMED_EXPORT})
+"""These may stand for any source."""
 
 
 class ParallelCalls(NamedTuple):
-    """The calls of one writer that lie among those of a lower one."""
+    """The calls of one writer that lie among those of a lower one, or mirror them."""
 
     writer: int
     other: int
@@ -36,7 +36,23 @@ class ParallelCalls(NamedTuple):
     first_ms: int
     last_ms: int
     is_mirrored: bool
-    """Both have so nearly the same number of calls for each time, route and duration that one is probably a copy."""
+    """Their calls agree so well in times, partners and durations that one is probably a copy."""
+    shift_ms: int = 0
+    """By how much the writer's times are later then."""
+
+    @classmethod
+    def of(cls, calls: Collection[RecordedCall], other: int, *, is_mirrored: bool) -> ParallelCalls:
+        """Return the sums of one writer's calls."""
+        cdrs = [call.cdr for call in calls]
+        return cls(
+            writer=cdrs[0].writer,
+            other=other,
+            calls=len(cdrs),
+            seconds=sum(-(-cdr.talk_ms // 1000) for cdr in cdrs),
+            first_ms=min(cdr.setup_ms for cdr in cdrs),
+            last_ms=max(cdr.setup_ms for cdr in cdrs),
+            is_mirrored=is_mirrored,
+        )
 
 
 class _Cell(NamedTuple):
@@ -50,14 +66,12 @@ def find_parallel_calls(calls: Iterable[RecordedCall]) -> Iterator[ParallelCalls
     by_writer = defaultdict[int, list[RecordedCall]](list)
     for call in calls:
         by_writer[call.cdr.writer].append(call)
-    for other, writer in combinations(sorted(by_writer.keys() - _UNNAMED), 2):
+    for other, writer in combinations(sorted(by_writer.keys() - UNNAMED_WRITERS), 2):
         own, theirs = _interleaved(by_writer[writer], by_writer[other])
         is_mirrored = _are_mirrored(own, theirs)
         # Files with the same columns write a call alike, so their copies match.
         if own and (is_mirrored or layout_of(writer) != layout_of(other)):
-            setups_ms = [call.cdr.setup_ms for call in own]
-            seconds = sum(-(-call.cdr.talk_ms // 1000) for call in own)
-            yield ParallelCalls(writer, other, len(own), seconds, min(setups_ms), max(setups_ms), is_mirrored)
+            yield ParallelCalls.of(own, other, is_mirrored=is_mirrored)
 
 
 def _interleaved(

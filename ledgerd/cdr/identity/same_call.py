@@ -27,7 +27,7 @@ ZONE_SHIFTS_MS: Final = tuple(steps * ZONE_STEP_MS for steps in range(-28, 29) i
 """By how much an export is off if it was read in the wrong time zone."""
 LONG_CALL_MS: Final = NEAR_MS
 """A longer call is also compared with CDRs that have its Call-ID and begin while it lasts, such as its last part."""
-_INCREMENTS_MS: Final = (6_000, 30_000, MINUTE_MS)
+INCREMENTS_MS: Final = (6_000, 30_000, MINUTE_MS)
 DOUBT: Final = "possible duplicate"
 """Begins the reason why a doubtful CDR is a dead letter."""
 DOUBT_DETAILS: Final = ". This one "
@@ -320,7 +320,7 @@ def may_be_same_duration(new: Fingerprint, earlier: Fingerprint) -> bool:
     """Return whether two durations are equal, or the longer one is the other in billed increments or with ringing."""
     shorter, longer = sorted((new, earlier), key=lambda cdr: cdr.talk_ms)
     excess_ms = longer.talk_ms - shorter.talk_ms
-    is_billed = any(longer.talk_ms % step_ms == 0 and excess_ms <= step_ms for step_ms in _INCREMENTS_MS)
+    is_billed = any(longer.talk_ms % step_ms == 0 and excess_ms <= step_ms for step_ms in INCREMENTS_MS)
     has_ringing = abs(excess_ms - 1000 * shorter.ring_s) <= START_TOLERANCE_MS
     return are_equally_long(new, earlier) or is_billed or has_ringing
 

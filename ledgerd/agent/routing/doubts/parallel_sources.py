@@ -7,26 +7,37 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ledgerd.agent.routing.doubts.recorded_copies import NOTICE
 from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SPAN_BITS
-from ledgerd.cdr.identity.fingerprint import layout_of
+from ledgerd.agent.routing.known_overlaps import MATCHING
+from ledgerd.cdr.identity.fingerprint import PRESETS, layout_of
 from ledgerd.cdr.identity.parallel_calls import ParallelCalls
+from ledgerd.cdr.identity.rhythm import LongCall
 from ledgerd.vault.vault import Vault
 
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS parallel_calls (
         span INTEGER, writer INTEGER, other INTEGER, calls INTEGER, seconds INTEGER, first_ms INTEGER, last_ms INTEGER,
-        is_mirrored INTEGER,
+        is_mirrored INTEGER, shift_ms INTEGER,
         PRIMARY KEY (span, writer, other)
     ) WITHOUT ROWID""",
     """CREATE TABLE IF NOT EXISTS separate_sources (
-        layout INTEGER, other INTEGER, PRIMARY KEY (layout, other)
+        layout INTEGER, other INTEGER, is_mirrored INTEGER,  -- as in the calls that a person has confirmed
+        PRIMARY KEY (layout, other, is_mirrored)
+    ) WITHOUT ROWID""",
+    """CREATE TABLE IF NOT EXISTS longest_call (
+        span INTEGER, writer INTEGER, setup_ms INTEGER, ring_s INTEGER, talk_ms INTEGER, customer TEXT, supplier TEXT,
+        PRIMARY KEY (span, writer, setup_ms)
     ) WITHOUT ROWID""",
 )
-_WITHOUT_LISTED_COPIES: Final = f"""SELECT writer, other, calls, seconds, first_ms, last_ms, is_mirrored
+_SAVE: Final = """INSERT INTO parallel_calls VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
+        calls = excluded.calls, seconds = excluded.seconds, first_ms = excluded.first_ms, last_ms = excluded.last_ms,
+        is_mirrored = excluded.is_mirrored, shift_ms = excluded.shift_ms
+    WHERE excluded.is_mirrored >= is_mirrored"""
+_WITHOUT_LISTED_COPIES: Final = f"""SELECT writer, other, calls, seconds, first_ms, last_ms, is_mirrored, shift_ms
     FROM parallel_calls WHERE NOT EXISTS (
         SELECT 1 FROM recorded_copy
         WHERE key >= span * {KEYS_PER_SPAN} AND key < (span + 1) * {KEYS_PER_SPAN} AND is_open != {NOTICE})"""  # noqa: S608 - constants
@@ -54,41 +65,64 @@ class ParallelSources:
                 db.execute(statement)
 
     def read(self) -> dict[SourcePair, list[ParallelCalls]]:
-        """Return the calls of the pairs that nobody has confirmed, and that are not known to have the same calls."""
+        """Return the calls that nothing explains. Of a pair of sources with mirrored calls, return only those."""
         by_pair = defaultdict[SourcePair, list[ParallelCalls]](list)
         with self._vault.read_connection() as db:
-            for calls in map(ParallelCalls._make, db.execute(_WITHOUT_LISTED_COPIES)):
-                by_pair[SourcePair.of(calls.writer, calls.other)].append(calls)
-            explained = _read_explained(db) if by_pair else ()
-        return {pair: own for pair, own in sorted(by_pair.items()) if pair not in explained}
+            for calls in map(ParallelCalls._make, db.execute(_WITHOUT_LISTED_COPIES).fetchall()):
+                if not _is_explained(db, calls):
+                    by_pair[SourcePair.of(calls.writer, calls.other)].append(calls)
+        return {pair: [each for each in own if each.is_mirrored] or own for pair, own in sorted(by_pair.items())}
 
-    def confirm(self, pair: SourcePair) -> None:
-        """Note that two sources have separate calls, also in future."""
+    def confirm(self, pair: SourcePair, *, is_mirrored: bool) -> None:
+        """Note that two sources have separate calls, also in future. is_mirrored: even if they mirror each other."""
+        delete = "DELETE FROM parallel_calls WHERE writer = ? AND other = ? AND is_mirrored <= ?"
         with self._vault.transaction() as db:
-            db.execute("INSERT OR IGNORE INTO separate_sources VALUES (?, ?)", pair)
+            decided = [(*pair, False), (*pair, is_mirrored)]
+            db.executemany("INSERT OR IGNORE INTO separate_sources VALUES (?, ?, ?)", decided)
             writers = db.execute("SELECT DISTINCT writer, other FROM parallel_calls").fetchall()
-            own = [each for each in writers if SourcePair.of(*each) == pair]
-            db.executemany("DELETE FROM parallel_calls WHERE writer = ? AND other = ?", own)
+            db.executemany(delete, [(*each, is_mirrored) for each in writers if SourcePair.of(*each) == pair])
+
+    def read_long_calls(self, spans: Iterable[int]) -> list[LongCall]:
+        """Return those of some spans."""
+        query = "SELECT * FROM longest_call WHERE span IN (SELECT value FROM json_each(?))"
+        with self._vault.read_connection() as db:
+            rows = db.execute(query, (str([*spans]),)).fetchall()
+        return [LongCall._make((*row, (customer, supplier))) for _, *row, customer, supplier in rows]
 
     @staticmethod
-    def save(db: sqlite3.Connection, span: int, found: Iterable[ParallelCalls]) -> None:
-        """Replace what is known of a span."""
-        separate = set(db.execute("SELECT layout, other FROM separate_sources"))
-        rows = [(span, *calls) for calls in found if SourcePair.of(calls.writer, calls.other) not in separate]
-        db.execute("DELETE FROM parallel_calls WHERE span = ?", (span,))
-        db.executemany("INSERT INTO parallel_calls VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+    def save_long_calls(db: sqlite3.Connection, span: int, calls: Iterable[LongCall]) -> None:
+        """Replace those of a span."""
+        db.execute("DELETE FROM longest_call WHERE span = ?", (span,))
+        rows = [(span, *call[:-1], *call.partners) for call in calls]
+        db.executemany("INSERT OR IGNORE INTO longest_call VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
+
+    @staticmethod
+    def save(db: sqlite3.Connection, found: Sequence[tuple[int, ParallelCalls]]) -> None:
+        """Add calls with their spans, unless a person has confirmed their like."""
+        separate = set(db.execute("SELECT * FROM separate_sources"))
+        for span, calls in found:
+            if (*SourcePair.of(calls.writer, calls.other), calls.is_mirrored) not in separate:
+                db.execute(_SAVE, (span, *calls))
 
     @staticmethod
     def forget(db: sqlite3.Connection, writer: int) -> None:
         """Forget a file whose import was undone."""
         db.execute("DELETE FROM parallel_calls WHERE ? IN (writer, other)", (writer,))
+        db.execute("DELETE FROM longest_call WHERE writer = ?", (writer,))
 
     @staticmethod
     def prune(db: sqlite3.Connection, before_ms: int) -> None:
         """Forget old calls."""
         db.execute("DELETE FROM parallel_calls WHERE span < ?", (before_ms >> SPAN_BITS,))
+        db.execute("DELETE FROM longest_call WHERE span < ?", (before_ms >> SPAN_BITS,))
 
 
-def _read_explained(db: sqlite3.Connection) -> set[SourcePair]:
-    """Return the pairs whose copies match or are held, so that their other calls are those that one of them lacks."""
-    return {SourcePair.of(*writers) for writers in db.execute("SELECT DISTINCT writer, other FROM source_overlap")}
+def _is_explained(db: sqlite3.Connection, calls: ParallelCalls) -> bool:
+    """Return whether the copies of these very writers match or are held, so that each lacks the other's calls."""
+    query = "SELECT likeness FROM source_overlap WHERE writer = ? AND other IN (?, ?)"
+    likenesses = set[int]()
+    for writer, other in ((calls.writer, calls.other), (calls.other, calls.writer)):
+        # What a platform has shown of a layout may concern another of its files.
+        layout = layout_of(other) if writer >= PRESETS.stop else other
+        likenesses.update(likeness for (likeness,) in db.execute(query, (writer, other, layout)))
+    return bool(likenesses - {MATCHING} if calls.is_mirrored else likenesses)

@@ -21,6 +21,7 @@ from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SLOTS_PER_S
 from ledgerd.agent.routing.fingerprints import Digits, hash_numbers
 from ledgerd.agent.routing.known_overlaps import Alignment
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
+from ledgerd.agent.routing.overlaps.parallel_review import review_parallel_sources
 from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader, RecordedNumbers
 from ledgerd.agent.routing.overlaps.skipped_search import SkippedSearch
 from ledgerd.agent.routing.sightings import name_of
@@ -46,7 +47,6 @@ from ledgerd.cdr.identity.landmarks import (
 from ledgerd.cdr.identity.later_parts import WHOLE_CALL_MS_MAX, find_recorded_parts, may_be_part
 from ledgerd.cdr.identity.lone_twins import find_lone_twins, is_explained, select_at_edges
 from ledgerd.cdr.identity.look_alikes import CALLER, RecordedCall
-from ledgerd.cdr.identity.parallel_calls import find_parallel_calls
 from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS
 from ledgerd.cdr.identity.twin_evidence import count_pairs, shows_two_servers
 from ledgerd.vault.vault import Vault
@@ -119,26 +119,22 @@ class Review:
         return bool(self._unread_slots)
 
     def _review_piece(self, leg: Leg) -> None:
-        spans, calls = list[Unreviewed](), list[RecordedCall]()
+        spans, calls, by_span = list[Unreviewed](), list[RecordedCall](), dict[int, list[RecordedCall]]()
         for each in self._due[:_PIECE_SPANS]:
             if len(calls) < _PIECE_CALLS:
                 spans.append(each)
                 own = self._delivered.recorded.read(keys_of_span(each.span), leg)
                 self._review_twins(each.span, own, leg)
                 self._review_parts(each.span, leg)
-                self._note_parallel_calls(each.span, own)
+                by_span[each.span] = own
                 calls += own
         if self._unread_slots is not None and self._review_offsets(calls, spans, leg):
             return
+        review_parallel_sources(self._vault, self._delivered, by_span, leg)
         to_search = [each for each in spans if each.is_unsearched or self._has_parallel_sources(each.span)]
         self._finish([each for each in spans if each not in to_search])
         self._unsearched += to_search
         del self._due[: len(spans)]
-
-    def _note_parallel_calls(self, span: int, calls: Sequence[RecordedCall]) -> None:
-        if found := list(find_parallel_calls(calls)):
-            with self._vault.transaction() as db:
-                self._delivered.parallel.save(db, span, found)
 
     def _has_parallel_sources(self, span: int) -> bool:
         """Return whether the sources around a span are more than the successive files of one switch."""

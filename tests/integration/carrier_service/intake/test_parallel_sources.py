@@ -33,7 +33,7 @@ def disguise(calls, shift_s=0):
 def read_questions(alpha):
     """Return the questions and the tasks about sources, once a statement has had the calls reviewed."""
     alpha.wait_until_idle()
-    alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{DAY}")
+    alpha.request("GET", f"/chains/gamma-own/v1/settlement/statements/gamma/{DAY}")
     tasks = alpha.request("GET", "/v1/chains")["tasks"]
     return list_sources(alpha)["questions"], [task["text"] for task in tasks if task["kind"] == "sources"]
 
@@ -54,7 +54,7 @@ def test_disguised_copies_in_dense_traffic_stop_the_closing_until_their_import_i
         assert alpha.close_day() == amounts_of(calls)
 
 
-@pytest.mark.parametrize(("count", "seconds", "shift_s"), [(1, 60, 0), (9, 7_200, 0), (120, 20_000, 3_600)])
+@pytest.mark.parametrize(("count", "seconds", "shift_s"), [(1, 60, 0), (5, 3_000, 0), (5, 3_000, 40)])
 def test_copies_that_look_like_separate_calls_are_pointed_out(tmp_path, count, seconds, shift_s):
     calls = draw_calls(0, count, seconds)
     with carrier(tmp_path) as alpha:
@@ -64,6 +64,29 @@ def test_copies_that_look_like_separate_calls_are_pointed_out(tmp_path, count, s
         assert question["size"]["calls"] > count / 2
         assert question["worth"]["currency"] == "EUR"
         assert "may be billed twice" in task
+
+
+@pytest.mark.parametrize(
+    ("first", "count", "seconds", "shift_s"),
+    [("live", 12, 30_000, -18_000), ("import", 60, 7_000, 3_600), ("matching", 200, 9_000, 25), ("last", 50, 900, 660)],
+)
+def test_disguised_copies_with_another_clock_stop_the_closing(tmp_path, first, count, seconds, shift_s):
+    calls, earlier = draw_calls(0, count, seconds), draw_calls(1, 20, 900, NOON_S - 9 * 3_600)
+    with carrier(tmp_path) as alpha:
+        for source in ("live", "import") if first == "matching" else ():
+            alpha.deliver(earlier, source)
+        if first != "last":
+            alpha.deliver(calls, "import" if first == "import" else "live")
+        alpha.import_file(export(disguise(calls, shift_s)), choices=UTC, name="sbc.csv")
+        if first == "last":
+            assert read_questions(alpha) == ([], [])
+            alpha.deliver(calls, "live")
+        (question,) = [each for each in read_questions(alpha)[0] if each["kind"] == "parallel_sources"]
+        assert question["size"]["calls"] > count / 2
+        assert "apart. They are probably copies" in question["text"]
+        assert "sbc.csv)" in question["text"]
+        with pytest.raises(RefusedError, match="two sources have probably both recorded"):
+            alpha.close_day("beta")
 
 
 def test_two_switches_that_share_the_traffic_can_close_and_are_asked_about_once(tmp_path):
@@ -79,6 +102,9 @@ def test_two_switches_that_share_the_traffic_can_close_and_are_asked_about_once(
         alpha.deliver(third, "live")
         alpha.deliver(fourth, "import")
         assert read_questions(alpha) == ([], [])
+        alpha.deliver(disguise(third, 25), "import")
+        (question,), () = read_questions(alpha)
+        assert question["stops_closing"]
 
 
 @pytest.mark.parametrize("overlap", [0, 40], ids=["exactly", "with overlap"])
