@@ -80,10 +80,10 @@ def compute_balances(books: CarrierBooks, today: int, with_statements: Collectio
             else:
                 key = account, books.due_period(entry, share.days)
                 billed[key] += share.amount
-                if entry.kind == "credit_note" and entry.creditor == "us":
-                    credited[key] -= share.amount
-                elif entry.is_our_charge and entry.partner in with_statements and books.awaits_statement(entry):
+                if entry.partner in with_statements and books.awaits_statement(entry):
                     unstated[key] += share.amount
+                elif entry.kind == "credit_note" and entry.creditor == "us":
+                    credited[key] -= share.amount
                 held[account, share.days] += entry.held
 
     for (account, days), credit in credited.items():

@@ -88,12 +88,14 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         return days if is_written_off else statement.days
 
     def awaits_statement(self, entry: Entry) -> bool:
-        """Return whether no statement lists an entry, and none that reaches its period was closed on a later day."""
+        """Return whether a fee or note of ours will be on a later statement. A late credit note counts at once."""
         if entry.id in self._statements_by_entry or not entry.periods:
             return False
         day = min(entry.day, entry.periods[0][1])
-        closed = (each for each in self.periods_in_force if each.partner == entry.partner and each.days[1] >= day)
-        return all(each.booked_day <= entry.time_ms // DAY_MS for each in closed)
+        closed = [each for each in self.periods_in_force if each.partner == entry.partner and each.days[1] >= day]
+        if entry.kind == "credit_note":
+            return entry.creditor == "us" and not closed
+        return entry.is_our_charge and all(each.booked_day <= entry.time_ms // DAY_MS for each in closed)
 
     def currencies(self, partner: str) -> set[str]:
         """Return the currencies in which anything is booked with a partner."""

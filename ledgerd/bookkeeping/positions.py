@@ -105,7 +105,8 @@ def find_tasks(debts: Sequence[Debt], accounts: Accounts, today: int) -> list[Mo
 def _payment_tasks(debts: Sequence[Debt], today: int) -> Iterator[MoneyTask]:
     groups = defaultdict[tuple[TaskKind, str, str, Direction], list[Debt]](list)
     for debt in debts:
-        if debt.is_overdue or (debt.outstanding < 0 and debt.due_day <= today + DUE_SOON_DAYS):
+        is_due_soon = debt.due_day <= today + DUE_SOON_DAYS and not debt.awaits_statement
+        if debt.is_overdue or (debt.outstanding < 0 and is_due_soon):
             kind: TaskKind = "overdue" if debt.is_overdue else "payment-due"
             groups[kind, debt.partner, debt.currency, _direction_of(debt.outstanding)].append(debt)
     for (kind, partner, currency, direction), group in groups.items():

@@ -18,7 +18,7 @@ from ledgerd.billing.accounts.lines import charged_total, make_lines, make_payme
 from ledgerd.billing.accounts.views import AccountPeriod, Payment
 from ledgerd.billing.formats.balance import statement_payments, statement_places
 from ledgerd.billing.statements.account_state import NO_CURRENCY, AccountState
-from ledgerd.billing.statements.account_views import list_periods
+from ledgerd.billing.statements.account_views import list_adjustments, list_periods
 from ledgerd.bookkeeping.facts import (
     AccountFacts,
     BilledPeriod,
@@ -62,7 +62,7 @@ def account_facts(
 
 
 def _open_earlier_costs(account: AccountState) -> dict[str, tuple[EarlierCost, ...]]:
-    lines = make_lines(account.adjustments, account.members, account.places_of) if account.adjustments else []
+    lines = list_adjustments(account)
     currencies = {line.currency for line in lines}
     return {currency: find_earlier_costs(lines, UNBILLED, account.partner, currency) for currency in currencies}
 
@@ -126,7 +126,10 @@ def _net(account: AccountState, entries: Sequence[Entry]) -> Counter[str]:
 
 
 def _open_periods(account: AccountState, periods: Iterable[AccountPeriod]) -> Iterator[OpenAmount]:
-    adjustments = _net(account, account.adjustments)
+    adjustments = Counter[str]()
+    for line in list_adjustments(account):
+        sign = -1 if line.charged_by == account.partner else 1
+        adjustments[line.currency] += sign * to_call_units(Decimal(line.amount))
     unstated, pending = adjustments.copy(), account.history.latest_pending()
     for period in sorted(periods, key=lambda each: each.first_day):
         if period.state == "agreed" or period.state == "superseded":  # noqa: PLR1714 - narrows the type

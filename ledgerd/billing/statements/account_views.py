@@ -25,6 +25,7 @@ from ledgerd.billing.accounts.views import (
     AccountPeriod,
     BilledCalls,
     Gap,
+    Line,
     Obstacle,
     Payment,
     PostedCall,
@@ -66,7 +67,7 @@ def describe_account(account: AccountState) -> Account:
         cycle=account.billing_on(today).cycle,
         time_zone=account.calendar.zone_on(today),
         periods=sorted(list_periods(account), key=lambda one: (one.last_day, one.first_day), reverse=True),
-        adjustments=make_lines(account.adjustments, account.members, account.places_of),
+        adjustments=list_adjustments(account),
         gaps=gaps if account.is_synced else [UNREAD_GAP, *gaps],
         notes=[],
         corrections=[],
@@ -88,16 +89,12 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
         sent = history.find(agreed.digest)
         payments = [] if sent is None else statement_payments(sent.statement, sent.details)
         yield make(agreed.days, "agreed" if agreed.digest in in_force else "superseded", agreed.digest, payments)
-    pending = {days: sent for days, sent in history.latest_pending().items() if books.open_parts(days) == [days]}
-    for days, sent in pending.items():
+    pending, latest = _find_pending(account), history.latest_pending()
+    for days in pending:
+        sent = latest[days]
         state: PeriodState = "sent" if sent.basis.sender == account.own else "received"
         yield make(days, state, sent.digest, statement_payments(sent.statement, sent.details))
-    unbilled: dict[Days, list[CallGroup]] = {}
-    open_parts = cache(books.open_parts)
-    for group in books.groups:
-        if group.day not in books.closed_by and not any(first <= group.day <= last for first, last in pending):
-            parts = open_parts(period_of(group.day, account.billing_on(group.day).cycle))
-            unbilled.setdefault(next(part for part in parts if part[0] <= group.day <= part[1]), []).append(group)
+    unbilled = _group_unbilled(account, pending)
     next_days = min([*pending, *unbilled], default=None)
     for days, groups in unbilled.items():
         ours = _draft_calls(books, groups, days, Basis(account.own, is_one_sided=True))
@@ -106,6 +103,32 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
         payments, total = (make_payments(each, account.members, account.places_of) for each in (ours, stated))
         state = "running" if any(find_unfinished(account.calendar, days)) else "due"
         yield msgspec.structs.replace(make(days, state, b"", payments), total=[] if total == payments else total)
+
+
+def list_adjustments(account: AccountState) -> list[Line]:
+    """Return the open adjustments, rounded as on the next statement: together with the calls of its period."""
+    if not account.adjustments:
+        return []
+    unbilled = _group_unbilled(account, pending := _find_pending(account))
+    days = min([*pending, *unbilled], default=None)
+    calls = _draft_calls(account.books, unbilled[days], days, Basis(account.own)) if days and days in unbilled else []
+    return make_lines([*calls, *account.adjustments], account.members, account.places_of)[len(calls) :]
+
+
+def _find_pending(account: AccountState) -> list[Days]:
+    """Return the periods whose statements await a signature."""
+    return [days for days in account.history.latest_pending() if account.books.open_parts(days) == [days]]
+
+
+def _group_unbilled(account: AccountState, pending: Sequence[Days]) -> dict[Days, list[CallGroup]]:
+    """Return the calls of each period that has no statement."""
+    books, unbilled = account.books, dict[Days, list[CallGroup]]()
+    open_parts = cache(books.open_parts)
+    for group in books.groups:
+        if group.day not in books.closed_by and not any(first <= group.day <= last for first, last in pending):
+            parts = open_parts(period_of(group.day, account.billing_on(group.day).cycle))
+            unbilled.setdefault(next(part for part in parts if part[0] <= group.day <= part[1]), []).append(group)
+    return unbilled
 
 
 def _draft_calls(books: Books, groups: Sequence[CallGroup], days: Days, basis: Basis) -> list[Entry]:

@@ -40,6 +40,8 @@ _DIRECTIONS: Final[dict[str, Direction]] = {
     **dict.fromkeys(("incoming", "inbound", "customer"), INCOMING),
     **dict.fromkeys(("outgoing", "outbound", "supplier", "vendor"), OUTGOING),
 }
+_PLAIN_LETTERS: Final = str.maketrans({"ł": "l", "ø": "o", "đ": "d", "ð": "d", "æ": "ae", "œ": "oe", "þ": "th"})
+"""Latin letters that Unicode does not decompose."""
 
 
 def short_name_of(cells: Mapping[str, str]) -> str:
@@ -48,7 +50,7 @@ def short_name_of(cells: Mapping[str, str]) -> str:
         return cells["short_name"].lower()
     if "partner" not in cells:
         raise ConfigError("the partner is required in every row", where=Setting("partner"))
-    letters = unicodedata.normalize("NFKD", cells["partner"].casefold())
+    letters = unicodedata.normalize("NFKD", cells["partner"].casefold().translate(_PLAIN_LETTERS))
     unaccented = "".join(letter for letter in letters if not unicodedata.combining(letter))
     name = "-".join(re.findall(r"[^\W_]+", unaccented))
     if not re.fullmatch(f"[a-z0-9-]{{1,{SHORT_NAME_CHARACTERS_MAX}}}", name):

@@ -65,6 +65,8 @@ function mediaFacts(record, codecs) {
 
 function mosWithLabel(mos) {
   const roundTrip = mos.rtt_us ? f.usAsMs(mos.rtt_us) : "not measured";
+  // A record has zeros for the figures that its CDR lacks.
+  if (!(mos.rtt_us || mos.jitter_us || mos.loss_ppm)) return [h("strong", null, f.milli(mos.mos_milli)), muted(" · no delay, jitter or loss reported")];
   return [h("strong", null, f.milli(mos.mos_milli)), muted(` · round trip ${roundTrip} · jitter ${f.usAsMs(mos.jitter_us)} · `
     + `loss ${f.ppm(mos.loss_ppm)}`)];
 }

@@ -180,8 +180,8 @@ function amountsDue({ owed: rows }, partner, ifCompared) {
         ...ifCompared(!row.currency ? "–" : row.unpriced ? `unknown: ${f.plural(row.unpriced, "unpriced call")}` : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("same") : whoPaysText(row.partner, row.theirs)),
         money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), ...ifCompared(f.count(row.differing)),
       ]), { hidden: true }),
-    h("p", { class: "note" }, "Covers answered calls that started in each month, in the account's time zone, before ", ifCompared("disputes and "),
-      "adjustments. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
+    h("p", { class: "note" }, "Covers answered calls that started in each month, in the account's time zone", ifCompared(", before disputes"),
+      ". Late calls and rate changes count in that month, even if a later statement bills them. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
 }
 
 /** Return what a partner and we charge each other for the period, by destination, with the sums. */

@@ -27,6 +27,7 @@ function* describeAmount({ statement, notRecomputed }) {
   yield `Statement ${number} for ${recipient}, ${first_day} to ${last_day} (${time_zone}), signed by ${issuer}.`;
   for (const charge of notRecomputed) yield `Signed, but not recomputed (adjustments and calls without a rate): ${charge}`;
   yield `All ${notRecomputed.length ? "other " : ""}prices match the rates in rates.csv.`;
+  yield "This amount is for the calls alone. The PDF's amount to pay also has any fees and notes.";
 }
 
 function* describe(facts, series, isPinned) {

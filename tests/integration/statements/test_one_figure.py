@@ -12,7 +12,17 @@ import pytest
 from python_calamine import CalamineWorkbook
 
 from ledgerd.carrier_service import money_routes
-from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
+from tests.integration.legs.kit import (
+    ADDRESSES,
+    CENTS_A_MINUTE,
+    DAY,
+    MIDNIGHT_S,
+    Carrier,
+    amounts_of,
+    deck,
+    make_calls,
+    upload,
+)
 from tests.integration.service.test_own_records import check
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
@@ -379,3 +389,36 @@ def test_the_preview_of_several_periods_has_the_amounts_that_are_then_closed(alp
     listed = [alpha.listed_totals(name)[str(day)] for name in ("beta", "gamma") for day in (NEXT_DAY, third_day)]
     assert [f"{abs(amount):.2f}" for amount in listed] == previewed
     assert amounts("closed") == previewed
+
+
+@pytest.mark.parametrize("fee", [0, 1, 150])
+def test_a_credit_note_for_an_open_period_awaits_its_statement(alpha, fee):
+    calls = make_calls(20)
+    alpha.deliver(calls, "live")
+    alpha.request("POST", "/v1/payment-terms/beta", {"days": 0})
+    if fee:
+        alpha.enter("fee", "beta", fee, "Port", creditor="us")
+    alpha.enter("credit_note", "beta", 2, "Goodwill", creditor="us")
+    tasks = alpha.request("GET", "/v1/money")["tasks"]
+    assert [task["kind"] for task in tasks if task["partner"] == "beta"] == ["prepare"]
+    alpha.close(DAY)
+    assert alpha.due_dates("beta") == {str(DAY): (f"{amounts_of(calls)['beta'] + fee - 2:.2f}", str(DAY))}
+
+
+def test_late_calls_are_rounded_as_on_the_next_statement_before_it_is_closed(tmp_path):
+    first, late, following = (call._replace(talk_s=106, called="+442079460123") for call in make_calls(97)[::48])
+    with virtual_carrier(tmp_path, kind=Bookkeeper) as alpha:
+        rates, terms = upload("Prefix,Rate (EUR),Increment\n44,0.06,1/1\n"), {"first_day": str(DAY), "cycle": "day"}
+        for partner, side in (("beta", "prices"), ("gamma", "their_prices")):
+            body = {"partner": partner, side: rates, "terms": terms, "trunks": [ADDRESSES[partner]]}
+            alpha.request("POST", "/v1/partners", body)
+        alpha.deliver([first], "live")
+        alpha.close(DAY)
+        alpha.deliver([late, following], "live")
+        # Each call costs 0.106, and the two together are billed at 0.21.
+        (account,) = alpha.request("GET", "/chains/beta-own/v1/settlement/accounts")["accounts"]
+        draft = alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{NEXT_DAY}")
+        assert [line["amount"] for line in draft["lines"]] == ["0.11", "0.00", "0.10"]
+        assert account["adjustments"] == draft["lines"][-1:]
+        (totals,) = alpha.request("GET", "/v1/money")["totals"]
+        assert totals["running"] == {"receivable": "0.21", "payable": "0.21"}
