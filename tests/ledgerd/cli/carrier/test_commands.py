@@ -82,6 +82,7 @@ def test_an_assumed_direction_is_stated_with_the_command_that_changes_it(tmp_pat
     assert "treated as outgoing unless the CDR marks them as incoming, so you pay beta" in warning
     assert run("trunks assign beta 'trunk=beta *'", chain.carrier.path).stderr == warning
     assert not is_incoming()
-    (advice,) = run(warning.partition("ledgerctl ")[2], chain.carrier.path).stderr.splitlines()
+    advice, alternative = run(warning.partition("ledgerctl ")[2], chain.carrier.path).stderr.splitlines()
     assert advice.startswith("Earlier calls stay with beta")
+    assert alternative.endswith("ledgerctl trunks keep")
     assert is_incoming()
