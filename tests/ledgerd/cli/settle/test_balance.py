@@ -16,7 +16,8 @@ from ledgerd.cli.settle.settle import app
 @pytest.mark.parametrize(("state", "warns"), [("in-step", False), ("alone", True), ("stalled", True)])
 def test_the_account_warns_that_it_lacks_calls_while_nothing_becomes_final(monkeypatch, state, warns):
     answers = {"/v1/status": {"sync": {"state": state}}, "/v1/head": {"final": {"time_ms": 1_800_000_000_000}}}
-    monkeypatch.setattr(SettlementOptions, "open", lambda _at: SimpleNamespace(signer=answers))
+    private_chain = SimpleNamespace(signer=answers, journal_of=lambda _partner: None)
+    monkeypatch.setattr(SettlementOptions, "open", lambda _at: private_chain)
     monkeypatch.setattr(balance, "open_tables", lambda *_: nullcontext())
     monkeypatch.setattr(account_views, "read_account", lambda *_: Account("beta", "month", "UTC", [], [], [], [], []))
     result = CliRunner().invoke(app, ["account", "beta", "--submit-key", "submit.pem", "--member-secret", "secret"])
