@@ -9,6 +9,7 @@ import random
 import shutil
 import signal
 import socket
+from collections import deque
 from itertools import cycle, islice
 from pathlib import Path
 
@@ -39,6 +40,9 @@ PORT_SPAN = 200
 SINGLE_PORTS = range(5_100, 10_000)
 RTP_PORTS = range(10_000, 32_000)
 """Both below what the kernel hands out by itself: a program binds its port some time after it was found."""
+RESERVED_MAX = 32
+"""How many of its latest ports and ranges a process keeps reserved."""
+_reservations = deque[int]()
 _BEGIN = random.choice(SINGLE_PORTS)  # noqa: S311 - a port, not a secret
 _SINGLE = cycle([*range(_BEGIN, SINGLE_PORTS.stop), *range(SINGLE_PORTS.start, _BEGIN)])
 
@@ -67,24 +71,38 @@ def program(name: str) -> str:
 
 
 def free_udp_port() -> int:
-    """Return a UDP port of loopback that is free now: all of SINGLE_PORTS in turn before one comes again."""
+    """Reserve and return a UDP port of loopback: all of SINGLE_PORTS in turn before one comes again."""
     for port in islice(_SINGLE, len(SINGLE_PORTS)):
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
+        if _reserve(range(port, port + 1)):
             return port
     raise LabError("no free UDP port on 127.0.0.1")
 
 
-def free_udp_range(span: int = PORT_SPAN) -> int:
-    """Return the first of ``span`` free UDP ports in a row, even."""
-    for _ in range(50):
-        first = random.randrange(RTP_PORTS.start, RTP_PORTS.stop - span, 2)  # noqa: S311 - a port, not a secret
-        with contextlib.ExitStack() as held, contextlib.suppress(OSError):
-            for port in range(first, first + span):
-                probe = held.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-                probe.bind(("127.0.0.1", port))
+def free_udp_range() -> int:
+    """Reserve PORT_SPAN UDP ports in a row; return the first, which is even."""
+    firsts = RTP_PORTS[::PORT_SPAN]
+    for first in random.sample(firsts, len(firsts)):
+        if _reserve(range(first, first + PORT_SPAN)):
             return first
-    raise LabError(f"no range of {span} free UDP ports on 127.0.0.1")
+    raise LabError(f"no range of {PORT_SPAN} free UDP ports on 127.0.0.1")
+
+
+def _reserve(ports: range) -> bool:
+    """Keep other labs from choosing some ports, unless these are in use or reserved; return whether that succeeded.
+
+    Probing is not enough. rtpengine binds a port only while a call uses it, and does so with SO_REUSEADDR, so a second
+    rtpengine would silently receive the packets of the first. The reservation is an abstract Unix socket.
+    """
+    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as reservation:
+        reservation.bind(f"\0sip-lab-ports-{ports.start}")
+        for port in ports:
+            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+                probe.bind((LOOPBACK, port))
+        _reservations.append(reservation.detach())
+        if len(_reservations) > RESERVED_MAX:
+            os.close(_reservations.popleft())
+        return True
+    return False
 
 
 class Program:

@@ -20,7 +20,7 @@ import pytest
 from siplab.calls import Outcome
 from siplab.lab import CONFIG, check_ingest, main, until_delivered
 from siplab.phone import is_installed
-from siplab.programs import start_kamailio
+from siplab.programs import PORT_SPAN, free_udp_range, start_kamailio
 from siplab.sip import LabError
 
 from ledger.cdr import CallRecord, Observer, ReleasedBy
@@ -318,6 +318,14 @@ def test_interrupted_lab_stops_all_its_processes(tmp_path, number):
         _, errors = lab.communicate(timeout=20)
     assert (lab.returncode, errors) == (130, "sip-lab: interrupted; all processes have been stopped\n")
     assert processes_under(logs) == []
+
+
+def test_two_labs_never_get_the_same_media_ports(monkeypatch):
+    """Their rtpengines would receive each other's packets, although no port is bound before the first call."""
+    first = free_udp_range()
+    monkeypatch.setattr("siplab.programs.RTP_PORTS", range(first, first + PORT_SPAN))
+    with pytest.raises(LabError, match="no range of 200 free UDP ports"):
+        free_udp_range()
 
 
 def test_missing_programs_are_named(monkeypatch, capsys):
