@@ -51,6 +51,7 @@ ItemKind = Literal[
     "unfinished_import",
     "skipped_rows",
     "misread",
+    "unclear_attempts",
     "undoing",
     "dropped_copies",
     "expired",

@@ -157,6 +157,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "See the reason on the Import page, and correct the calls or confirm them",
         "ledgerctl sources list",
     ),
+    "unclear_attempts": (
+        "{size} that were not answered, and may be failovers rather than redials",
+        "Import them with Call-IDs or the last attempt, or confirm on the Import page that they count as calls",
+        "ledgerctl sources list",
+    ),
     "undoing": (
         "{size} of an import that is still being undone",
         "See the cause of the delay on the Import page",

@@ -14,15 +14,15 @@ import msgspec
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
-DoubtSubject = Literal["short_numbers", "ringing", "charges"]
+DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers"]
 
 
 class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
-    """Answered calls that stop the closing of their periods, until a person has decided once for their source."""
+    """Calls that stop the closing of their periods, until a person has decided once for their source."""
 
     subject: DoubtSubject
     """`short_numbers`: they were skipped. `ringing`: their durations may include it. `charges`: the switch's own
-    differ from ours."""
+    differ from ours. `failovers`: they are unanswered, and may be failed attempts of the next call."""
     calls: int
     seconds: int
     from_ms: int

@@ -117,9 +117,9 @@ class DeliveredCalls:
 
     def __init__(self, vault: Vault) -> None:
         self._vault, self.overlaps = vault, KnownOverlaps(vault)
-        self.doubts, self.copies = DoubtfulCdrs(vault), RecordedCopies(vault)
-        self.recorded, self.reviews = RecordedCalls(vault), ReviewState(vault)
         self.parallel = ParallelSources(vault)
+        self.doubts, self.copies = DoubtfulCdrs(vault), RecordedCopies(vault, self.parallel)
+        self.recorded, self.reviews = RecordedCalls(vault), ReviewState(vault)
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
         with vault.transaction() as db:
             for statement in _SCHEMA:

@@ -15,6 +15,7 @@ from ledgerd.carrier.reconciliation import OpenItem
 _ON_THEIR_WAY: Final = frozenset({"waiting", "unread_messages"})
 _OTHERWISE: Final = {
     "misread": "with them",
+    "unclear_attempts": "with them",
     "moving": "without them",
     "misrouted": "with them as recorded",
     "uncomparable": "with them as recorded",
@@ -41,10 +42,13 @@ def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
             yield Obstacle("waiting", f"{item.text}, {worth}", item.remedy)
         else:
             verb = "be wrong by" if item.kind in _OTHERWISE else "lack"
+            text = f"this statement may {verb} {item.text}, {worth}"
+            if item.kind == "unclear_attempts":
+                text = f"the answer ratio of this period may count {item.text}"
             otherwise = _OTHERWISE.get(item.kind, "without them")
             yield Obstacle(
                 code="missing",
-                text=f"this statement may {verb} {item.text}, {worth}",
+                text=text,
                 hint=f"{item.remedy}, or continue {otherwise}",
                 accept="missing",
                 value=str(total),

@@ -17,7 +17,6 @@ from ledgerd.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.file_checks.calls.call_file import COLUMN
 from ledgerd.file_checks.calls.switch_files import OpenTable, Switch, open_source
 from ledgerd.file_checks.exports.export_file import ExportFile
-from ledgerd.file_checks.exports.failovers import count_unclear_rows
 from ledgerd.file_checks.exports.stated_columns import find_stated_columns
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.column_lists import column_lists
@@ -167,11 +166,11 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
     if export.ringing:
         yield f"any ringing is billed, because {export.ringing}"
     yield from export.details.notes
-    if unclear := count_unclear_rows(export.db, export.details):
+    if unclear := export.unclear_attempts:
         yield (
-            f"{format_count(unclear, 'unanswered row')} may be a failover or a redial, because the file has neither "
-            "Call-IDs nor a column for the last attempt. Each counts as a call, so your customers' answer ratios may "
-            "be too low. No amount depends on it"
+            f"{format_count(unclear.calls, 'unanswered row')} may be a failover or a redial, because the file has "
+            "neither Call-IDs nor a column for the last attempt. Each counts as a call, so your customers' answer "
+            "ratios may be too low. No amount depends on it"
         )
     for is_filtered, rows, seconds in export.excluded_rows():
         reason = "excluded by the filter" if is_filtered else "internal, or to an extension, a name or a short code"

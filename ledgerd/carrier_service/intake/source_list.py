@@ -78,7 +78,11 @@ class FileView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QuestionView(msgspec.Struct, frozen=True, kw_only=True):
-    """Calls that may be missing. With the kind `misread` they may be wrong, and with `parallel_sources` repeated."""
+    """Calls that may be missing.
+
+    With the kind `misread` they may be wrong, with `parallel_sources` repeated, and with `unclear_attempts` failed
+    attempts of other calls.
+    """
 
     id: str
     kind: ItemKind

@@ -70,6 +70,16 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "can export answer times or talk times, undo these files and import them with that column.",
     "charges": "The switch's own charges or billed durations in {source} differ from those by your rates. Preview one "
     "of the files on the Import page to compare them by account and day, and check the columns, trunks and rates.",
+    "failovers": "Unanswered rows of {source} are followed at once by a row with the same numbers. Each counts as a "
+    "call, so if the switch was trying another route, your customers' answer ratios are too low. No amount depends on "
+    "it. If the switch can export Call-IDs or mark the last attempt, undo these files and import them with that "
+    "column.",
+}
+_DOUBT_KINDS: Final[dict[DoubtSubject, ItemKind]] = {
+    "short_numbers": "skipped_rows",
+    "ringing": "misread",
+    "charges": "misread",
+    "failovers": "unclear_attempts",
 }
 
 
@@ -259,8 +269,7 @@ class SourceQuestions:
 
     def _about_doubts(self) -> Iterator[Question]:
         for (source, subject), doubts in self._sources.doubts.read().items():
-            kind: ItemKind = "skipped_rows" if subject == "short_numbers" else "misread"
-            text = _DOUBT_TEXTS[subject].format(source=self._title_of(source))
+            kind, text = _DOUBT_KINDS[subject], _DOUBT_TEXTS[subject].format(source=self._title_of(source))
             yield Question(
                 id=_id_of("doubt", source, subject),
                 source=source,

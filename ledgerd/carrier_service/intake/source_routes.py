@@ -39,7 +39,11 @@ from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.runtime.clock import now_ms
 from ledgerd.schemas.types import Count
 
-_FINDINGS: Final = {"misread": "the calls are correct", "parallel_sources": "the calls are separate"}
+_FINDINGS: Final = {
+    "misread": "the calls are correct",
+    "parallel_sources": "the calls are separate",
+    "unclear_attempts": "the rows count as calls",
+}
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
 
 

@@ -43,13 +43,13 @@ def find_failed_attempts(rows: Sequence[Attempt], *, have_call_id: bool) -> Iter
             yield from (index for index in call if not rows[index].is_answered and rows[index] != rows[outcome])
 
 
-def count_unclear_attempts(rows: Sequence[Attempt]) -> int:
-    """Return how many rows without a Call-ID count as calls, although the next row may be their failover."""
+def find_unclear_attempts(rows: Sequence[Attempt]) -> Iterator[Attempt]:
+    """Yield the rows without a Call-ID that count as calls, although the next row may be their failover."""
     failed = set(find_failed_attempts(rows, have_call_id=False))
-    return sum(
-        before not in failed and _may_fail_over(rows[before]) and rows[index].setup_ms <= _latest_end_ms(rows[before])
-        for before, index in pairwise(_in_order(rows))
-    )
+    for before, index in pairwise(_in_order(rows)):
+        row = rows[before]
+        if before not in failed and _may_fail_over(row) and rows[index].setup_ms <= _latest_end_ms(row):
+            yield row
 
 
 def _latest_end_ms(row: Attempt) -> int:

@@ -9,7 +9,7 @@ Source: docs/operate/duplicates.md, "Sources that run in parallel".
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import combinations
 from typing import Final, NamedTuple
 
@@ -61,13 +61,22 @@ class _Cell(NamedTuple):
     minutes: int
 
 
-def find_parallel_calls(calls: Iterable[RecordedCall]) -> Iterator[ParallelCalls]:
-    """Yield the result for each pair of writers that has any. calls: those of about an hour."""
+def find_parallel_calls(
+    calls: Iterable[RecordedCall], is_known_to: Callable[[RecordedCall, int], bool]
+) -> Iterator[ParallelCalls]:
+    """Yield the result for each pair of writers that has any.
+
+    calls: those of about an hour. is_known_to: whether a writer has another CDR of a call. A source describes each
+    call once, so none of its other CDRs can then be a copy of that call.
+    """
     by_writer = defaultdict[int, list[RecordedCall]](list)
     for call in calls:
         by_writer[call.cdr.writer].append(call)
     for other, writer in combinations(sorted(by_writer.keys() - UNNAMED_WRITERS), 2):
-        own, theirs = _interleaved(by_writer[writer], by_writer[other])
+        own, theirs = _interleaved(
+            [call for call in by_writer[writer] if not is_known_to(call, other)],
+            [call for call in by_writer[other] if not is_known_to(call, writer)],
+        )
         is_mirrored = _are_mirrored(own, theirs)
         # Files with the same columns write a call alike, so their copies match.
         if own and (is_mirrored or layout_of(writer) != layout_of(other)):

@@ -78,6 +78,7 @@ function totalsText({ rows, read_ms: readMs }) {
 /** @type {Record<string, string[]>} by the kind of a question, its title and the effect of a confirmation */
 const DECISIONS = {
   misread: ["Calls may be billed wrongly", "Periods can then be closed with them."],
+  unclear_attempts: ["Answer ratios may be too low", "Periods can then be closed with them."],
   parallel_sources: ["Calls may be billed twice", "You will not be asked about these two sources again."],
 };
 

@@ -35,7 +35,7 @@ from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, PartialRecords, insert_integers
 from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, find_side_columns
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
-from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
+from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns, find_unclear_rows
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
 from ledgerd.file_checks.exports.ringing import explain_ringing
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
@@ -168,8 +168,13 @@ class ExportFile(PricedFiles):
             reading = f"{self.ringing}, so the billed durations would include ringing"
             yield Guess("ringing", reading, confirm={"ringing": "billed"})
 
+    @cached_property
+    def unclear_attempts(self) -> CallDoubt | None:
+        """The unanswered rows that may be either a failover or a redial."""
+        return find_unclear_rows(self.db, self.details)
+
     def doubts(self) -> list[CallDoubt]:
-        """Return the answered calls that are skipped although they may be billable, or may be billed too long."""
+        """Return the calls that are skipped although they may be billable, may be billed too long, or may be none."""
         # The file itself says that an internal call has no partner.
         queries: dict[DoubtSubject, str] = {
             "short_numbers": f"""SELECT seconds, begun_ms FROM ours_excluded JOIN ours_text ON ours_text.rowid = row
@@ -177,7 +182,7 @@ class ExportFile(PricedFiles):
         }
         if self.ringing:
             queries["ringing"] = "SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms) FROM ours"
-        doubts = []
+        doubts = [self.unclear_attempts] if self.unclear_attempts else []
         for subject, query in queries.items():
             calls, seconds, first_ms, last_ms = self.first_row(f"""SELECT count(*), sum(seconds), min(time), max(time)
                 FROM ({query}) AS call(seconds, time) WHERE seconds > 0""")

@@ -5,12 +5,14 @@ Source: docs/connect/import.md, "Failover".
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterator
 from itertools import chain, groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
-from ledgerd.cdr.identity.attempts import Attempt, count_unclear_attempts, find_failed_attempts
+from ledgerd.agent.intake.file_summary import CallDoubt
+from ledgerd.cdr.identity.attempts import Attempt, find_failed_attempts, find_unclear_attempts
 from ledgerd.file_checks.calls.part_columns import last_attempt_sql
 from ledgerd.file_checks.calls.side_columns import columns_by_side, trunks_sql
 from ledgerd.file_checks.calls.talk_sources import other_columns
@@ -53,10 +55,14 @@ def failed_attempt_rows(db: DuckDBPyConnection, details: DetailColumns) -> Itera
         yield from (numbers[index] for index in find_failed_attempts(attempts, have_call_id=have_call_id))
 
 
-def count_unclear_rows(db: DuckDBPyConnection, details: DetailColumns) -> int:
-    """Return how many rows of the view ``export_call`` count as calls, but may be failed attempts."""
+def find_unclear_rows(db: DuckDBPyConnection, details: DetailColumns) -> CallDoubt | None:
+    """Return the rows of the view ``export_call`` that count as calls but may be failed attempts, if there are any."""
     groups = _similar_rows(db, details, "call.call_id = ''")
-    return sum(count_unclear_attempts(attempts) for _, attempts, _ in groups)
+    setups_ms = array("q", (row.setup_ms for _, attempts, _ in groups for row in find_unclear_attempts(attempts)))
+    if not setups_ms:
+        return None
+    from_ms, until_ms = min(setups_ms), max(setups_ms) + 1
+    return CallDoubt(subject="failovers", calls=len(setups_ms), seconds=0, from_ms=from_ms, until_ms=until_ms)
 
 
 def _similar_rows(

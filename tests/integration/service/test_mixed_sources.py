@@ -1,6 +1,6 @@
 """The reference carrier's calls in any mix of live CDRs and overlapping exports give the model's amounts and ratios.
 
-That includes exports with a wrong clock, billed minutes, other callers or other Call-IDs.
+That includes exports with a wrong clock, billed minutes, other numbers or other Call-IDs.
 
 For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-50.
 """
@@ -16,7 +16,7 @@ from random import Random
 from typing import NamedTuple
 
 import pytest
-from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks
+from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks, read_balances
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import INCOMING, REGION, Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
@@ -39,7 +39,6 @@ class Layout(NamedTuple):
 
     @classmethod
     def draw(cls, draw):
-        # Without both a Call-ID and the flag, a failover between two trunks of one supplier looks like a redial.
         optional = [draw.choice(["Call-ID", "Last CDR"]), "Answer Time", "Disconnect Time", "SIP Code"]
         without = frozenset(draw.sample(optional, draw.randrange(3)))
         return cls(without, has_milliseconds=draw.random() < 0.3, rounding_ms=draw.choice([0, 500]))
@@ -82,6 +81,7 @@ class Flaws(NamedTuple):
     has_billed_minutes: bool = False
     has_other_callers: bool = False
     has_other_call_ids: bool = False
+    has_other_called: bool = False
 
     @classmethod
     def draw(cls, draw):
@@ -95,6 +95,9 @@ class Flaws(NamedTuple):
             talk_ms=60_000 * ceil(call.talk_ms / 60_000) if self.has_billed_minutes else call.talk_ms,
             caller=call.caller[:-4] + call.caller[:-5:-1] if self.has_other_callers else call.caller,
             call_id=f"b-{call.call_id}" if self.has_other_call_ids else call.call_id,
+            called=call.called[:-2] + f"{(int(call.called[-2:]) + 37) % 100:02}"
+            if self.has_other_called
+            else call.called,
         )
 
 
@@ -140,6 +143,42 @@ def declare_formats(alpha, partners):
     alpha.wait_until_idle()
 
 
+def is_stopped_by_copies(alpha, partner, shape):
+    """Return whether the review, which precedes a closing, finds calls that may be recorded twice."""
+    period = f"{shape.first_day}..{TODAY - timedelta(1)}"
+    alpha.request("GET", f"{chain_path(partner)}/settlement/statements/{partner.name}/{period}")
+    alpha.wait_until_idle()
+    kinds = {item["kind"] for item in alpha.request("GET", "/v1/reconciliation")["items"]}
+    return bool(kinds & {"parallel_sources", "recorded_twice"})
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_an_export_that_does_not_mark_failovers_gives_the_model_or_stops_the_closing(tmp_path, seed):
+    """Without a Call-ID and the flag, a failover between two trunks of one supplier looks like a redial."""
+    draw = Random(seed)
+    shape = Shape(today=TODAY, seed=seed, partners=5, with_ledgerd=0, days=3, prefixes=400, us_rows=60)
+    partners = make_partners(shape)
+    calls = [
+        call for call in Traffic(shape, partners).history(400) if not call.called.startswith(tech_prefixes(partners))
+    ]
+    layout, model = Layout.draw(draw), Model(calls)
+    with virtual_carrier(tmp_path, agent_config=f'region = "{REGION}"\n') as alpha:
+        for partner in partners:
+            add_partner(alpha.request, shape, partner)
+        declare_formats(alpha, partners)
+        import_calls(alpha, partners, layout._replace(without=layout.without | {"Call-ID", "Last CDR"}).write(calls))
+        alpha.wait_until_idle()
+        items = alpha.request("GET", "/v1/reconciliation")["items"]
+        in_doubt = sum(item["size"]["calls"] for item in items if item["kind"] == "unclear_attempts")
+        excess = []
+        for partner in partners:
+            assert read_balances(alpha.request, partner) == model.balances(partner)
+            figures = alpha.request("GET", f"{chain_path(partner)}/records/figures?carrier=alpha")["total"]
+            excess.append(figures["records"] - model.attempts[partner])
+        assert min(excess) == 0
+        assert sum(excess) <= in_doubt
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_amounts_and_answer_ratios_equal_the_model(tmp_path, seed):
     draw, shape = (
@@ -170,7 +209,9 @@ def test_amounts_and_answer_ratios_equal_the_model(tmp_path, seed):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_flawed_exports_give_the_model_once_their_doubtful_rows_are_discarded(tmp_path, seed):
+@pytest.mark.parametrize("has_other_called", [False, True], ids=["same called", "other called"])
+def test_flawed_exports_give_the_model_once_their_doubtful_rows_are_discarded(tmp_path, seed, has_other_called):
+    """Copies that also have another called number may be too different to be held. They then stop the closing."""
     draw = Random(seed)
     shape = Shape(today=TODAY, seed=seed, partners=5, with_ledgerd=0, days=5, prefixes=400, us_rows=60)
     partners = make_partners(shape)
@@ -181,7 +222,8 @@ def test_flawed_exports_give_the_model_once_their_doubtful_rows_are_discarded(tm
     live = [call for call in calls[120:360] if draw.random() < 0.8]
     sources = [(traffic.arrivals(live), dict(zip(live, live, strict=True)))]
     for window in (calls[:230], calls[250:]):
-        reported = dict(zip(window, map(Flaws.draw(draw).apply, window), strict=True))
+        flaws = Flaws.draw(draw)._replace(has_other_called=has_other_called)
+        reported = dict(zip(window, map(flaws.apply, window), strict=True))
         rows = draw.choice([[*reported.values()], draw.sample([*reported.values()], len(window))])
         sources.append((Layout.draw(draw).write(rows), reported))
     billed = {}
@@ -201,7 +243,8 @@ def test_flawed_exports_give_the_model_once_their_doubtful_rows_are_discarded(tm
         for group in groups["groups"]:
             assert group["may_be_duplicates"]
             discard(alpha, group)
-        check_accounts(alpha, partners, Model(list(billed.values())))
+        if not (has_other_called and is_stopped_by_copies(alpha, partners[0], shape)):
+            check_accounts(alpha, partners, Model(list(billed.values())))
 
 
 def test_a_doubt_stops_the_closing_until_it_is_decided(tmp_path):

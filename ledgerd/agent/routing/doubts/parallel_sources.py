@@ -10,10 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from ledgerd.agent.routing.doubts.recorded_copies import NOTICE
-from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SPAN_BITS
-from ledgerd.agent.routing.known_overlaps import MATCHING
-from ledgerd.cdr.identity.fingerprint import PRESETS, layout_of
+from ledgerd.agent.routing.doubts.review_state import SPAN_BITS
+from ledgerd.cdr.identity.fingerprint import layout_of
 from ledgerd.cdr.identity.parallel_calls import ParallelCalls
 from ledgerd.cdr.identity.rhythm import LongCall
 from ledgerd.vault.vault import Vault
@@ -32,15 +30,13 @@ _SCHEMA: Final = (
         span INTEGER, writer INTEGER, setup_ms INTEGER, ring_s INTEGER, talk_ms INTEGER, customer TEXT, supplier TEXT,
         PRIMARY KEY (span, writer, setup_ms)
     ) WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS stale_span (span INTEGER PRIMARY KEY)",
 )
 _SAVE: Final = """INSERT INTO parallel_calls VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
         calls = excluded.calls, seconds = excluded.seconds, first_ms = excluded.first_ms, last_ms = excluded.last_ms,
         is_mirrored = excluded.is_mirrored, shift_ms = excluded.shift_ms
     WHERE excluded.is_mirrored >= is_mirrored"""
-_WITHOUT_LISTED_COPIES: Final = f"""SELECT writer, other, calls, seconds, first_ms, last_ms, is_mirrored, shift_ms
-    FROM parallel_calls WHERE NOT EXISTS (
-        SELECT 1 FROM recorded_copy
-        WHERE key >= span * {KEYS_PER_SPAN} AND key < (span + 1) * {KEYS_PER_SPAN} AND is_open != {NOTICE})"""  # noqa: S608 - constants
+_READ: Final = "SELECT writer, other, calls, seconds, first_ms, last_ms, is_mirrored, shift_ms FROM parallel_calls"
 
 
 class SourcePair(NamedTuple):
@@ -56,10 +52,14 @@ class SourcePair(NamedTuple):
 
 
 class ParallelSources:
-    """The state in the router's vault. Methods block, and raise StoreError. Those with ``db`` use its transaction."""
+    """The state in the router's vault. Methods block, and raise StoreError. Those with ``db`` use its transaction.
+
+    Attributes:
+        may_have_stale_spans: whether any are left, once ``find_stale_span`` has checked. ``reopen`` sets it.
+    """
 
     def __init__(self, vault: Vault) -> None:
-        self._vault = vault
+        self._vault, self.may_have_stale_spans = vault, False
         with vault.transaction() as db:
             for statement in _SCHEMA:
                 db.execute(statement)
@@ -68,9 +68,8 @@ class ParallelSources:
         """Return the calls that nothing explains. Of a pair of sources with mirrored calls, return only those."""
         by_pair = defaultdict[SourcePair, list[ParallelCalls]](list)
         with self._vault.read_connection() as db:
-            for calls in map(ParallelCalls._make, db.execute(_WITHOUT_LISTED_COPIES).fetchall()):
-                if not _is_explained(db, calls):
-                    by_pair[SourcePair.of(calls.writer, calls.other)].append(calls)
+            for calls in map(ParallelCalls._make, db.execute(_READ)):
+                by_pair[SourcePair.of(calls.writer, calls.other)].append(calls)
         return {pair: [each for each in own if each.is_mirrored] or own for pair, own in sorted(by_pair.items())}
 
     def confirm(self, pair: SourcePair, *, is_mirrored: bool) -> None:
@@ -105,6 +104,30 @@ class ParallelSources:
                 db.execute(_SAVE, (span, *calls))
 
     @staticmethod
+    def clear(db: sqlite3.Connection, span: int) -> None:
+        """Forget what was found in a span."""
+        db.execute("DELETE FROM parallel_calls WHERE span = ?", (span,))
+
+    def reopen(self, db: sqlite3.Connection, times_ms: Iterable[int]) -> None:
+        """Have what was found at some times judged again, because calls of those times have been listed."""
+        insert = """INSERT OR IGNORE INTO stale_span
+            SELECT span FROM parallel_calls WHERE span IN (SELECT value FROM json_each(?))"""
+        if db.execute(insert, (str([*{time_ms >> SPAN_BITS for time_ms in times_ms}]),)).rowcount:
+            self.may_have_stale_spans = True
+
+    def find_stale_span(self) -> int | None:
+        """Return a span that is to be judged again, if there is one."""
+        with self._vault.read_connection() as db:
+            (span,) = db.execute("SELECT min(span) FROM stale_span").fetchone()
+        self.may_have_stale_spans = span is not None
+        return None if span is None else int(span)
+
+    @staticmethod
+    def mark_judged(db: sqlite3.Connection, span: int) -> None:
+        """Undo ``reopen``."""
+        db.execute("DELETE FROM stale_span WHERE span = ?", (span,))
+
+    @staticmethod
     def forget(db: sqlite3.Connection, writer: int) -> None:
         """Forget a file whose import was undone."""
         db.execute("DELETE FROM parallel_calls WHERE ? IN (writer, other)", (writer,))
@@ -115,14 +138,3 @@ class ParallelSources:
         """Forget old calls."""
         db.execute("DELETE FROM parallel_calls WHERE span < ?", (before_ms >> SPAN_BITS,))
         db.execute("DELETE FROM longest_call WHERE span < ?", (before_ms >> SPAN_BITS,))
-
-
-def _is_explained(db: sqlite3.Connection, calls: ParallelCalls) -> bool:
-    """Return whether the copies of these very writers match or are held, so that each lacks the other's calls."""
-    query = "SELECT likeness FROM source_overlap WHERE writer = ? AND other IN (?, ?)"
-    likenesses = set[int]()
-    for writer, other in ((calls.writer, calls.other), (calls.other, calls.writer)):
-        # What a platform has shown of a layout may concern another of its files.
-        layout = layout_of(other) if writer >= PRESETS.stop else other
-        likenesses.update(likeness for (likeness,) in db.execute(query, (writer, other, layout)))
-    return bool(likenesses - {MATCHING} if calls.is_mirrored else likenesses)

@@ -16,6 +16,8 @@ from ledgerd.agent.routing.doubts.doubtful_cdrs import Fate
 from ledgerd.agent.routing.sightings import (
     PLATFORM_NUMBER_SHIFT,
     SOURCE_BYTES,
+    CdrName,
+    Sighting,
     decode_passage,
     pack_source,
     read_platforms,
@@ -35,8 +37,9 @@ from ledgerd.cdr.identity.same_call import NEAR_MS
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.vault.vault import Vault
 
-_COLUMNS: Final = f"""call.key, offset_ms, talk_ms, identity, outcome, call.content, trunks,
-    hex(substr(origin, 1, {SOURCE_BYTES})) AS source, first, second"""
+_FINGERPRINT: Final = "call.key, offset_ms, talk_ms, identity, outcome, call.content, trunks"
+_COLUMNS: Final = f"{_FINGERPRINT}, hex(substr(origin, 1, {SOURCE_BYTES})) AS source, first, second"
+_COLUMNS_OF_COPY: Final = f"{_FINGERPRINT}, hex(origin) AS source, first, second"
 _AS_JSON: Final = """SELECT json_group_array(
     json_array(key, offset_ms, talk_ms, identity, outcome, content, trunks, source, first, second)) FROM"""
 """The result is one value, because a thread has to wait for the interpreter after each row that it fetches."""
@@ -79,6 +82,22 @@ class RecordedCalls:
                 by_writer.setdefault(writer, []).append(row)
             return {writer: calls for writer, rows in by_writer.items() if (calls := _as_calls(db, rows, leg))}
 
+    def repeated(self, keys: range) -> set[tuple[CdrName, int]]:
+        """Return each call in a range that other CDRs have matched or claimed, with each writer of those."""
+        copies = f"""{_AS_JSON} (SELECT {_COLUMNS_OF_COPY} FROM delivered_call AS call
+            WHERE key >= ? AND key < ? AND talk_ms > 0 AND length(origin) > {SOURCE_BYTES})"""  # noqa: S608 - constants
+        claims = """SELECT earlier_key, earlier_content, writer FROM doubtful_side
+            WHERE writer IN (SELECT DISTINCT source FROM source_slot WHERE slot BETWEEN ? AND ?)
+                AND earlier_key >= ? AND earlier_key < ? AND fate NOT IN (?, ?)"""
+        slots = keys.start >> NUMBER_SLOT_SHIFT, keys.stop >> NUMBER_SLOT_SHIFT
+        with self._vault.read_connection() as db:
+            platforms = read_platforms(db)
+            (rows,) = db.execute(copies, (keys.start, keys.stop)).fetchone()
+            claimed = db.execute(claims, (*slots, keys.start, keys.stop, Fate.COMPARE_AGAIN, Fate.DECIDED)).fetchall()
+        sightings = (_as_sighting(row, platforms) for row in msgspec.json.decode(rows, type=list[Any]))
+        matched = {(name, each.cdr.writer) for each in sightings for name in each.originals.values()}
+        return matched | {((key, content), writer) for key, content, writer in claimed}
+
 
 def _written_by(writer: int | None, platforms: Sequence[int]) -> str:
     """Return a condition that the rows of a writer meet. Those of release 1.3 do not name theirs in a column."""
@@ -103,11 +122,12 @@ def _as_calls(db: sqlite3.Connection, rows: Sequence[Any], leg: Leg) -> list[Rec
     (found,) = db.execute(query, (str([*{number for pair in deliveries for number in pair}]),)).fetchone()
     encoded, platforms = msgspec.json.decode(found, type=dict[int, str]), read_platforms(db)
     partners = {pair: _partners_in([encoded[number] for number in pair if number], leg) for pair in deliveries}
-    calls = (
-        RecordedCall(unpack_sighting((*row[:7], bytes.fromhex(row[7])), platforms).cdr, partners[row[-2], row[-1]])
-        for row in rows
-    )
+    calls = (RecordedCall(_as_sighting(row, platforms).cdr, partners[row[-2], row[-1]]) for row in rows)
     return [call for call in calls if call.cdr.source != UNDONE]
+
+
+def _as_sighting(row: Any, platforms: Sequence[int]) -> Sighting:
+    return unpack_sighting((*row[:7], bytes.fromhex(row[7])), platforms)
 
 
 def _partners_in(encoded: Iterable[str], leg: Leg) -> Partners:

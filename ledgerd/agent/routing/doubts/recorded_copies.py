@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ledgerd.agent.routing.doubts.parallel_sources import ParallelSources
 from ledgerd.agent.routing.sightings import CdrName, name_of
 from ledgerd.cdr.identity.fingerprint import Fingerprint
 from ledgerd.runtime.clock import now_ms
@@ -21,8 +22,8 @@ _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS recorded_copy (
     found_ms INTEGER, is_open INTEGER,  -- one of the states below
     PRIMARY KEY (key, content, partner)
 ) WITHOUT ROWID"""
-_DISMISSED, _STOPS_CLOSING, NOTICE = range(3)
-_END_NOTICES: Final = f"""DELETE FROM recorded_copy WHERE is_open = {NOTICE} AND (partner, setup_ms) IN (
+_DISMISSED, _STOPS_CLOSING, _NOTICE = range(3)
+_END_NOTICES: Final = f"""DELETE FROM recorded_copy WHERE is_open = {_NOTICE} AND (partner, setup_ms) IN (
     SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?1)
     UNION SELECT json_extract(value, '$[0]'), json_extract(value, '$[2]') FROM json_each(?1))"""  # noqa: S608 - a constant
 
@@ -50,8 +51,8 @@ class RecordedCopy(NamedTuple):
 class RecordedCopies:
     """The recorded copies in the router's vault. Methods block, and raise StoreError."""
 
-    def __init__(self, vault: Vault) -> None:
-        self._vault = vault
+    def __init__(self, vault: Vault, parallel: ParallelSources) -> None:
+        self._vault, self._parallel = vault, parallel
         with vault.transaction() as db:
             db.execute(_SCHEMA)
 
@@ -67,7 +68,13 @@ class RecordedCopies:
         """Return the CDRs with one of some keys that stop a closing, or that a person has dismissed."""
         query = "SELECT key, content FROM recorded_copy WHERE key IN (SELECT value FROM json_each(?)) AND is_open != ?"
         with self._vault.read_connection() as db:
-            return set(db.execute(query, (str([*keys]), NOTICE)))
+            return set(db.execute(query, (str([*keys]), _NOTICE)))
+
+    def originals_between(self, keys: range) -> set[tuple[str, int]]:
+        """Return the partner and setup of the calls that the listed or dismissed copies in a range of keys repeat."""
+        query = "SELECT partner, other_setup_ms FROM recorded_copy WHERE key >= ? AND key < ? AND is_open != ?"
+        with self._vault.read_connection() as db:
+            return set(db.execute(query, (keys.start, keys.stop, _NOTICE)))
 
     def dismiss(self, until_ms: int, *, stops_closing: bool = True) -> int:
         """Stop listing those of one kind that were found up to a time; return how many calls they are."""
@@ -77,15 +84,16 @@ class RecordedCopies:
             db.execute(update, (_DISMISSED, _state_of(stops_closing=stops_closing), until_ms))
         return len({(copy.key, copy.content) for copy in copies})
 
-    @staticmethod
-    def save(db: sqlite3.Connection, copies: Sequence[RecordedCopy]) -> None:
+    def save(self, db: sqlite3.Connection, copies: Sequence[RecordedCopy]) -> None:
         """Add those that are new, or stop a closing now, in the open transaction of ``db``."""
         pairs = [(copy.partner, copy.setup_ms, copy.other_setup_ms) for copy in copies if copy.stops_closing]
-        if pairs and db.execute(f"SELECT 1 FROM recorded_copy WHERE is_open = {NOTICE}").fetchone():  # noqa: S608 - a constant
+        if pairs and db.execute(f"SELECT 1 FROM recorded_copy WHERE is_open = {_NOTICE}").fetchone():  # noqa: S608 - a constant
             # The notice may be about either call of a pair.
             db.execute(_END_NOTICES, (msgspec.json.encode(pairs).decode(),))
         rows = [(*copy[:6], now_ms(), _state_of(stops_closing=copy.stops_closing)) for copy in copies]
-        db.executemany("INSERT OR IGNORE INTO recorded_copy VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+        added = db.executemany("INSERT OR IGNORE INTO recorded_copy VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows).rowcount
+        if added and pairs:
+            self._parallel.reopen(db, (time_ms for pair in pairs for time_ms in pair[1:]))
 
     @staticmethod
     def prune(db: sqlite3.Connection, before_key: int) -> None:
@@ -94,4 +102,4 @@ class RecordedCopies:
 
 
 def _state_of(*, stops_closing: bool) -> int:
-    return _STOPS_CLOSING if stops_closing else NOTICE
+    return _STOPS_CLOSING if stops_closing else _NOTICE

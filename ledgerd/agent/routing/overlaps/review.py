@@ -21,7 +21,7 @@ from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SLOTS_PER_S
 from ledgerd.agent.routing.fingerprints import Digits, hash_numbers
 from ledgerd.agent.routing.known_overlaps import Alignment
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
-from ledgerd.agent.routing.overlaps.parallel_review import review_parallel_sources
+from ledgerd.agent.routing.overlaps.parallel_review import ParallelReview
 from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader, RecordedNumbers
 from ledgerd.agent.routing.overlaps.skipped_search import SkippedSearch
 from ledgerd.agent.routing.sightings import name_of
@@ -77,11 +77,13 @@ class Review:
         """The spans that the next request reviews again, because some of their calls are not in an account yet."""
         self._search, self._unsearched = SkippedSearch(delivered, self._numbers), list[Unreviewed]()
         """The spans for which only that search is left."""
+        self._parallel = ParallelReview(vault, delivered, self._undecided)
 
     @property
     def has_work(self) -> bool:
         """Whether ``take_step`` may have something to do."""
-        return bool(self._due or self._unsearched) or self._delivered.overlaps.may_have_look_backs
+        has_follow_ups = self._delivered.overlaps.may_have_look_backs or self._delivered.parallel.may_have_stale_spans
+        return bool(self._due or self._unsearched) or has_follow_ups
 
     def request(self, until_ms: int) -> None:
         """Have the next steps review the calls that were set up before a time."""
@@ -89,6 +91,7 @@ class Review:
             due = {each.span: each for each in (*self._due, *self._state.unreviewed(until_ms))}
             self._due = sorted(set(due.values()).difference(self._unsearched))
             self._search.forget(each.span for each in self._due)
+            self._delivered.parallel.find_stale_span()
 
     def complete(self, until_ms: int, leg: Leg) -> bool:
         """Review the calls before a time now; return False if that takes long, and is left to further steps."""
@@ -103,10 +106,13 @@ class Review:
         with self._lock:
             if self._delivered.overlaps.may_have_look_backs:
                 self._hindsight.take_step(leg)
-            elif self._unsearched and not self._due:
+            elif self._due:
+                if not self._read_landmarks(leg):
+                    self._review_piece(leg)
+            elif self._unsearched:
                 self._search_piece(leg)
-            elif self._due and not self._read_landmarks(leg):
-                self._review_piece(leg)
+            else:
+                self._parallel.review_stale_span(leg)
 
     def _read_landmarks(self, leg: Leg) -> bool:
         """Read some landmarks of earlier calls; return whether there are more. One source alone needs none."""
@@ -130,7 +136,7 @@ class Review:
                 calls += own
         if self._unread_slots is not None and self._review_offsets(calls, spans, leg):
             return
-        review_parallel_sources(self._vault, self._delivered, by_span, leg)
+        self._parallel.review(by_span, leg)
         to_search = [each for each in spans if each.is_unsearched or self._has_parallel_sources(each.span)]
         self._finish([each for each in spans if each not in to_search])
         self._unsearched += to_search
@@ -256,7 +262,6 @@ class Review:
         by_writer = _group(calls, lambda call: call.cdr.writer)
         for own in by_writer.values():
             self._landmarks.add(select_landmarks(own))
-        unsearched = {each.span for each in spans if each.is_unsearched}
         for writer, own in by_writer.items():
             # An overlap may have begun before, and light traffic has few calls in a span.
             first_key = spans[0].span * KEYS_PER_SPAN
@@ -264,10 +269,7 @@ class Review:
             own.extend(self._delivered.recorded.read(earlier, leg, writer=writer, limit=WINDOW_LANDMARKS))
             own.sort(key=lambda call: call.cdr.setup_ms)
             for proposal in self._landmarks.propose(select_landmarks(own)):
-                # The search on arrival has compared the numbers too, so its result stands.
-                its_spans = range(proposal.first_ms >> SPAN_BITS, (proposal.last_ms >> SPAN_BITS) + 1)
-                is_open = abs(proposal.shift_ms) > SHIFT_MS_MAX or not unsearched.isdisjoint(its_spans)
-                if is_open and self._is_confirmed(own, proposal, leg) and self._look_back(writer, proposal):
+                if self._is_confirmed(own, proposal, leg) and self._look_back(writer, proposal):
                     return True
         return False
 

@@ -90,6 +90,27 @@ def test_an_import_asks_about_short_numbers_until_it_is_undone(tmp_path):
         assert alpha.close_day() == amounts_of(CALLS)
 
 
+def test_rows_that_may_be_a_failover_or_a_redial_stop_the_closing_once(tmp_path):
+    def failure(call, seconds_before):
+        setup, _, *numbers, _, customer, supplier = (
+            call._replace(setup_s=call.setup_s - seconds_before).row().split(",")
+        )
+        return ",".join([setup, "", *numbers, "0", customer, supplier])
+
+    first, second = CALLS[:10], CALLS[10:]
+    failures = [failure(call, 4) for call in first[:3]] + [failure(call, 90) for call in first[3:8]]
+    with carrier(tmp_path) as alpha:
+        notes = alpha.import_file(export(first) + "".join(failures), choices=IN_UTC)["source"]["notes"]
+        assert sum(note.startswith("3 unanswered rows may be a failover or a redial") for note in notes) == 1
+        alpha.wait_until_idle()
+        with pytest.raises(RefusedError, match="answer ratio of this period may count 3 calls that were not answered"):
+            alpha.close_day()
+        confirm(alpha)
+        alpha.import_file(export(second) + failure(second[0], 4), choices=IN_UTC)
+        alpha.wait_until_idle()
+        assert alpha.close_day() == amounts_of(CALLS)
+
+
 def with_start_and_end(calls):
     def row(call):
         start, end = (f"{datetime.fromtimestamp(int(call.setup_s) + s, UTC):%F %T}" for s in (0, 5 + call.talk_s))

@@ -89,6 +89,42 @@ def test_disguised_copies_with_another_clock_stop_the_closing(tmp_path, first, c
             alpha.close_day("beta")
 
 
+def read_doubts(alpha):
+    return alpha.request("GET", "/v1/rejected-calls")["groups"]
+
+
+def decide_doubts(alpha):
+    for group in read_doubts(alpha):
+        action = "dismiss" if group["recorded"] else "discard"
+        alpha.request(
+            "POST", "/v1/rejected-calls", {"action": action, "cause": group["cause"], "last_ms": group["last_ms"]}
+        )
+
+
+@pytest.mark.parametrize("count", [0, 5, 40])
+@pytest.mark.parametrize("others", ["matched", "held", "listed"])
+def test_copies_that_are_accounted_for_hide_no_others(tmp_path, others, count):
+    """In one hour, an export has copies that are recognised, copies that are disguised, and new calls."""
+    known, hidden, new = draw_calls(0, 12, 3_000), draw_calls(1, count, 3_000), draw_calls(2, 3, 3_000)
+    copies = {
+        "matched": known,
+        "held": [call._replace(talk_s=call.talk_s + 30) for call in known],
+        "listed": [call._replace(serial=call.serial + 500) for call in known],
+    }[others]
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(known + hidden, "live")
+        if others == "listed":
+            for call in known:
+                alpha.post_cdrs([call.cdr() | {"call_id": f"twin-{call.serial}@example.com"}])
+                alpha.wait_until_idle()
+        alpha.deliver((known if others == "listed" else copies) + disguise(hidden, 25) + new, "import")
+        read_questions(alpha)
+        assert bool(read_doubts(alpha)) == (others != "matched")
+        decide_doubts(alpha)
+        questions, _ = read_questions(alpha)
+        assert [question["stops_closing"] for question in questions] == {0: [], 5: [False], 40: [True]}[count]
+
+
 def test_two_switches_that_share_the_traffic_can_close_and_are_asked_about_once(tmp_path):
     first, second, third, fourth = (draw_calls(seed, 300, 3_600, NOON_S + 3_600 * (seed // 2)) for seed in range(4))
     with carrier(tmp_path) as alpha:
@@ -115,17 +151,3 @@ def test_an_export_that_fills_a_gap_is_no_question(tmp_path, overlap):
         alpha.deliver(calls[80 - overlap : 120 + overlap], "import")
         assert read_questions(alpha) == ([], [])
         assert alpha.close_day() == amounts_of(calls)
-
-
-def test_the_preview_counts_the_rows_that_may_be_a_failover_or_a_redial(tmp_path):
-    def failure(call, seconds_before):
-        setup, _, *numbers, _, customer, supplier = (
-            call._replace(setup_s=call.setup_s - seconds_before).row().split(",")
-        )
-        return ",".join([setup, "", *numbers, "0", customer, supplier])
-
-    calls = draw_calls(0, 30, 30_000)
-    failures = [failure(call, 4) for call in calls[:3]] + [failure(call, 90) for call in calls[3:8]]
-    with carrier(tmp_path) as alpha:
-        notes = alpha.import_file(export(calls) + "".join(failures), choices=UTC)["source"]["notes"]
-        assert sum(note.startswith("3 unanswered rows may be a failover or a redial") for note in notes) == 1
