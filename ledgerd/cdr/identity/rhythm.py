@@ -21,11 +21,13 @@ from ledgerd.cdr.identity.look_alikes import Partners, RecordedCall, share_partn
 from ledgerd.cdr.identity.parallel_calls import UNNAMED_WRITERS
 from ledgerd.cdr.identity.same_call import INCREMENTS_MS, NEAR_MS, START_TOLERANCE_MS
 
-LONG_CALLS_PER_SPAN: Final = 16
+LONG_CALLS_PER_SPAN: Final = 32
 COMPARED_CALLS: Final = 48
 _STEP_CALLS: Final = 36
 _TOGETHER_MS: Final = 4 * START_TOLERANCE_MS
 ECHOES_MIN: Final = 6
+UNEQUAL_MIN: Final = 3
+"""So many must differ in duration. Equal ones are left to the searches that can tell them from scheduled calls."""
 LEAD_MIN: Final = 2
 """The best offset must have more than this many times the calls of any other. That excludes chance, and timetables."""
 
@@ -77,7 +79,7 @@ def find_echoes(calls: Sequence[LongCall], new: Container[LongCall]) -> Iterator
 
 
 class _Durations:
-    """Finds calls that are longer or shorter than another by its billing increment or its ringing."""
+    """Finds calls that are as long as another, apart from a billing increment or the ringing."""
 
     def __init__(self, calls: Iterable[LongCall]) -> None:
         self._by_seconds = defaultdict[tuple[Partners, int], list[LongCall]](list)
@@ -94,19 +96,25 @@ class _Durations:
         for partners in self._sharing(call.partners):
             shorter = self._by_longer_seconds.get((partners, _seconds_of(call)), ())
             longer = (self._by_seconds.get((partners, seconds), ()) for seconds in _longer_seconds(call))
-            yield from (other for other in chain(shorter, *longer) if other.writer != call.writer)
+            others = (other for other in chain(shorter, *longer) if other.writer != call.writer)
+            yield from (other for other in others if _may_ring_alike(call, other))
 
 
 def _seconds_of(call: LongCall) -> int:
     return -(-call.talk_ms // 1000)
 
 
+def _may_ring_alike(call: LongCall, other: LongCall) -> bool:
+    """A CDR with only one time has no ringing."""
+    return not (call.ring_s and other.ring_s) or abs(call.ring_s - other.ring_s) <= 1
+
+
 def _longer_seconds(call: LongCall) -> set[int]:
-    """Return what a copy may last. Equal durations are left to the searches that can tell them from scheduled calls."""
+    """Return what a copy may last, unless it is shorter."""
     seconds = _seconds_of(call)
     billed = (-(-call.talk_ms // step_ms) * step_ms // 1000 for step_ms in INCREMENTS_MS)
     with_ringing = range(seconds + call.ring_s - 1, seconds + call.ring_s + 2)
-    return {longer for longer in chain(billed, with_ringing) if longer > seconds + 1}
+    return {seconds, seconds + 1, *(longer for longer in chain(billed, with_ringing) if longer > seconds)}
 
 
 def _at_outstanding_offset(pairs: Iterable[tuple[LongCall, LongCall]]) -> list[Echo]:
@@ -121,6 +129,9 @@ def _at_outstanding_offset(pairs: Iterable[tuple[LongCall, LongCall]]) -> list[E
     windows = {step: by_step.get(step - 1, {}) | own | by_step.get(step + 1, {}) for step, own in by_step.items()}
     best = max(windows, key=lambda step: (len(windows[step]), len(by_step[step])), default=None)
     if best is None or len(windows[best]) < ECHOES_MIN:
+        return []
+    unequal = sum(abs(_seconds_of(copy) - _seconds_of(original)) > 1 for _, copy, original in windows[best].values())
+    if unequal < UNEQUAL_MIN:
         return []
     rivals = (window for step, window in windows.items() if abs(step - best) * START_TOLERANCE_MS > NEAR_MS)
     if len(windows[best]) <= LEAD_MIN * max(map(len, rivals), default=0):

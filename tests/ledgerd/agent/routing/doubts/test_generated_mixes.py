@@ -4,6 +4,7 @@ For a long run, set LEDGERD_MIXES to a range of seeds, such as 1-200.
 """
 
 import os
+from functools import partial
 from math import ceil
 from random import Random
 
@@ -87,3 +88,50 @@ async def test_no_call_of_a_call_centre_with_two_switches_is_taken_for_a_copy(tm
                 await alpha.send(*calls[first : first + 20 : 2])
         await alpha.decide("record")
         assert (*alpha.errors(calls), alpha.doubts(), alpha.recorded_copies()) == ({}, {}, [], {})
+
+
+def draw_days(draw, count, hours):
+    """Return the calls of two customers and two suppliers."""
+    setups_ms = sorted(draw.sample(range(NOON_MS - hours * HOUR_MS, NOON_MS), count))
+    return [
+        draw_call(draw, setup_ms)._replace(
+            customer=draw.choice(["ash", "birch"]), supplier=draw.choice(["dune", "elm"])
+        )
+        for setup_ms in setups_ms
+    ]
+
+
+def draw_disguise(draw):
+    """Return a function that changes some of a call's start, duration, numbers and Call-ID."""
+    shift_ms = draw.choice([0, HOUR_MS * draw.choice([-5, 1, 2]), 1000 * draw.randrange(-5_000, 5_000)])
+    step_ms, has_ringing = draw.choice([(1, False), (6_000, False), (MINUTE_MS, False), (1, True)])
+    changed = draw.sample(["called", "caller", "call_id"], draw.randrange(4))
+
+    def disguise(call):
+        talk_ms = step_ms * ceil(call.talk_ms / step_ms) + call.ring_ms * (has_ringing and call.talk_ms > 0)
+        others = {name: getattr(call, name)[:-6] + f"{draw.randrange(10**6):06}" for name in changed}
+        ring_ms = 0 if has_ringing else call.ring_ms
+        return call._replace(setup_ms=call.setup_ms + shift_ms, ring_ms=ring_ms, talk_ms=talk_ms, **others)
+
+    return disguise
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sorted({*SEEDS, 74, 209}))
+async def test_an_export_that_partly_overlaps_is_not_billed_again_unless_the_closing_is_stopped(tmp_path, seed):
+    """Seeds 129, 143 and 261 fail. They are the short overlap under "Limits" in docs/operate/duplicates.md."""
+    draw = Random(seed)
+    calls = draw_days(draw, draw.choice([160, 400]), hours=draw.choice([1, 12, 48]))
+    live, exported = calls[: len(calls) * 2 // 3], calls[len(calls) // 3 :]
+    live, disguise = [call for call in live if draw.random() < 0.8], draw_disguise(draw)
+    rows, without = [disguise(call) for call in exported], draw.choice([NO_ID, NO_ID + NO_ANSWER, NO_CALLER, []])
+    async with Carrier(tmp_path) as alpha:
+        for send in draw.sample([partial(alpha.send, *live), partial(alpha.load, *rows, without=without)], 2):
+            await send()
+        await alpha.decide("discard")
+        listed = await alpha.review()
+        found = alpha.router.earlier.delivered.parallel.read().values()
+        is_stopped = listed or any(calls.is_mirrored for own in found for calls in own)
+        answered = sum(count for (_, seconds), count in alpha.sides().items() if seconds)
+        expected = 2 * sum(call.talk_ms > 0 for call in {*live, *exported})
+        assert is_stopped or answered == expected
