@@ -16,22 +16,26 @@ from typing import Final, NamedTuple, TextIO
 import msgspec
 
 from ledgerd.audit.statements.files import ClosedStatement
+from ledgerd.billing.accounts.lines import ID_DIGITS_SHOWN
 from ledgerd.billing.accounts.views import BilledCalls, Payment, PostedCall, StatementReview
+from ledgerd.billing.journal.logged_steps import home_of_account
 from ledgerd.billing.journal.own_journal import OwnJournal
-from ledgerd.billing.journal.own_steps import Closing
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_log import AccountLog
-from ledgerd.billing.statements.balance_pdf import OwnDetails, render_balance_pdf
-from ledgerd.billing.statements.booked_amounts import add_booked_amounts
-from ledgerd.billing.statements.closed_charges import read_closed_charges
+from ledgerd.billing.statements.account_views import read_history
+from ledgerd.billing.statements.balance_pdf import PdfDetails, render_balance_pdf
+from ledgerd.billing.statements.booked_amounts import BookedStatement, add_booked_amounts, add_shared_account
+from ledgerd.billing.statements.closed_charges import read_closed_charges, round_charges
 from ledgerd.billing.statements.closed_files import read_closed_statement
 from ledgerd.billing.statements.issuer_keys import issuer_chain_id
 from ledgerd.billing.statements.letterhead import read_addresses
+from ledgerd.billing.statements.shared_particulars import home_of_settlement, list_signings, read_particulars
 from ledgerd.billing.statements.statement_rows import (
     SignedRow,
     signed_amount,
 )
 from ledgerd.billing.sums.period_quality import describe_period_quality
+from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.tables.workbooks import escape_formula
 
@@ -53,33 +57,57 @@ def render_statement_pdf(
 ) -> bytes:
     """Return the PDF of a statement.
 
-    names: name, address and account by member. By default, an own account has those at the closing, or else the
-    present ones.
+    names: name, address and account by member. By default, a statement has those of the time when we signed it, or
+    else the present ones.
     """
-    journal, members, details = log.journal_of(review.partner), (log.member_id, review.partner), None
-    if journal is not None:
-        closing = next((each for each in journal.closings if each.digest.hex() == review.digest), None)
-        names = {**read_addresses(journal, members), **(closing.addresses if closing else {}), **names}
-        details = _read_own_details(journal, tables, review, closing)
+    journal, members = log.journal_of(review.partner), (log.member_id, review.partner)
+    if journal is None:
+        present = read_addresses(home_of_settlement(log.folder), members)
+        details, kept = _read_shared_details(log, tables, review)
+        # The service adds the present company details to each request. They must not replace those of the signature.
+        names = {member: text for member, text in names.items() if text.split() != present.get(member, "").split()}
+    else:
+        present = read_addresses(home_of_account(journal.path.parent), members)
+        details, kept = _read_own_details(journal, tables, review)
+    names = {**present, **kept, **names}
     both = {member: names.get(member, member) for member in members}
     chain_id = issuer_chain_id(journal, log.signer.chain_id)
     return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts, details=details)
 
 
 def _read_own_details(
-    journal: OwnJournal, tables: DatabaseReader | None, review: StatementReview, closing: Closing | None
-) -> OwnDetails:
+    journal: OwnJournal, tables: DatabaseReader | None, review: StatementReview
+) -> tuple[PdfDetails, Mapping[str, str]]:
+    """Return the details of an own account's statement, and the addresses that its closing has kept."""
+    closing = next((each for each in journal.closings if each.digest.hex() == review.digest), None)
     closed = read_closed_statement(journal, review.digest) if review.state == "agreed" else None
     number = f"{review.partner}-{msgspec.json.decode(closed, type=ClosedStatement).number:04}" if closed else ""
-    quality = closing.quality if closing else None
-    if quality is None and tables is not None:
-        quality = describe_period_quality(tables, review.partner, parse_period_days(review.period))
-    return OwnDetails(
+    details = PdfDetails(
         booked=add_booked_amounts(review, journal),
         number=number,
         charges=read_closed_charges(journal, review) or [],
-        quality=quality or [],
+        quality=_read_quality(tables, review) if closing is None or closing.quality is None else closing.quality,
     )
+    return details, closing.addresses if closing else {}
+
+
+def _read_shared_details(
+    log: AccountLog, tables: DatabaseReader | None, review: StatementReview
+) -> tuple[PdfDetails, Mapping[str, str]]:
+    """Return the details of a statement on a chain, and the addresses that were kept when we signed it."""
+    booked, is_agreed = BookedStatement(review), review.state == "agreed"
+    if (home := home_of_settlement(log.folder)) is not None:
+        history = read_history(log, review.partner, tables)
+        booked = add_shared_account(review, BooksFile(home).read(), history, list_signings(log.folder, history))
+    # Both carriers derive the same number, also after they have moved to another chain.
+    number = f"{review.last_day.replace('-', '')}-{review.digest[:ID_DIGITS_SHOWN]}" if is_agreed else ""
+    if (kept := read_particulars(log.folder, review.digest)) is None:
+        return PdfDetails(booked, number, [], [] if is_agreed else _read_quality(tables, review)), {}
+    return PdfDetails(booked, number, round_charges(dict(kept.charges), review), kept.quality), kept.addresses
+
+
+def _read_quality(tables: DatabaseReader | None, review: StatementReview) -> list[str]:
+    return [] if tables is None else describe_period_quality(tables, review.partner, parse_period_days(review.period))
 
 
 class _Charges(NamedTuple):

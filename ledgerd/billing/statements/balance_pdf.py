@@ -1,9 +1,6 @@
 """Writes a statement as a PDF: the amount to pay, its lines, the calls that are not in it, and who signed it.
 
-Both carriers get identical files for the same agreed statement and names, except that each lists the records that it
-left out itself.
-
-Source: docs/settle/balances.md, "Agree on a balance".
+Source: docs/settle/own-statements.md and docs/settle/balances.md, "The PDF".
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledgerd.billing.accounts.views import DOUBT_KINDS, MISSING_CALLS, Payment, StatementReview
 from ledgerd.billing.statements.booked_amounts import ENTRY, AccountRow, BookedStatement
-from ledgerd.billing.statements.closed_charges import Charge
+from ledgerd.billing.statements.closed_charges import NOT_ITEMISED, Charge
 from ledgerd.billing.statements.pdf_page import GOOD, INK, SOFT, WARN, Column, Page
 from ledgerd.billing.statements.statement_rows import (
     SignedRow,
@@ -39,15 +36,16 @@ _PARTIES: Final[Sequence[Column]] = ((87, "L"), (87, "L"))
 _LINES: Final[Sequence[Column]] = ((72, "L"), (40, "L"), (16, "R"), (20, "R"), (26, "R"))
 _ACCOUNT: Final[Sequence[Column]] = ((24, "L"), (122, "L"), (28, "R"))
 _CHARGES: Final[Sequence[Column]] = ((26, "L"), (60, "L"), (18, "R"), (22, "R"), (22, "R"), (26, "R"))
+_CHARGES_OF_ONE_PRODUCT: Final[Sequence[Column]] = ((86, "L"), *_CHARGES[2:])
 _SIGNATURES: Final[Sequence[Column]] = ((34, "L"), (40, "L"), (100, "L"))
 
 
-class OwnDetails(NamedTuple):
-    """What only the statement of an own account has."""
+class PdfDetails(NamedTuple):
+    """What the PDF has besides the signed statement."""
 
     booked: BookedStatement
     number: str
-    """Empty for a draft, and for a period that release 1.2.0 closed."""
+    """Empty for a draft, a statement that is not agreed yet, and an own account's period that release 1.2.0 closed."""
     charges: Sequence[Charge]
     quality: Sequence[str]
 
@@ -59,13 +57,13 @@ def render_balance_pdf(
     *,
     chain_id: bytes,
     user_fonts: Sequence[Path] = (),
-    details: OwnDetails | None = None,
+    details: PdfDetails | None = None,
 ) -> bytes:
     """Return the PDF of a statement.
 
     names: name, address and account of both members, in any script. Raises ConfigError if no font has their letters.
     """
-    details = details or OwnDetails(BookedStatement(review), "", (), ())
+    details = details or PdfDetails(BookedStatement(review), "", (), ())
     booked = details.booked
     if review.is_own_records:
         # Our own details begin with the company's name.
@@ -86,8 +84,9 @@ def render_balance_pdf(
     for payment in booked.review.payments:
         is_prepaid = Decimal(booked.amounts_due.get(payment.currency, payment.amount)) < Decimal(payment.amount)
         _write_payment(page, booked, payment, is_prepaid=is_prepaid)
-    if booked.due_date and any(Decimal(payment.amount) for payment in booked.review.payments):
-        page.row([f"{_describe_due(booked, details.number)}. Amounts exclude tax; this is not a tax invoice."])
+    if any(Decimal(payment.amount) for payment in booked.review.payments):
+        due = f"{_describe_due(booked, details.number)}. " if booked.due_date else ""
+        page.row([f"{due}Amounts exclude tax; this is not a tax invoice."])
     for text in comparison_texts(review):
         page.row([f"{text}."], colour=WARN)
     for currency, rows in booked.accounts.items():
@@ -167,7 +166,12 @@ def _without_name(address: str, names: Collection[str], review: StatementReview)
 def _write_verification(page: Page, review: StatementReview, *, has_entries: bool) -> None:
     page.heading("Verification")
     if not review.is_own_records:
-        page.row(["To find this statement, search for its digest in either carrier's explorer."])
+        text = (
+            f"Each carrier has this statement in its own ledgerd. To verify it, open the statement for {review.period} "
+            "there, and compare its lines and its digest. The signatures cover the amount to pay and its lines. "
+            "Everything else comes from the records of the carrier that produced this PDF."
+        )
+        page.row([text])
         return
     text = (
         f"{review.made_by} can give you this statement as a signed ZIP file with every call. To check its signature "
@@ -194,20 +198,23 @@ def _write_charges(page: Page, charged_by: str, charges: Sequence[Charge]) -> No
         calls, seconds = sum(part.calls for part in parts), sum(part.seconds for part in parts)
         amount = sum(Decimal(part.amount) for part in parts)
         cells = [*names, f"{calls:,}", f"{minutes_of(seconds):,}", rate, f"{amount:,}"]
-        page.row(cells, _CHARGES, size=8, is_bold=is_total, has_rule=not is_total, header=header)
+        page.row(cells[skipped:], columns, size=8, is_bold=is_total, has_rule=not is_total, header=header)
 
     first = charges[0].key
-    header = ["Product", "Destination", "Calls", "Minutes", "Rate a minute", f"Amount, {first.currency}"]
+    has_products = any(charge.key.product for charge in charges)
+    skipped, columns = (0, _CHARGES) if has_products else (1, _CHARGES_OF_ONE_PRODUCT)
+    header = ["Product", "Destination", "Calls", "Minutes", "Rate per minute", f"Amount, {first.currency}"][skipped:]
     smallest = set(sorted(charges, key=lambda charge: -Decimal(charge.amount))[CHARGE_ROWS_MAX:])
     page.heading(f"Calls charged by {charged_by}")
     page.row(["Amounts include any billing increments, connection fees and minimum charges."], size=8, colour=SOFT)
-    page.row(header, _CHARGES, size=8, colour=SOFT, has_rule=True)
+    page.row(header, columns, size=8, colour=SOFT, has_rule=True)
     for charge in charges:
         if charge not in smallest:
-            write((charge.key.product, charge.key.destination), charge.key.rate, [charge])
+            product = charge.key.product or ("" if charge.key.destination == NOT_ITEMISED else "Default")
+            write((product, charge.key.destination or "Unknown destination"), charge.key.rate, [charge])
     if smallest:
         write(("", f"{len(smallest):,} further destinations and rates"), "", list(smallest))
-    write(("Total", ""), "", charges, is_total=True)
+    write(("Total", "") if has_products else ("", "Total"), "", charges, is_total=True)
 
 
 def normalize_name_and_address(text: str) -> str:

@@ -1,4 +1,4 @@
-"""Adds the fees, notes and payments in the books to a statement of an own account.
+"""Adds the fees, notes and payments in the books to a statement.
 
 Source: docs/settle/own-statements.md, "The PDF".
 """
@@ -16,10 +16,11 @@ from msgspec.structs import replace
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
+from ledgerd.billing.accounts.books import Books
 from ledgerd.billing.accounts.earlier_costs import find_earlier_costs
 from ledgerd.billing.accounts.lines import make_lines
 from ledgerd.billing.accounts.views import Line, Payment, StatementReview
-from ledgerd.billing.formats.balance import statement_places
+from ledgerd.billing.formats.balance import statement_lines, statement_places
 from ledgerd.billing.journal.logged_steps import home_of_account
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.statements.account_state import NO_CURRENCY
@@ -31,6 +32,7 @@ from ledgerd.billing.statements.billed_entries import (
     with_due_fees,
 )
 from ledgerd.billing.statements.letterhead import read_title
+from ledgerd.billing.statements.statement_history import StatementHistory
 from ledgerd.bookkeeping.balances import compute_balances, usable_part
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
@@ -78,20 +80,40 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
 
     A closed statement has what was entered before its closing. Raises StoreError.
     """
-    days, partner = parse_period_days(review.period), review.partner
     if journal is None or home_of_account(journal.path.parent) is None:
         return BookedStatement(review)
-    present, closings = with_closings(read_books_of(journal), journal, review.made_by, partner), list_closings(journal)
-    if review.state == "draft":
+    books = with_closings(read_books_of(journal), journal, review.made_by, review.partner)
+    return _book(review, books, list_closings(journal), read_title(journal, review.digest))
+
+
+def add_shared_account(
+    review: StatementReview, books: CarrierBooks, history: StatementHistory, signings: Sequence[ClosedAt]
+) -> BookedStatement:
+    """Return a statement on a chain with its due date and account. Its amount to pay stays the signed one."""
+    if review.state == "agreed" and review.obstacles:
+        # It supersedes another statement, or the reverse, so the account has no single row for these days.
+        return BookedStatement(review)
+    known, periods = {period.digest for period in books.periods}, list(books.periods)
+    in_force = Books(0, statements=history.agreed).in_force
+    # The service copies a period to the books only when it next reads the account.
+    for sent in filter(None, (history.find(each.digest) for each in in_force if each.digest.hex() not in known)):
+        billed = _periods_of(statement_lines(sent.statement, sent.details), sent.days, review.partner)
+        periods += (replace(period, digest=sent.digest.hex()) for period in billed)
+    return _book(review, replace(books, periods=tuple(periods)), signings, "")
+
+
+def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[ClosedAt], title: str) -> BookedStatement:
+    """present: the books, with the periods of all closings. title: the partner's display name, if it has one."""
+    days, partner = parse_period_days(review.period), review.partner
+    if review.state != "agreed":
         if any(each.partner == partner and overlaps(each.days, days) for each in present.periods_in_force):
             return BookedStatement(review)
         present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, partner)))
     digests = [closing.digest for closing in closings]
     place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
     books = books_at(present, closings, place, days[1])
-    entries = find_stated_entries(books, closings, place, partner, days)
+    entries = find_stated_entries(books, closings, place, partner, days) if review.is_own_records else []
     movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
-    title = read_title(journal, review.digest)
     entries, movements, previous = (
         _with_title(entries, title),
         _with_title(movements, title),

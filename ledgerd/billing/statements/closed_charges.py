@@ -1,4 +1,4 @@
-"""Sums the calls of a closed period by product, destination and rate, from the files that were stored when it closed.
+"""Sums the calls of a signed statement by product, destination and rate.
 
 Source: docs/settle/own-statements.md, "The PDF".
 """
@@ -9,14 +9,25 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import NamedTuple
+from functools import partial
+from typing import Final, NamedTuple
 
 from ledgerd.audit.statements import files
+from ledgerd.billing.accounts.entries import Cause
 from ledgerd.billing.accounts.views import StatementReview
 from ledgerd.billing.journal.own_journal import OwnJournal
+from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.closed_files import open_closed_table, read_closed_rates
-from ledgerd.rating.money import round_to_total, to_call_units
+from ledgerd.billing.statements.statement_history import SentStatement
+from ledgerd.billing.statements.used_rates import UsedRates
+from ledgerd.billing.sums.account_calls import iter_counted_calls
+from ledgerd.billing.sums.billing_totals import round_by_destination
+from ledgerd.billing.terms.call_prices import account_rates
+from ledgerd.rating.money import to_call_units
 from ledgerd.tables.workbooks import unescape_formula
+
+NOT_ITEMISED: Final = "Difference between the statement and the listed calls"
+"""The destination of the row for what a partner has stated, and our copy of the calls does not explain."""
 
 
 class ChargeKey(NamedTuple):
@@ -40,10 +51,18 @@ class Charge(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Sums:
+class ChargeSums:
+    """The exact totals of a row."""
+
     calls: int = 0
     seconds: int = 0
     units: int = 0
+
+    def add(self, calls: int, seconds: int, units: int) -> None:
+        """Add some calls. units: their price in 10^-4 of the currency."""
+        self.calls += calls
+        self.seconds += seconds
+        self.units += units
 
 
 def read_closed_charges(journal: OwnJournal | None, review: StatementReview) -> list[Charge] | None:
@@ -55,12 +74,17 @@ def read_closed_charges(journal: OwnJournal | None, review: StatementReview) -> 
         return None
     rows = files.read_rows(open_closed_table(journal, "calls", review.digest))
     sums = _sum_rows((row for row in rows if row["period"] == review.period), read_closed_rates(journal, review.digest))
+    return round_charges(sums, review)
+
+
+def round_charges(sums: Mapping[ChargeKey, ChargeSums], review: StatementReview) -> list[Charge]:
+    """Return the charges in order, rounded so that they add up to the statement's lines for its own calls."""
     charges = list[Charge]()
     for line in review.lines:
         if line.causes == ["calls"]:
             keys = sorted(key for key in sums if (key.charged_by, key.currency) == (line.charged_by, line.currency))
-            places = len(line.amount.partition(".")[2])
-            amounts = round_to_total([sums[key].units for key in keys], line.amount, places)
+            keys.sort(key=lambda key: key.destination == NOT_ITEMISED)
+            amounts = round_by_destination([(key.destination, sums[key].units) for key in keys], line.amount)
             charges += [
                 Charge(key, sums[key].calls, sums[key].seconds, amount)
                 for key, amount in zip(keys, amounts, strict=True)
@@ -68,23 +92,45 @@ def read_closed_charges(journal: OwnJournal | None, review: StatementReview) -> 
     return charges
 
 
-def _sum_rows(rows: Iterable[files.Row], rates: Mapping[str, files.Row]) -> dict[ChargeKey, _Sums]:
-    by_rate = defaultdict[tuple[str, str, str, str], _Sums](_Sums)
+def sum_shared_calls(account: AccountState, sent: SentStatement) -> dict[ChargeKey, ChargeSums]:
+    """Return the totals of a statement on a chain, from the present calls. They add up to its exact amounts."""
+    own, partner = account.members[account.own], account.partner
+    used = UsedRates(own, partner, partial(account_rates, account.terms))
+    by_rate_id = defaultdict[ChargeKey, ChargeSums](ChargeSums)
+    for batch in iter_counted_calls(account.tables, partner, sent.days, account.own, sent.basis):
+        rate_ids = used.identify([call for call, _ in batch])
+        for call, count in batch:
+            rate_id = next(map(str, rate_ids.get(call.record, ())), "")
+            key = ChargeKey(
+                own if call.is_incoming else partner, call.currency, call.product, call.destination, rate_id
+            )
+            by_rate_id[key].add(count, count * call.seconds, count * (call.units or 0))
+    rates = {str(row["id"]): str(row["rate"]) for row in used.list_rows()}
+    sums = defaultdict[ChargeKey, ChargeSums](ChargeSums)
+    for key, part in by_rate_id.items():
+        sums[key._replace(rate=rates.get(key.rate, ""))].add(part.calls, part.seconds, part.units)
+    for entry in (entry for entry in sent.entries if entry.causes == Cause.CALLS):
+        names = account.members[entry.charged_by], entry.currency
+        rest = ChargeSums(entry.calls, entry.seconds, entry.amount)
+        for part in (part for key, part in sums.items() if (key.charged_by, key.currency) == names):
+            rest.add(-part.calls, -part.seconds, -part.units)
+        if rest != ChargeSums():
+            sums[ChargeKey(*names, "", NOT_ITEMISED, "")] = rest
+    return sums
+
+
+def _sum_rows(rows: Iterable[files.Row], rates: Mapping[str, files.Row]) -> dict[ChargeKey, ChargeSums]:
+    by_rate = defaultdict[tuple[str, str, str, str], ChargeSums](ChargeSums)
     for row in rows:
         # Release 1.2.0 did not store the rates.
         sums = by_rate[row["charged_by"], row["currency"], row["destination"], row.get("rate_ids", "")]
-        sums.calls += row["kind"] != files.ADJUSTMENT
-        sums.seconds += int(row["seconds"])
-        sums.units += to_call_units(Decimal(row["price"] or 0))
-    by_key = defaultdict[ChargeKey, _Sums](_Sums)
+        sums.add(row["kind"] != files.ADJUSTMENT, int(row["seconds"]), to_call_units(Decimal(row["price"] or 0)))
+    by_key = defaultdict[ChargeKey, ChargeSums](ChargeSums)
     for (charged_by, currency, destination, rate_ids), part in by_rate.items():
         # Several rates have the same price for these calls.
         rate = next(_rates_in(rate_ids, rates), defaultdict(str))
         product, name = map(unescape_formula, (rate["product"], destination or rate["prefix"]))
-        sums = by_key[ChargeKey(charged_by, currency, product, name, rate["rate"])]
-        sums.calls += part.calls
-        sums.seconds += part.seconds
-        sums.units += part.units
+        by_key[ChargeKey(charged_by, currency, product, name, rate["rate"])].add(part.calls, part.seconds, part.units)
     return by_key
 
 

@@ -1,4 +1,4 @@
-"""The names and addresses on a statement of an own account. A closing keeps those of its time.
+"""The names and addresses on a statement. A signed statement keeps those of its time.
 
 Source: docs/settle/own-statements.md, "The PDF".
 """
@@ -6,16 +6,18 @@ Source: docs/settle/own-statements.md, "The PDF".
 from __future__ import annotations
 
 from collections.abc import Iterable
+from pathlib import Path
 
-from ledgerd.billing.journal.logged_steps import home_of_account
 from ledgerd.billing.journal.own_journal import Listing, OwnJournal
 from ledgerd.carrier.contacts import Contact, read_by_name
 from ledgerd.carrier.directory import CONTACTS_FILE
 
 
-def read_addresses(journal: OwnJournal, members: Iterable[str]) -> dict[str, str]:
-    """Return the present name, address and bank details of the companies that have any. Raises StoreError."""
-    home = home_of_account(journal.path.parent)
+def read_addresses(home: Path | None, members: Iterable[str]) -> dict[str, str]:
+    """Return the present name, address and bank details of the companies that have any. Raises StoreError.
+
+    home: the carrier's directory; None outside a carrier.
+    """
     contacts = {} if home is None else read_by_name(home / CONTACTS_FILE, Contact)
     return {member: text for member in members if (text := contacts.get(member, Contact()).postal_address)}
 

@@ -15,7 +15,7 @@ from ledgerd.billing.accounts.views import Account, Gap, Obstacle
 from ledgerd.billing.formats.account_parts import StatementDetails, clean_actor
 from ledgerd.billing.formats.comments import normalize_comment
 from ledgerd.billing.formats.statement import StatementWithSecret, statement_digest
-from ledgerd.billing.journal.logged_steps import log_of_account
+from ledgerd.billing.journal.logged_steps import home_of_account, log_of_account
 from ledgerd.billing.journal.own_accounts import OwnAccount
 from ledgerd.billing.journal.own_journal import JournalEntry
 from ledgerd.billing.journal.own_steps import Closing
@@ -141,7 +141,7 @@ class OwnAccountState(AccountState):
             overrides=list(map(normalize_comment, overrides)),
             books_position=position,
             fees_and_notes=list_fees_and_notes(books, entries),
-            addresses=read_addresses(self._journal, self.members),
+            addresses=read_addresses(home_of_account(self._journal.path.parent), self.members),
             quality=describe_period_quality(self.tables, self.partner, days),
         )
         with self._journal.changing():

@@ -260,6 +260,23 @@ def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_heigh
             yield list(map(OwnCall._make, rows))
 
 
+def iter_counted_calls(
+    tables: DatabaseReader, partner: str, days: Days, own: Side, basis: Basis
+) -> Iterator[list[tuple[OwnCall, int]]]:
+    """Yield batches of the calls that a statement charges for, by the records that count.
+
+    Calls with the same number, duration and price are yielded once, as the first of them with their count.
+    """
+    record, seconds, price = (_counted_sql(column, own, basis) for column in ("record", "seconds", "price"))
+    query = f"""SELECT min(billed_ms), {IS_INCOMING} AS is_incoming, {NAME_SQL} AS name, {seconds} AS seconds,
+            CAST({price} * 10000 AS BIGINT) AS units, coalesce(currency, '') AS money, min({record}), FALSE,
+            ltrim(coalesce(prefix, ''), '0') AS digits, coalesce(product, '') AS tariff, 0, 0, count(*)
+        FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0)
+        GROUP BY is_incoming, name, seconds, units, money, digits, tariff, agreement"""
+    for rows in tables.fetch_batches(query, {"partner": partner}):
+        yield [(OwnCall._make(row[:-1]), row[-1]) for row in rows]
+
+
 def read_left_out(tables: DatabaseReader, days: Days) -> list[Gap]:
     """Return our records of some days, in UTC, that name no partner."""
     if not tables.is_current_format or not tables.fetch_cached("SELECT 1 FROM book.unmatched LIMIT 1"):

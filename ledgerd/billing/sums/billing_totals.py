@@ -5,6 +5,7 @@ The total of each direction is rounded half up to two decimals; the balance is t
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any, Final
@@ -12,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from ledgerd.billing.legs.call_database import DatabaseReader
-from ledgerd.billing.sums.account_calls import billable_sql, is_answered_sql
+from ledgerd.billing.sums.account_calls import NAME_SQL, billable_sql, is_answered_sql
 from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import format_total, round_to_total, to_call_units
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
@@ -62,7 +63,7 @@ def read_destination_lines(
         for side in ("ours", "theirs")
     )
     found = tables.fetch_rows(
-        f"""SELECT coalesce(direction, '') AS way, coalesce(nullif(destination, ''), prefix, '') AS name,
+        f"""SELECT coalesce(direction, '') AS way, {NAME_SQL} AS name,
                 coalesce(currency, '') AS money, {sums}
             FROM book.call_row WHERE {billable_sql(tables, partner, (first_day, last_day))}
             GROUP BY way, name, money ORDER BY way DESC, name, money""",
@@ -93,10 +94,32 @@ def line_amounts(lines: Sequence[DestinationLine], side: str) -> list[str]:
         places = [place for place, line in enumerate(lines) if (line.direction, line.currency) == group]
         units = [getattr(lines[place], side).units for place in places]
         decimals = iso_places(group[1])
-        amounts = round_to_total(units, format_total(sum(units), decimals), decimals)
+        parts = [(lines[place].destination, amount) for place, amount in zip(places, units, strict=True)]
+        amounts = round_by_destination(parts, format_total(sum(units), decimals))
         for place, amount in zip(places, amounts, strict=True):
             found[place] = amount
     return found
+
+
+def round_by_destination(parts: Sequence[tuple[str, int]], total: str) -> list[str]:
+    """Round the parts of a total so that they add up to it. Pages and documents all use this rule.
+
+    The total is divided among the destinations first, and each destination's amount then among its parts. So a
+    destination has the same amount whether or not it is listed by product and rate.
+
+    Args:
+        parts: each a destination, and an amount in 10^-4 of the currency.
+        total: their rounded sum, whose decimals the results have.
+    """
+    decimals, indexes = len(total.partition(".")[2]), defaultdict[str, list[int]](list)
+    for index, (destination, _) in enumerate(parts):
+        indexes[destination].append(index)
+    groups = [indexes[destination] for destination in sorted(indexes)]
+    units = [[parts[index][1] for index in group] for group in groups]
+    subtotals, amounts = round_to_total(list(map(sum, units)), total, decimals), dict[int, str]()
+    for group, exact, subtotal in zip(groups, units, subtotals, strict=True):
+        amounts.update(zip(group, round_to_total(exact, subtotal, decimals), strict=True))
+    return [amounts[index] for index in range(len(parts))]
 
 
 CHARGES_SQL: Final = ", ".join(

@@ -15,7 +15,7 @@ _UG_PER_G: Final = 10**6
 
 
 def describe_period_quality(tables: DatabaseReader, partner: str, days: Days) -> list[str]:
-    """Return a sentence for each MOS scale, and one for CO2e. Calls that were dropped since do not count."""
+    """Return sentences on each MOS scale, and on CO2e. Calls that were dropped since do not count."""
     calendar = read_calendar(tables, partner)
     rows = tables.fetch_rows(
         f"""SELECT facts.mos_scale, count(facts.mos_milli), sum(facts.mos_milli),
@@ -25,12 +25,16 @@ def describe_period_quality(tables: DatabaseReader, partner: str, days: Days) ->
         [partner, calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)],
     )
     sentences = [
-        f"Mean MOS {Decimal(mos_milli) / rated / 1000:.2f} ({scale.replace(',', ', ')}) over {count_calls(rated)}, "
-        f"with {poor:,} below {POOR_MILLI / 1000}. It is for the whole call, not for one side."
-        for scale, rated, mos_milli, poor, _, _ in rows
+        f"Voice quality on a scale from 1 (bad) to 5 (excellent): {Decimal(mos_milli) / rated / 1000:.2f} on average "
+        f"over {count_calls(rated)}, with {poor:,} rated poor (below {POOR_MILLI / 1000})."
+        for _, rated, mos_milli, poor, _, _ in rows
         if rated
     ]
+    if len(sentences) > 1:
+        sentences.append("These groups of calls were scored by different methods, and cannot be compared.")
+    if sentences:
+        sentences.append("The mean opinion score (MOS) covers the whole call, not only one carrier's part of it.")
     if modelled := sum(row[4] for row in rows):
         grams = Decimal(sum(row[5] or 0 for row in rows)) / _UG_PER_G
-        sentences.append(f"{grams:,.2f} g CO2e for {count_calls(modelled)}, estimated by a model.")
+        sentences.append(f"Estimated greenhouse gas emissions: {grams:,.2f} g CO2e for {count_calls(modelled)}.")
     return sentences

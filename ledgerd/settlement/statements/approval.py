@@ -24,6 +24,7 @@ from ledgerd.billing.formats.statement import (
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_log import open_period
 from ledgerd.billing.statements.refusals import Obstructed, StatementMismatch, apply_approval, raise_first
+from ledgerd.billing.statements.shared_particulars import store_particulars
 from ledgerd.billing.statements.statements import NO_APPROVAL
 from ledgerd.rating.periods import Days, format_period, overlaps
 from ledgerd.runtime.clock import now_ms
@@ -68,6 +69,7 @@ def agree_to_statement(
         draft = account.draft(days, sent.basis)
         overrides = apply_approval(account.find_obstacles(days, draft, sent), approval)
         remarks: list[Gap | ToleratedDifference] = [*account.find_doubts(days), *tolerated_differences(draft)]
+        store_particulars(settlement.folder, account, sent)
     (step_id,) = settlement.send_messages(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
     _check_is_first(settlement.correspondence(partner), step_id, days)
     settlement.submit_statement(StatementDigest(partner, *chain_days(days), sent.digest))

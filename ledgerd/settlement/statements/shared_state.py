@@ -34,6 +34,7 @@ from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_doubts import find_assumed_directions
 from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
 from ledgerd.billing.statements.refusals import raise_first
+from ledgerd.billing.statements.shared_particulars import store_particulars
 from ledgerd.billing.statements.statement_history import SentStatement
 from ledgerd.billing.sums.account_calls import read_events
 from ledgerd.bookkeeping.facts import OpenAmount
@@ -208,6 +209,7 @@ class SharedAccountState(AccountState):
         """Send a statement to the partner, and record its digest on the chain. Raises LedgerError."""
         period, digest = stated.statement.period, statement_digest(stated.statement)
         days = period.first_day, period.last_day
+        store_particulars(self._settlement.folder, self, SentStatement(digest, stated.statement, details))
         # The partner needs these prices for the closed periods as well, which a new rate may have changed.
         known = [days, *(each.days for each in self.closed.in_force)]
         span = min(first for first, _ in known), max(last for _, last in known)

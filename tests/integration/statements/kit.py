@@ -40,9 +40,9 @@ def send(alpha, day, seconds, called=LONDON, *, address=BETA, sender="beta", at_
     alpha.send([alpha.cdr(Call(f"=call-{seconds}", sender, start_s, seconds, called), address)])
 
 
-def get(alpha, path, token=None, partner="beta"):
+def get(alpha, path, token=None, partner="beta", chain_name=""):
     headers = {"Authorization": f"Bearer {token or alpha.carrier.read_admin_token()}"}
-    chain = alpha.carrier.chain(f"{partner}-own")
+    chain = alpha.carrier.chain(chain_name or f"{partner}-own")
     request = urllib.request.Request(f"{chain.api_url}/v1/settlement{path}", headers=headers)
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=WAIT_S) as response:
         return response.read()

@@ -141,7 +141,7 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     assert {"Interconnect statement beta-0001", f"Total {total}", f"{DAY} Balance {total}"} <= set(pdf)
     assert rows_by_rate(on_time) <= set(pdf)
     assert f"due by {DAY + timedelta(30)}, with the reference beta-0001" in " ".join(pdf)
-    assert re.search(r"Mean MOS 4\.\d\d \(.*\) over 80 calls, with 8 below 3.6", " ".join(pdf))
+    assert re.search(r"4\.\d\d on average over 80 calls, with 8 rated poor \(below 3.6\)", " ".join(pdf))
     assert not re.search("Typing error|internal remark|explorer|gamma", " ".join(pdf))
     assert [row[7] for row in sheets["Amount to pay"]] == [float(first["beta"]), 150, -5, float(total)]
 
@@ -309,7 +309,7 @@ def test_a_closed_statement_keeps_its_names_addresses_and_quality(alpha):
     assert {"From Nord GmbH To Müller AG", "IBAN of Nord GmbH 1 High Street"} <= set(lines)
     assert "Fee to Müller AG: Port to beta Nord GmbH 150.00" in lines
     assert not re.search("alpha|beta", re.sub("beta-0001|Port to beta", "", text))
-    assert re.search(r"Mean MOS .* over 6 calls.* g CO2e for 6 calls", text)
+    assert re.search(r"Voice quality .* over 6 calls.* g CO2e for 6 calls", text)
 
     rename("Süd GmbH", "Meier AG", "2 Low Street")
     alpha.post_cdrs(call.cdr() | media(call) for call in calls[6:])

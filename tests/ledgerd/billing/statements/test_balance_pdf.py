@@ -13,15 +13,19 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledgerd.billing.accounts.views import Obstacle, Signature
 from ledgerd.billing.formats.balance import balance_document
-from ledgerd.billing.statements.balance_pdf import render_balance_pdf
+from ledgerd.billing.statements.balance_pdf import PdfDetails, render_balance_pdf
+from ledgerd.billing.statements.booked_amounts import BookedStatement
+from ledgerd.billing.statements.closed_charges import Charge, ChargeKey
 from ledgerd.billing.statements.statement_rows import statement_signatures
 from ledgerd.runtime.fonts import Font, find_fonts
 from tests.ledgerd.billing.statements.kit import REVIEW, STATEMENT
 
 
-def render(names, review=REVIEW, fonts=()):
+def render(names, review=REVIEW, fonts=(), details=None):
     both = {"alfa": "alfa", "bravo": "bravo"} | names
-    return render_balance_pdf(review, statement_signatures(review), both, chain_id=bytes(32), user_fonts=fonts)
+    return render_balance_pdf(
+        review, statement_signatures(review), both, chain_id=bytes(32), user_fonts=fonts, details=details
+    )
 
 
 def text_of(pdf: bytes) -> str:
@@ -67,6 +71,20 @@ def test_the_pdf_says_that_calls_may_be_missing_but_not_how_many() -> None:
         assert "Calls that had not reached the account may be missing" in text
         assert "No calls were excluded" not in text
         assert "77 calls" not in text
+
+
+def test_products_have_a_column_only_if_any_has_a_name() -> None:
+    keys = [("alfa", "", "France"), ("alfa", "Premium", "France"), ("bravo", "", "")]
+    charges = [Charge(ChargeKey(member, "EUR", product, name, "0.5"), 1, 120, "1.00") for member, product, name in keys]
+    lines = text_of(render({}, details=PdfDetails(BookedStatement(REVIEW), "", charges, []))).splitlines()
+    assert [line for line in lines[lines.index("Calls charged by alfa") :] if line.endswith(("EUR", "1.00"))] == [
+        "Product Destination Calls Minutes Rate per minute Amount, EUR",
+        "Default France 1 2.0 0.5 1.00",
+        "Premium France 1 2.0 0.5 1.00",
+        "Destination Calls Minutes Rate per minute Amount, EUR",
+        "Unknown destination 1 2.0 0.5 1.00",
+        "Total 1 2.0 1.00",
+    ]
 
 
 def test_many_lines_continue_on_further_pages() -> None:
