@@ -35,8 +35,8 @@ CHARGE_ROWS_MAX: Final = 1_000
 _PARTIES: Final[Sequence[Column]] = ((87, "L"), (87, "L"))
 _LINES: Final[Sequence[Column]] = ((72, "L"), (40, "L"), (16, "R"), (20, "R"), (26, "R"))
 _ACCOUNT: Final[Sequence[Column]] = ((24, "L"), (122, "L"), (28, "R"))
-_CHARGES: Final[Sequence[Column]] = ((26, "L"), (60, "L"), (18, "R"), (22, "R"), (22, "R"), (26, "R"))
-_CHARGES_OF_ONE_PRODUCT: Final[Sequence[Column]] = ((86, "L"), *_CHARGES[2:])
+_CHARGES: Final[Sequence[Column]] = ((26, "L"), (56, "L"), (18, "R"), (22, "R"), (26, "R"), (26, "R"))
+_CHARGES_OF_ONE_PRODUCT: Final[Sequence[Column]] = ((82, "L"), *_CHARGES[2:])
 _SIGNATURES: Final[Sequence[Column]] = ((34, "L"), (40, "L"), (100, "L"))
 
 
@@ -101,7 +101,7 @@ def render_balance_pdf(
     if review.state != "draft":
         _write_verification(page, _titled(review, booked), has_entries=has_entries)
         page.row([f"Digest {review.digest}\nChain {chain_id.hex()}"], size=8, colour=SOFT)
-    if details.charges:
+    if details.charges and page.file.page_no() == 1:
         page.file.add_page()
     for (charged_by, _), charges in groupby(
         details.charges, lambda charge: (charge.key.charged_by, charge.key.currency)
