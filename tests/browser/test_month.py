@@ -27,6 +27,7 @@ from tests.browser.month_kit import (
     three_carriers,
     write_deck,
 )
+from tests.ledgerd.billing.statements.test_balance_pdf import text_of
 from tests.waiting import wait_out_month_end
 
 pytestmark = [*BROWSER, pytest.mark.timeout(900)]
@@ -202,7 +203,9 @@ async def check_the_documents(alpha, beta):
     amounts = await alpha.region("Lines").locator("tbody td:last-child").all_inner_texts()
     assert amounts == [f"{total('beta')}\xa0EUR", f"\u2212{OFFER}\xa0EUR", f"{amount}\xa0EUR"]
     pdf = await alpha.download("PDF")
-    assert pdf == await beta.download("PDF")
+    # Each carrier states the emissions in its own records.
+    ours, theirs = (re.subn(r"[\d.]+ g CO2e", "", text_of(each)) for each in (pdf, await beta.download("PDF")))
+    assert ours == theirs == (ours[0], 1)
     with pdfplumber.open(BytesIO(pdf)) as document:
         text = document.pages[0].extract_text()
     for wanted in (*cells, f"{amount} EUR", "alpha pays beta", "billing-alpha", "billing-beta", "Accepted dispute"):
