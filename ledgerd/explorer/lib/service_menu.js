@@ -21,10 +21,17 @@ export function showServiceMenu(current) {
   for (const link of menu.children) link.ariaCurrent = link.textContent === current ? "page" : null;
 }
 
+/** @type {Map<string, string>} */
+let titles = new Map();
+
+/** Return a partner's display name, as the service last reported it; without one, its short name. @param {string} partner */
+export const displayName = (partner) => titles.get(partner) ?? partner;
+
 /** Return the state of the service and its chains, and the user's name and roles, which are null unless signed in. */
 export async function readService(signal) {
   const status = await fetchJson(`${serviceUrl()}v1/chains`, { signal });
   const user = await fetchJson(`${serviceUrl()}v1/session`, { signal });
+  titles = new Map(status.chains.filter((chain) => chain.title).map((chain) => [chain.partners[0], chain.title]));
   return { status, session: user.name ? user : null };
 }
 

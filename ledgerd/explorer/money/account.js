@@ -3,6 +3,7 @@
 import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { emptyCell, field, pageHeading, save } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
+import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
 import { amountText, listing, section } from "../settlement/parts.js";
 import { headlineAmount, headlineMoney, isZero, periodName } from "../settlement/settlement_api.js";
@@ -34,7 +35,7 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
     const account = { partner, periods, currencies: statement.currencies.map((each) => each.currency) };
     const reverse = (line) => action("Reverse", () => reversalForm({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw));
     setContent(editor, query.invoice && mayEdit && !message ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency }) : null);
-    setContent(page, pageHeading("Statement of account", ` with ${partner}`), missingBanners(statement.problems), doneBanner(message),
+    setContent(page, pageHeading("Statement of account", ` with ${displayName(partner)}`), missingBanners(statement.problems), doneBanner(message),
       mayEdit ? section("New entry", h("a", { href: viewUrl("payments", { partner }) }, "Due dates"),
         buttons(Object.entries(ACTIONS).map(([label, makeForm]) => action(label, () => makeForm(account, draw))))) : readOnlyNote(),
       editor, statement.currencies.map((sums) => currencyPanels(partner, sums, onAccount.find((each) => each.currency === sums.currency), reverse)),

@@ -6,18 +6,12 @@ import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { writeZip } from "../lib/zip_writer.js";
 import { namesFor, readContacts } from "../settlement/addresses.js";
-import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
+import { runForm, select, signingForm } from "../settlement/forms.js";
 import { periodName } from "../settlement/settlement_api.js";
 import { buttons, grid } from "./book_forms.js";
+import { endingFields } from "./ending_days.js";
 
 const FORMATS = [["pdf", "PDF"], ["proof", "With every call and the proof (ZIP)"]];
-
-/** Return the fields for the days on which periods end. By default, these are those of the last month. */
-export function endingFields() {
-  const last = f.utcDay(new Date().setUTCDate(0));
-  const day = (name, value) => textInput(name, { type: "date", value, required: true });
-  return [field("Ending from", day("first", `${last.slice(0, 8)}01`)), field("Ending until", day("last", last))];
-}
 
 /** @param {any[]} chains As in the response to v1/chains. @param {AbortSignal} signal */
 export function allStatementsForm(chains, signal) {

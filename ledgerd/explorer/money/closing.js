@@ -9,6 +9,7 @@ import { capitalised, listing, paymentsText, statementPath, tag, totalOf } from 
 import { periodName } from "../settlement/settlement_api.js";
 import { allStatementsForm } from "./all_statements.js";
 import { buttons, grid, note } from "./book_forms.js";
+import { offerLastClosed, selectClosed } from "./ending_days.js";
 import { missingBanners } from "./positions.js";
 import { statementMailsForm } from "./statement_mails.js";
 
@@ -42,11 +43,13 @@ export function mountClosing(page, { own, partners, chains, mayEdit, gap }, sign
       }
       progress.textContent = "";
     };
-    const ready = () => [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === "ready");
+    const inState = (state) => [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === state);
+    const ready = () => inState("ready");
     const confirmation = h("div");
     const close = (_, listForm) => runForm(listForm, async () => {
       await request(new Set(ready().map((row) => row.partner)), false);
       setContent(confirmation);
+      if (!signal.aborted) await selectClosed(page, inState("closed"), signal);
     });
     setContent(result, signingForm(`Periods up to ${periodName(lastDay)}`, close, list, progress, confirmation));
     await request(partners.toSorted(), true);
@@ -59,6 +62,8 @@ export function mountClosing(page, { own, partners, chains, mayEdit, gap }, sign
   setContent(page, pageHeading("Close the period"), !mayEdit ? readOnlyNote() : signingForm("All partners", check,
     grid(field("Periods that end on or before", textInput("last_day", { type: "date", value: endOfLastMonth, required: true }))),
     buttons(h("button", null, "Check all partners"))), result, allStatementsForm(chains, signal), mayEdit ? statementMailsForm(own, chains, signal) : null);
+  // The forms work with the last month too.
+  offerLastClosed(page, signal).catch(() => null);
 }
 
 const confirmationForm = (gap, confirm) => signingForm("Confirm the restored books", confirm,

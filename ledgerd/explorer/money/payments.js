@@ -4,6 +4,7 @@ import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, emptyCell, field, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { longListing, section, tag, utcMinute } from "../settlement/parts.js";
 import { headlineMoney, periodName } from "../settlement/settlement_api.js";
@@ -28,7 +29,7 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
     const books = await fetchJson(`v1/payments${queryString({ partner })}`, { signal });
     const credit = await fetchJson(CREDIT_PATH, { signal });
     setContent(editor);
-    setContent(page, pageHeading("Payments", partner ? ` with ${partner}` : ""),
+    setContent(page, pageHeading("Payments", partner ? ` with ${displayName(partner)}` : ""),
       partner ? h("div", { class: "tools" }, choiceLinks("Partner", [[partner, location.hash, true], ["All partners", "#/payments", false]]),
         h("a", { href: viewUrl("account", { partner }) }, "Statement of account")) : null,
       missingBanners(books.problems), doneBanner(message), editor,

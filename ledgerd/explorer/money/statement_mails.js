@@ -7,8 +7,8 @@ import * as f from "../lib/format.js";
 import { runForm, signingForm } from "../settlement/forms.js";
 import { capitalised, listing, paymentsText, statementPath, tag } from "../settlement/parts.js";
 import { periodName } from "../settlement/settlement_api.js";
-import { endingFields } from "./all_statements.js";
 import { buttons, grid, note, rowButton } from "./book_forms.js";
+import { endingFields } from "./ending_days.js";
 
 const STATES = {
   open: ["not closed", ""], no_address: ["no e-mail address", "warn-tag"], ready: ["ready", ""], waiting: ["being sent", "warn-tag"], refused: ["refused", "bad"], sent: ["sent", "good"],

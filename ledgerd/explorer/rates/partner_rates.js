@@ -4,6 +4,7 @@ import { fetchJson } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
 import { ask, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, statusArea, textInput } from "../settlement/forms.js";
 import { listing, section, tag } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
@@ -25,7 +26,7 @@ export async function mountPartnerRates(page, account, notes = []) {
     page.querySelector("h1")?.focus();
   };
   const context = { ...account, path, uploads, firstDay, done };
-  setContent(page, pageHeading(`Rates with ${partner}`),
+  setContent(page, pageHeading(`Rates with ${displayName(partner)}`),
     notes.length ? h("div", { class: "banner done", role: "status" }, notes.map((note) => h("p", null, note))) : null,
     rates.length ? portedNumbers({ ...context, path: rateByPath }, rates) : null,
     mayEdit ? uploadForm(context) : readOnlyNote(), uploadList(context));

@@ -5,6 +5,7 @@ import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { ask, factList, h, link, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
+import { displayName } from "../lib/service_menu.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
@@ -139,7 +140,7 @@ export const showCorrection = settlementPage("Corrections", async (page, { id, s
   const seconds = (value) => (value === null ? muted("no record") : `${f.count(value)}\u00a0s`);
   const price = (value, call) => (value === null ? emptyCell() : money(value, call.currency));
   const dispute = maker === partner && session.maySign ? h("a", { href: viewUrl("settlement/open", { partner, period: periodOf(correction), reason: DISPUTE_REASONS[correction.kind] ?? "volume" }) }, "Open a dispute") : null;
-  setContent(page, pageHeading(`Correction by ${maker}`),
+  setContent(page, pageHeading(`Correction by ${displayName(maker)}`),
     shift && shift.state !== "applied" ? h("p", { class: "banner warn", role: "status" }, SHIFT_STATES[shift.state]) : null,
     section("Details", dispute, factList(["Change", shift?.text ?? `${KINDS[correction.kind]}: ${f.plural(records.length, "record")}`],
       ["Calls", shift ? h("a", { href: viewUrl("settlement", { partner, period: correction.first_day === correction.last_day ? correction.first_day : correction.last_day.slice(0, 7) }) },
@@ -158,7 +159,7 @@ export const showCorrection = settlementPage("Corrections", async (page, { id, s
       if (!signal.aborted && current.shift.state !== "waiting") reloadPage();
     });
   }
-  return `Correction by ${maker}`;
+  return `Correction by ${displayName(maker)}`;
 });
 
 export const showNote = settlementPage("Corrections", async (page, { id, session }, signal) => {
@@ -173,7 +174,7 @@ export const showNote = settlementPage("Corrections", async (page, { id, session
     };
     const form = signingForm(note.turn.includes("accept") ? "Your response" : `Waiting for ${partner}`, () => {},
       h("p", { class: "filter-end" }, note.turn.map((step) => h("button", { type: "button", class: step === "accept" ? "primary" : null, onclick: () => take(step) }, labels[step]))));
-    setContent(page, pageHeading(`${payment.pays === note.proposed_by ? "Credit" : "Debit"} note from ${note.proposed_by}`),
+    setContent(page, pageHeading(`${payment.pays === note.proposed_by ? "Credit" : "Debit"} note from ${displayName(note.proposed_by)}`),
       h("p", { class: "lead" }, noteTag(note), ` ${asSentence(paymentText(payment, session.member_id))}. Period: `, link(statementPath(partner, period), periodName(period))),
       section("History", null, h("p", { class: "quote" }, note.words), signatureList(note.signatures, amount)),
       !note.turn.length ? null : session.maySign ? form : readOnlyNote());

@@ -4,6 +4,7 @@ import { viewUrl } from "../lib/api.js";
 import { downloadButton, emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { ask, h, link, setContent, table, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { errorText, headlineAmount, headlineMoney, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney } from "./settlement_api.js";
 import { commentField, readOnlyNote, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -82,7 +83,7 @@ export const showDispute = settlementPage("Disputes", async (page, { id, session
   };
   const calls = await requestSettlement(`/disputes/${id}/calls`, { signal }).then((found) => callsPanel(found, first),
     (error) => h("p", { class: "banner warn", role: "alert" }, `The calls in this dispute could not be loaded. ${errorText(error)}`));
-  setContent(page, pageHeading(`Dispute with ${first.partner}`), summary, answers, calls, session.maySign ? h("p", { class: "downloads" },
+  setContent(page, pageHeading(`Dispute with ${displayName(first.partner)}`), summary, answers, calls, session.maySign ? h("p", { class: "downloads" },
     downloadButton("Download the evidence", `evidence-${id.slice(0, 8)}.json`, () => requestFile(`/disputes/${id}/evidence`)),
     muted(" Contains everything an arbiter needs, including receipts for both carriers' records. The file includes " +
       "encryption keys, so share it only with the arbiter.")) : null);
@@ -91,7 +92,7 @@ export const showDispute = settlementPage("Disputes", async (page, { id, session
     const found = await request().catch(() => null);
     if (found?.dispute && !signal.aborted) draw(found.dispute);
   });
-  return `Dispute with ${first.partner}`;
+  return `Dispute with ${displayName(first.partner)}`;
 });
 
 function summaryView(dispute, reasons) {

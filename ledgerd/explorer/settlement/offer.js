@@ -4,6 +4,7 @@ import { downloadButton, emptyCell, fullId, muted, pageHeading } from "../lib/co
 import { ask, factList, h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
+import { displayName } from "../lib/service_menu.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { commentField, readOnlyNote, runForm, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -19,7 +20,7 @@ export const showOffer = settlementPage("Agreements", async (page, { partner, id
   const [details, { partners, has_key: hasKey }] = await Promise.all([`/agreements/${partner}/${id}`, "/agreements"].map((path) => requestSettlement(path, { signal })));
   const { offer, problem } = details;
   const { agreement } = partners.find((each) => each.partner === partner);
-  const title = offer.state === "agreed" ? `Agreement ${offer.number} with ${partner}` : `Offer ${offer.sender === partner ? "from" : "to"} ${partner}`;
+  const title = offer.state === "agreed" ? `Agreement ${offer.number} with ${displayName(partner)}` : `Offer ${offer.sender === partner ? "from" : "to"} ${displayName(partner)}`;
   const isAnswerable = offer.state === "open" && offer.sender === partner;
   const isInForce = offer.state === "agreed" && !agreement.last_day;
   setContent(page, pageHeading(title), h("p", { class: "lead" }, offerTag(offer), " ", stateText(offer, agreement)),

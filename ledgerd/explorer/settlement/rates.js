@@ -3,6 +3,7 @@
 import { emptyCell, field, muted, pageHeading, tile } from "../lib/components.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { isZero, money, periodName, requestSettlement, signedMoney } from "./settlement_api.js";
 import { readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -64,7 +65,7 @@ function sendForm({ notice }, body) {
 export const showRateNotice = settlementPage("Rates", async (page, { id }, signal) => {
   const detail = await requestSettlement(`/rates/${id}`, { signal });
   const { notice } = detail;
-  setContent(page, pageHeading(notice.sender === notice.partner ? `Rate notice from ${notice.sender}` : `Rate notice to ${notice.partner}`),
+  setContent(page, pageHeading(notice.sender === notice.partner ? `Rate notice from ${displayName(notice.sender)}` : `Rate notice to ${displayName(notice.partner)}`),
     h("p", { class: "lead" }, stateTag(notice), " Sent by ", h("span", { class: "signer" }, signer(notice.sender, notice.actor)), ` on ${utcMinute(notice.sent_ms)}${notice.product ? ` for the ${notice.product} product` : ""}.`), detailView(detail));
   return "Rate notice";
 });

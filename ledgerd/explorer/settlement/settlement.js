@@ -5,6 +5,7 @@ import { shareBar } from "../lib/charts.js";
 import { choiceLinks, downloadButton, downloadButtons, muted, pageHeading, tile } from "../lib/components.js";
 import { h, setContent, table, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import {
   errorText, headlineMoney, isZero, knownMoney, monthName, money, periodName, reasonText, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts,
 } from "./settlement_api.js";
@@ -31,7 +32,7 @@ export const showSettlement = settlementPage("Calls", async (main, { query, sess
   const trouble = h("div", { role: "status" });
   const workbook = downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`));
   const parts = session.own_records ? OWN_RECORDS : COMPARISON;
-  setContent(main, pageHeading(`Calls with ${partner || "partners"}`), periodChoice(found, chosen, parts.tools(chosen, workbook, signal)), trouble, doubts, sums, details);
+  setContent(main, pageHeading(`Calls with ${displayName(partner) || "partners"}`), periodChoice(found, chosen, parts.tools(chosen, workbook, signal)), trouble, doubts, sums, details);
   const draw = () => {
     update(sums, parts.totals(found, chosen));
     update(details, parts.details(found, chosen));

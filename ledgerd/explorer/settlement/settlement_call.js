@@ -10,6 +10,7 @@ import { attemptList } from "../traffic/calls.js";
 import { loadChoices } from "../calls/filters.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
+import { displayName } from "../lib/service_menu.js";
 import { disputeTag } from "./settlement_calls.js";
 import { describeDifference, errorText, isOver, money, requestSettlement } from "./settlement_api.js";
 import { callCorrectionForm } from "./corrections.js";
@@ -32,7 +33,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
   const source = serviceUrl() && records[0] ? await sourceView(call, records[0], signal) : null;
   const known = records.filter(Boolean);
   const where = call.destination || call.prefix;
-  setContent(main, pageHeading(`Call with ${call.partner}`),
+  setContent(main, pageHeading(`Call with ${displayName(call.partner)}`),
     h("p", { class: "lead" }, isAlone && call.outcome === "matched" ? null : h("span", { class: call.outcome === "matched" ? "tag good" : "tag bad" }, describeDifference(call)), disputeTag(call), " ",
       `${f.utcSecond(Date.parse(call.start))} UTC`, call.direction ? `, ${call.direction}` : "", where ? ` to ${where}` : "", call.trunk ? muted(` via ${call.trunk}`) : null),
     billedAmountsPanel(call, places, isAlone), correctionNotes(call, records),
@@ -49,7 +50,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
       ["Dispute", allows("dispute") ? disputeLink(call) : null],
       ["See also", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
-  return `Call with ${call.partner}`;
+  return `Call with ${displayName(call.partner)}`;
 });
 
 /** Return the rate that gives the call its price. Several conditions may give the same one. */

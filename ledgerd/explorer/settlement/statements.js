@@ -5,6 +5,7 @@ import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
+import { displayName } from "../lib/service_menu.js";
 import { periodName, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
 import { showProblem, statusArea, textInput } from "./forms.js";
@@ -15,7 +16,7 @@ const DAY_MS = 86_400_000;
 
 export const showStatements = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { accounts, problems } = await requestSettlement(`/accounts${queryString({ partner: query.partner })}`, { signal });
-  setContent(page, pageHeading("Statements", query.partner ? ` with ${query.partner}` : ""), problemBanners(problems),
+  setContent(page, pageHeading("Statements", query.partner ? ` with ${displayName(query.partner)}` : ""), problemBanners(problems),
     accounts.map((account) => accountPanel(account, session)),
     accounts.length + problems.length ? null : h("p", { class: "panel empty-note" }, "You have no agreement with a partner yet."));
   return "Statements";
@@ -69,7 +70,7 @@ export const showUnpriced = settlementPage("Statements", async (page, { query, s
   const cause = (group) => (group.direction === "" ? "recorded only by the partner" : group.prefix ? `no rate${group.product ? ` in the product ${group.product}` : ""}` : "called number unknown");
   const advice = session.own_records ? ["To bill calls that have no rate, ", h("a", { href: `../../#/rates?partner=${session.own_records}` }, "upload a rate deck"), " that applies from their day. If the product is wrong, correct it on the trunk."]
     : ["A rate notice applies only to future calls. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"), ", or on a new agreement with an earlier start date."];
-  setContent(page, pageHeading("Calls without a price", query.partner ? ` with ${query.partner}` : ""),
+  setContent(page, pageHeading("Calls without a price", query.partner ? ` with ${displayName(query.partner)}` : ""),
     section("By cause", allows("propose") ? link("settlement/rates", "Rates") : null,
       listing("Calls without a price", [["Partner"], ["Direction"], ["Cause", "long"], ["Months", "long"], ["Calls", "n"], ["Minutes", "n"], ["Example"]],
         [...Map.groupBy(groups, (group) => `${group.partner} ${group.direction} ${cause(group)}`).values()].map((alike) => [

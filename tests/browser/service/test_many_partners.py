@@ -96,6 +96,21 @@ async def sell_to_all(page, analyst):
     await analyst.sees("The deck was applied to 3 of 3 customers")
 
 
+async def expect_ending_days(page, first, last):
+    for label, day in ("Ending from", first), ("Ending until", last):
+        for form in ("Download all statements", "Send statements by e-mail"):
+            await expect(page.get_by_role("form", name=form).get_by_label(label)).to_have_value(str(day))
+
+
+async def visit_partner_pages(page, url):
+    for path in (
+        *(f"#/{name}?partner=one" for name in ("account", "payments", "rates", "settings")),
+        *(f"chains/one-own/#/settlement{rest}" for rest in ("?period=latest", f"/statement/one/{DAY}")),
+    ):
+        await page.goto(f"{url}/{path}")
+        await expect(page.get_by_role("heading", level=1)).to_contain_text(f"with {MARKUP}")
+
+
 async def leave_during_a_closing(page, analyst):
     """Return the partners whose closing is requested, if the first response arrives after the page was left."""
     closed, has_left = [], asyncio.Event()
@@ -140,14 +155,13 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
     await analyst.press("Check all partners")
     await analyst.press("Close 3 periods")
     await expect(page.get_by_role("cell", name="closed", exact=True)).to_have_count(3, timeout=CHAIN_MS)
+    await expect_ending_days(page, DAY, DAY)
     await page.get_by_role("link", name="Your name, address").click()
     await page.get_by_label("Your name, address").fill("Alpha Carrier GmbH")
     await analyst.press("Save your details")
     await analyst.sees("The details were saved")
     await page.go_back()
-    for label in ("Ending from", "Ending until"):
-        for form in ("Download all statements", "Send statements by e-mail"):
-            await page.get_by_role("form", name=form).get_by_label(label).fill(str(DAY))
+    await expect_ending_days(page, DAY.replace(day=1), DAY)
     with zipfile.ZipFile(io.BytesIO(await analyst.download("Download the statements"))) as archive:
         assert archive.namelist() == [f"statement-{name}-{DAY}.pdf" for name in sorted(CUSTOMERS)]
         for name, amount in AMOUNTS.items():
@@ -170,3 +184,4 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
 
     closed = await leave_during_a_closing(page, analyst)
     await asyncio.to_thread(until_equal, lambda: closed, ["one", "supply", "three", "two"])
+    await visit_partner_pages(page, alpha.carrier.api_url)
