@@ -6,18 +6,20 @@ import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { runForm, signingForm, textInput } from "../settlement/forms.js";
 import { listing, section } from "../settlement/parts.js";
-import { delay, energy, omissionBanner, scaleName, second, selectionOf } from "./parts.js";
+import { DAY_MS, delay, energy, FILTERS, omissionBanner, scaleName, second, selectionOf } from "./parts.js";
 
 const PAGE_CALLS = 100;
 const COLUMNS = [["Start, UTC"], ["Destination", "long"], ["Customer"], ["Supplier"], ["Outcome"], ["PDD", "n"], ["MOS", "n"], ["Revenue", "n"], ["Cost", "n"], ["Energy", "n"]];
+/** A search of all days begins before any call that can have been recorded. */
+const FIRST_DAY = "2000-01-01";
 /** The last search. It is not part of the address, so that no number gets into the browser's history. */
 let number = "";
 
 export async function callsView(query, signal) {
   const results = h("div");
-  let answered = false;
+  let [answered, isAllDays] = [false, false];
   const load = async (offset) => {
-    const request = { ...selectionOf(query), offset };
+    const request = { ...selectionOf(isAllDays ? { ...query, from: FIRST_DAY, until: f.utcDay(Date.now() + DAY_MS) } : query), offset };
     const { calls, has_more: hasMore, left_out: omissions } = await (number ? fetchJson("v1/traffic/search", { signal, body: { ...request, number } })
       : fetchJson(`v1/traffic/calls${queryString({ ...request, answered })}`, { signal }));
     const button = (label, action) => h("button", { type: "button", class: "plain", onclick: () => runForm(form, action) }, label);
@@ -25,12 +27,19 @@ export async function callsView(query, signal) {
       answered = !answered;
       return load(0);
     });
-    setContent(results, omissionBanner(omissions), section(number ? `Attempts to or from ${number}` : "Attempts", number ? null : toggle,
-      attemptList(calls, "No calls match these days and filters."),
+    const widen = button("Search all days", () => {
+      isAllDays = true;
+      return load(0);
+    });
+    const days = isAllDays ? "on any day" : query.from === query.until ? `on ${f.dayName(query.from)} (UTC)` : `from ${f.dayName(query.from)} to ${f.dayName(query.until)} (UTC)`;
+    const scope = `${days}${Object.keys(FILTERS).some((name) => query[name]) ? " that match the filters" : ""}`;
+    setContent(results, omissionBanner(omissions), section(number ? `Attempts to or from ${number}` : "Attempts", !number ? toggle : isAllDays ? null : widen,
+      number && calls.length ? h("p", { class: "note" }, `These are the attempts ${scope}.`) : null,
+      attemptList(calls, number ? `This number has no attempts ${scope}.` : "No calls match these days and filters."),
       h("p", { class: "downloads" }, offset ? button("Newer", () => load(offset - PAGE_CALLS)) : null, " ", hasMore ? button("Older", () => load(offset + PAGE_CALLS)) : null)));
   };
   const search = (values) => runForm(form, () => {
-    number = values.number.trim();
+    [number, isAllDays] = [values.number.trim(), false];
     setContent(results);
     return load(0);
   });

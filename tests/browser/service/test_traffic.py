@@ -123,8 +123,13 @@ async def test_the_four_questions(alpha, page, faults, tmp_path):
     )
 
     await click("Calls")
+    await click("Today")
+    await expect(page.get_by_label("First day")).to_have_value(str(TODAY))
     await page.get_by_label("Called or calling number").fill("+44 7700 900003")
     await analyst.press("Search")
+    await analyst.sees(f"This number has no attempts on {TODAY.day} {TODAY:%b}")
+    await analyst.press("Search all days")
+    await analyst.sees("These are the attempts on any day that match the filters")
     await expect(page.locator("tbody tr")).to_have_count(2)
     await analyst.sees("503 Service Unavailable", "Answered, 600")
     assert "900003" not in page.url
