@@ -15,7 +15,7 @@ import msgspec
 from ledger.errors import ConfigError, StoreError
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledger.texts import Setting
-from ledgerd.carrier.directory import Carrier, locked
+from ledgerd.carrier.directory import CONTACTS_FILE, Carrier, locked
 from ledgerd.carrier.mail_server import MAIL_ADDRESS
 
 T = TypeVar("T")
@@ -64,7 +64,10 @@ def read_by_name(path: Path, kind: type[T]) -> dict[str, T]:
     except OSError as error:
         raise store_error_of(error, path) from None
     except ValueError:
-        raise StoreError("the file is damaged", where=str(path), hint="Restore it from a backup") from None
+        # Pages and reports show the summary without the path.
+        alternative = ", or delete it and enter the company details again" if path.name == CONTACTS_FILE else ""
+        hint = f"Restore it from a backup{alternative}"
+        raise StoreError(f"the file {path.name} is damaged", where=str(path), hint=hint) from None
 
 
 def write_by_name(path: Path, values: Mapping[str, object]) -> None:

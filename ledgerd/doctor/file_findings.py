@@ -18,6 +18,7 @@ from ledgerd.billing.journal.logged_steps import check_no_account_is_lost
 from ledgerd.billing.journal.own_accounts import OwnAccounts
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.carrier.books_log import open_books_log
+from ledgerd.carrier.contacts import read_contacts
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.own_chains import account_names, keeps_own_accounts
 from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
@@ -84,6 +85,7 @@ def _checks_of_carrier(carrier: Carrier) -> _Checks:
         carrier.admin_token: partial(_check_token, carrier.admin_token, carrier.tokens),
         carrier.trunks: lambda: (read_trunks(carrier), read_declared_trunks(carrier)),
         carrier.books: BooksFile(carrier.path).read,
+        carrier.contacts: partial(read_contacts, carrier),
         carrier.agent_config: partial(_watch_names, carrier),
         carrier.spool / "FORMAT": partial(_check_spool_format, carrier.spool / "FORMAT"),
         carrier.spool / "vault" / "vault.sqlite": partial(_check_database, carrier.spool / "vault" / "vault.sqlite"),
