@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.records import FEES_AND_NOTES, Entry
 from ledgerd.rating.periods import Days
 
 
@@ -32,7 +33,7 @@ class Debt(NamedTuple):
     outstanding: int
     is_overdue: bool
     awaits_statement: bool = False
-    """It has only fees and notes that the partner has not been asked to pay yet."""
+    """It has only fees and notes that will be due with a statement that is not closed yet."""
 
 
 class Balances(NamedTuple):
@@ -60,10 +61,10 @@ def usable_part(paid: int, owed: int) -> int:
     return max(lowest, min(paid, highest))
 
 
-def compute_balances(books: CarrierBooks, today: int, with_statements: Collection[str] = ()) -> Balances:
+def compute_balances(books: CarrierBooks, today: int, open_periods: Mapping[str, Sequence[Days]] = {}) -> Balances:
     """Return the state of all accounts. Money on account settles the periods that are due first.
 
-    with_statements: the partners whose statements list our fees and notes. These are not overdue before that.
+    open_periods: those with calls, for each partner whose statements list fees and notes. These are not due before.
     """
     billed, paid, held, credited, unstated = (Counter[PeriodKey]() for _ in range(5))
     unused = Counter[AccountKey]()
@@ -80,7 +81,7 @@ def compute_balances(books: CarrierBooks, today: int, with_statements: Collectio
             else:
                 key = account, books.due_period(entry, share.days)
                 billed[key] += share.amount
-                if entry.partner in with_statements and books.awaits_statement(entry):
+                if entry.partner in open_periods and _awaits_statement(books, entry, open_periods[entry.partner]):
                     unstated[key] += share.amount
                 elif entry.kind == "credit_note" and entry.creditor == "us":
                     credited[key] -= share.amount
@@ -116,6 +117,14 @@ def compute_balances(books: CarrierBooks, today: int, with_statements: Collectio
         debts += _split(debt, unstated[account, days], today)
     on_account = {account: -amount for account, amount in unused.items() if amount}
     return Balances(sorted(debts), on_account, held=dict(+held))
+
+
+def _awaits_statement(books: CarrierBooks, entry: Entry, open_periods: Sequence[Days]) -> bool:
+    """The partner's own fees and notes never cause a statement, so they await only that of a period with calls."""
+    if entry.creditor != "partner" or entry.kind not in FEES_AND_NOTES or not entry.periods:
+        return books.awaits_statement(entry)
+    day = min(entry.day, entry.periods[0][1])
+    return any(first <= day <= last for first, last in open_periods)
 
 
 def _split(debt: Debt, unstated: int, today: int) -> list[Debt]:

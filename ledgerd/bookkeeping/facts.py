@@ -7,7 +7,7 @@ from typing import Final, Literal
 import msgspec
 
 from ledgerd.bookkeeping.records import Entry
-from ledgerd.rating.periods import Days, period_of
+from ledgerd.rating.periods import Cycle, Days, parse_period_days, period_of
 
 FINAL_PERIODS_FILE: Final = "final-periods.json"
 """The file in a closed chain's settlement directory that lists its ``BilledPeriod`` values."""
@@ -119,3 +119,9 @@ class AccountFacts(msgspec.Struct, frozen=True):
     """By currency, those that the next statement will have. They are part of ``open``."""
     fees_and_notes: list[Entry] = []
     """Those on its closed statements."""
+    cycle: Cycle = "month"
+    """That of the present terms."""
+
+    def list_periods(self, *states: OpenState) -> list[Days]:
+        """Return the periods that have open amounts in some states, the earliest first."""
+        return sorted({parse_period_days(item.period) for item in self.open if item.state in states})

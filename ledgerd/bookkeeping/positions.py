@@ -55,7 +55,7 @@ def _column_amounts(balances: Balances, accounts: Accounts) -> Iterator[tuple[Ac
     for debt in balances.debts:
         key = AccountKey(debt.partner, debt.currency)
         closing_balances[key] += debt.outstanding
-        yield key, "overdue" if debt.is_overdue else "unpaid", debt.outstanding
+        yield key, "running" if debt.awaits_statement else "overdue" if debt.is_overdue else "unpaid", debt.outstanding
     yield from ((key, "unpaid", amount) for key, amount in balances.on_account.items())
     yield from ((key, "balance", amount) for key, amount in closing_balances.items())
     yield from ((key, "in_doubt", -amount) for (key, _), amount in balances.held.items())
@@ -102,11 +102,16 @@ def find_tasks(debts: Sequence[Debt], accounts: Accounts, today: int) -> list[Mo
     return sorted(tasks, key=lambda task: -Decimal((task.total or task).amount))
 
 
+def needs_payment(debt: Debt, today: int) -> bool:
+    """Return whether a period is overdue, or we must pay it soon."""
+    is_due_soon = debt.due_day <= today + DUE_SOON_DAYS and not debt.awaits_statement
+    return debt.is_overdue or (debt.outstanding < 0 and is_due_soon)
+
+
 def _payment_tasks(debts: Sequence[Debt], today: int) -> Iterator[MoneyTask]:
     groups = defaultdict[tuple[TaskKind, str, str, Direction], list[Debt]](list)
     for debt in debts:
-        is_due_soon = debt.due_day <= today + DUE_SOON_DAYS and not debt.awaits_statement
-        if debt.is_overdue or (debt.outstanding < 0 and is_due_soon):
+        if needs_payment(debt, today):
             kind: TaskKind = "overdue" if debt.is_overdue else "payment-due"
             groups[kind, debt.partner, debt.currency, _direction_of(debt.outstanding)].append(debt)
     for (kind, partner, currency, direction), group in groups.items():

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from ledger.util.time_units import DAY_MS
 from ledgerd.bookkeeping.balances import Debt
 from ledgerd.bookkeeping.facts import AccountFacts, OpenAmount, OpenOffer
-from ledgerd.bookkeeping.positions import DUE_SOON_DAYS
+from ledgerd.bookkeeping.positions import needs_payment
 from ledgerd.bookkeeping.views import MoneyOverview
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import format_day, format_period, parse_period_days
@@ -102,7 +102,7 @@ def payment_reminders(debts: Sequence[Debt], today: int) -> Iterator[Reminder]:
     """Yield the overdue payments, and those that we must make soon, by partner, currency and direction."""
     groups = defaultdict[tuple[bool, str, str, bool], list[Debt]](list)
     for debt in debts:
-        if debt.is_overdue or (debt.outstanding < 0 and debt.due_day <= today + DUE_SOON_DAYS):
+        if needs_payment(debt, today):
             groups[debt.is_overdue, debt.partner, debt.currency, debt.outstanding < 0].append(debt)
     for (is_overdue, partner, currency, is_payable), group in groups.items():
         event = "payment overdue" if is_overdue else "payment due soon"

@@ -35,11 +35,11 @@ class Position(msgspec.Struct, frozen=True):
     awaiting_partner: Owed
     """Statements that you have sent."""
     running: Owed
-    """Calls and adjustments that are not on a statement yet, by your records."""
+    """Calls, adjustments, fees and notes that are not on a statement yet, by your records."""
     in_doubt: Owed
     """What would be added if the partner's differing records counted, or by the outcome of open claims."""
     balance: Owed
-    """Overdue and unpaid amounts, offset for each partner: the closing balance of its statement of account."""
+    """The closing balance of each partner's statement of account: overdue, unpaid, and the running fees and notes."""
 
 
 class TaskTotal(msgspec.Struct, frozen=True):

@@ -72,20 +72,29 @@ class MoneyKeeper:
     def balances(self, books: CarrierBooks, today: int) -> Balances:
         """Return what is due by some books."""
         own = self._service.chains.get(self._service.carrier.own_chain.name)
-        return compute_balances(books, today, () if own is None else own.partners.difference(own.handovers))
+        if own is None:
+            return compute_balances(books, today)
+        reading = self._readings.get(own.chain.name)
+        periods = {each.partner: each.list_periods("running", "due") for each in (reading.accounts if reading else ())}
+        partners = own.partners.difference(own.handovers)
+        return compute_balances(books, today, {partner: periods.get(partner, []) for partner in partners})
 
     def _make_overview(self, problems: list[MoneyProblem], unread: AbstractSet[str] = frozenset()) -> MoneyOverview:
         books, today = self.books.read(), now_ms() // DAY_MS
-        accounts = defaultdict[str, list[AccountFacts]](list)
+        accounts, balances = defaultdict[str, list[AccountFacts]](list), self.balances(books, today)
+        with_fees = {debt.partner for debt in balances.debts if debt.awaits_statement}
         for name, reading in self._readings.items():
             chain = Chain(self._service.carrier, name)
             runner = self._service.chains.get(name)
             removed = set() if runner is None else runner.listings.keys() - runner.partners
-            for account in self._with_disputes(name, reading.accounts, problems):
+            for account in reading.accounts:
                 if account.partner not in removed:
-                    facts = with_expected_offsets(books, self._with_due_totals(name, account, books))
-                    accounts[chain.name_for(account.partner)].append(facts)
-        balances = self.balances(books, today)
+                    is_due = account.partner in with_fees or any(item.state == "due" for item in account.open)
+                    facts = self._with_due_totals(name, account, books) if is_due else account
+                    accounts[chain.name_for(account.partner)].append(with_expected_offsets(books, facts))
+            for account in self._read_disputes(name, problems):
+                if account.partner not in removed:
+                    accounts[chain.name_for(account.partner)].append(account)
         totals, partners = sum_positions(balances, accounts)
         unsynced = {name for name, facts in accounts.items() if not all(each.is_synced for each in facts)}
         return MoneyOverview(
@@ -101,23 +110,21 @@ class MoneyKeeper:
 
     def _with_due_totals(self, name: str, account: AccountFacts, books: CarrierBooks) -> AccountFacts:
         runner = self._service.chains.get(name)
-        if runner is not None and runner.accounts is not None and any(item.state == "due" for item in account.open):
+        if runner is not None and runner.accounts is not None:
             # The next reading reports a damaged account.
             with suppress(LedgerError):
                 journal = runner.accounts.of(account.partner).journal
                 return with_due_totals(account, books, journal, self._service.carrier.name)
         return account
 
-    def _with_disputes(
-        self, name: str, accounts: list[AccountFacts], problems: list[MoneyProblem]
-    ) -> list[AccountFacts]:
-        """Return a chain's accounts, and the disputed amounts of its suppliers' invoices."""
+    def _read_disputes(self, name: str, problems: list[MoneyProblem]) -> list[AccountFacts]:
+        """Return the disputed amounts of the invoices of a chain's suppliers."""
         try:
             disputes = open_disputes(StoredChecks(Chain(self._service.carrier, name).settlement).read())
         except StoreError as error:
             problems.append(MoneyProblem(name, error.what))
-            return accounts
-        return accounts + [
+            return []
+        return [
             AccountFacts(
                 each.partner, open=[OpenAmount("claim", each.currency, to_call_units(Decimal(each.difference)))]
             )

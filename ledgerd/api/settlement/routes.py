@@ -31,7 +31,10 @@ _PARTNER_FILTER: Final = Parameter("partner", str, "Only results for this partne
 _DIRECTION: Final = Parameter("direction", Literal["incoming", "outgoing"], "Only calls in this direction.")
 _DESTINATION: Final = Parameter("destination", str, "Only calls to this destination.")
 _DRAFT: Final = Parameter(
-    "draft", bool, "Return a new draft of your statement, even if a statement already exists.", default=False
+    "draft",
+    bool,
+    "Return a new draft of your statement, even if a statement already exists or an earlier period is open.",
+    default=False,
 )
 _STATEMENT: Final = (_PARTNER, _PERIOD, _DRAFT)
 _ADDRESSES: Final = (

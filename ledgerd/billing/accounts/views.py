@@ -128,6 +128,7 @@ class Obstacle(msgspec.Struct, frozen=True):
         "missing",
         "restored",
         "damaged",
+        "order",
     ]
     text: str
     hint: str = ""

@@ -47,17 +47,19 @@ def account_facts(
     open_amounts = *_open_periods(account, periods or list_periods(account)), *account.list_claims()
     unreadable = [format_period(each.days) for each in account.closed.in_force if not each.is_readable]
     closed = (account.history.find(statement.digest) for statement in account.closed.in_force)
+    billing = account.billing_on(now_ms() // DAY_MS)
     return AccountFacts(
         partner=account.partner,
         billed=billed_periods(account),
         open=[item for item in open_amounts if item.currency != NO_CURRENCY],
         days=day_charges(account) if days is None else days,
         term_days=term_days,
-        currencies=sorted({*account.billing_on(now_ms() // DAY_MS).currencies} - {NO_CURRENCY}),
+        currencies=sorted({*billing.currencies} - {NO_CURRENCY}),
         is_synced=account.is_synced,
         problem=f"the agreed statement for {', '.join(unreadable)} cannot be read" if unreadable else "",
         earlier_costs=_open_earlier_costs(account),
         fees_and_notes=[entry for sent in closed if sent is not None for entry in sent.fees_and_notes],
+        cycle=billing.cycle,
     )
 
 

@@ -216,6 +216,14 @@ class AccountState(ABC):
         """Return whether the document for a period has a fee besides its calls."""
         return False
 
+    def list_fee_periods(self, with_calls: Sequence[Days]) -> list[Days]:  # noqa: ARG002
+        """Return the open periods that have fees but no calls."""
+        return []
+
+    def has_late_fees(self, days: Days) -> bool:  # noqa: ARG002
+        """Return whether the document for a period would have a fee for days that are closed."""
+        return False
+
     def _find_uncertain_amounts(self, days: Days, draft: Draft) -> Iterable[Obstacle]:  # noqa: ARG002
         """Return the obstacles for parts of a draft that have no price, or no evidence."""
         return find_gaps(draft)

@@ -6,6 +6,7 @@ Source: docs/settle/balances.md, "See the account".
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache, lru_cache
 from itertools import chain, takewhile
@@ -13,10 +14,10 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, StoreError
 from ledger.state.agreements import pair_of
 from ledgerd.billing.accounts.books import Basis, Books, CallGroup
-from ledgerd.billing.accounts.entries import Entry, Side, member_index, other_side
+from ledgerd.billing.accounts.entries import Cause, Entry, Side, member_index, other_side
 from ledgerd.billing.accounts.lines import UNREAD_GAP, make_gap, make_lines, make_payments
 from ledgerd.billing.accounts.obstacles import known_differences, tolerated_differences
 from ledgerd.billing.accounts.posting import Draft, draft_statement
@@ -149,7 +150,9 @@ def review_statement(
 ) -> StatementReview:
     """Return the agreed statement of a period, else the last one sent, else the one that we would send.
 
-    ours: return the one that we would send, even if one was sent. Raises LedgerError.
+    A draft is shown as it will be once the earlier open periods are closed, as in ``list_periods``.
+
+    ours: return the one that we would send now, even if one was sent or earlier periods are open. Raises LedgerError.
     """
     with open_period(log, tables, partner, days, wait_s=VIEW_WAIT_S) as account:
         left_out = read_left_out(account.tables, days)
@@ -160,16 +163,19 @@ def review_statement(
         sent = None if ours else account.history.latest_pending().get(days)
         is_received = sent is not None and sent.basis.sender != account.own
         draft = account.draft(days, Basis(account.own) if sent is None else sent.basis)
+        compared = account.draft(days, Basis(account.own, is_one_sided=True)).entries
+        obstacles = [*account.find_damage(), *account.find_obstacles(days, draft, sent)]
+        if sent is None and not ours and (order := _find_order_obstacle(account, days, draft)) is not None:
+            obstacles.append(order)
+            draft, compared = draft._replace(entries=_of_period(draft.entries, days)), _of_period(compared, days)
         if sent is None:
             review = _review_draft(account, days, draft)
         else:
             review = _review_sent(account.history, partner, sent, "received" if is_received else "sent")
-        compared = account.draft(days, Basis(account.own, is_one_sided=True)).entries
         places_of = account.places_of if sent is None else statement_places(sent.details)
         our_payments = make_payments(compared, account.members, places_of)
         if not is_received and our_payments == make_payments(draft.entries, account.members, places_of):
             compared, our_payments = [], []
-        obstacles = [*account.find_damage(), *account.find_obstacles(days, draft, sent)]
         return msgspec.structs.replace(
             review,
             our_lines=make_lines(compared, account.members, places_of),
@@ -179,6 +185,28 @@ def review_statement(
             gaps=[*account.find_doubts(days), *_draft_gaps(account, draft), *left_out],
             obstacles=[each for each in obstacles if review.state != "sent" or not each.accept],
         )
+
+
+def _of_period(entries: Sequence[Entry], days: Days) -> list[Entry]:
+    """Return the lines of a draft without its adjustments."""
+    return [entry for entry in entries if entry.days == days and entry.causes != Cause.NOTE]
+
+
+def _find_order_obstacle(account: AccountState, days: Days, draft: Draft) -> Obstacle | None:
+    """Return the obstacle for a draft whose adjustments or late fees belong on an earlier open period."""
+    periods = [*(pending := _find_pending(account)), *_group_unbilled(account, pending)]
+    has_adjustments = _of_period(draft.entries, days) != draft.entries
+    # Damaged books are an obstacle of their own.
+    with suppress(StoreError):
+        has_adjustments = has_adjustments or account.has_late_fees(days)
+        periods += account.list_fee_periods(periods) if has_adjustments else ()
+    earliest = min(periods, default=days)
+    if not has_adjustments or earliest[1] >= days[0]:
+        return None
+    text = (
+        f"the adjustments to closed periods belong on the statement for {format_period(earliest)}, which is still open"
+    )
+    return Obstacle("order", text, "Settle that period first")
 
 
 def _draft_gaps(account: AccountState, draft: Draft) -> Iterator[Gap]:

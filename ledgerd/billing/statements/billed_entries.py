@@ -9,7 +9,7 @@ Source: docs/settle/own-statements.md, "The PDF".
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -19,7 +19,7 @@ from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.monthly_fees import due_fees
 from ledgerd.bookkeeping.movements import Movement, entry_movement
 from ledgerd.bookkeeping.records import FEES_AND_NOTES, Entry, MonthlyFee, Record, Reversal
-from ledgerd.rating.periods import Days
+from ledgerd.rating.periods import Cycle, Days, period_of
 
 
 class ClosedAt(NamedTuple):
@@ -86,6 +86,19 @@ def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequenc
         is_late = day <= closed_until and not any(each.covers(day) and each.knows(index, entry) for each in earlier)
         if day >= days[0] or (is_late and entry.is_our_charge):
             yield movement
+
+
+def find_periods_of(days: Iterable[int], cycle: Cycle, listed: Sequence[Days], closed: Sequence[Days]) -> list[Days]:
+    """Return the periods that bill the entries of some days, unless they are listed already, or before a closed one."""
+    closed_until, periods = max((last for _, last in closed), default=-1), list[Days]()
+    for day in sorted(day for day in days if day > closed_until):
+        taken = [*listed, *closed, *periods]
+        if not any(first <= day <= last for first, last in taken):
+            first, last = period_of(day, cycle)
+            first = max([first, *(other_last + 1 for _, other_last in taken if other_last < day)])
+            last = min([last, *(other_first - 1 for other_first, _ in taken if other_first > day)])
+            periods.append((first, last))
+    return periods
 
 
 def list_fees_and_notes(books: CarrierBooks, billed: Sequence[Movement]) -> list[Entry]:

@@ -90,6 +90,8 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
     place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
     books = books_at(present, closings, place, days[1])
     entries = find_stated_entries(books, closings, place, partner, days)
+    if follows_open_period(review):
+        entries = [each for each in entries if each.effective_day >= days[0]]
     movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
     title = read_title(journal, review.digest)
     entries, movements, previous = (
@@ -109,6 +111,11 @@ def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> B
         amounts_due={name: _amount_due(payment, partner, unpaid[name]) for name, payment in payments.items()},
         titles={partner: title} if title else {},
     )
+
+
+def follows_open_period(review: StatementReview) -> bool:
+    """Return whether a draft leaves the adjustments and late fees to an earlier period."""
+    return any(obstacle.code == "order" for obstacle in review.obstacles)
 
 
 def find_stated_entries(

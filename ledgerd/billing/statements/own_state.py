@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError, StoreDamaged
+from ledger.errors import ConfigError, StoreDamaged, StoreError
 from ledgerd.billing.accounts.posting import Draft
 from ledgerd.billing.accounts.views import Account, Gap, Obstacle
 from ledgerd.billing.formats.account_parts import StatementDetails, clean_actor
@@ -25,11 +25,12 @@ from ledgerd.billing.statements.account_doubts import find_assumed_directions, f
 from ledgerd.billing.statements.account_state import AccountState, first_day_after_deletion
 from ledgerd.billing.statements.billed_entries import (
     find_billed_entries,
+    find_periods_of,
     list_closings,
     list_fees_and_notes,
     with_due_fees,
 )
-from ledgerd.billing.statements.booked_amounts import is_ours, read_books_of
+from ledgerd.billing.statements.booked_amounts import find_fee_days, is_ours, read_books_of
 from ledgerd.billing.statements.chain_comparison import compare_with_chain
 from ledgerd.billing.statements.closed_files import store_closed_files
 from ledgerd.billing.statements.final_records import FinalRecords
@@ -38,6 +39,7 @@ from ledgerd.billing.statements.statement_history import ClosingHistory
 from ledgerd.billing.statements.unshifted_calls import find_unshifted
 from ledgerd.billing.sums.period_quality import describe_period_quality
 from ledgerd.billing.terms.own_account_terms import read_account_terms, read_own_corrections
+from ledgerd.bookkeeping.movements import Movement
 from ledgerd.carrier.books_log import BooksChanged
 from ledgerd.carrier.checkpoints import BooksBehind, next_books_range, read_anchor
 from ledgerd.carrier.reconciliation import OpenItem
@@ -90,11 +92,24 @@ class OwnAccountState(AccountState):
         return find_unshifted(self._journal, self.tables, self.partner, span_ms)
 
     def _has_fees(self, days: Days) -> bool:
+        return any(map(is_ours, self._find_entries(days)))
+
+    def _find_entries(self, days: Days) -> list[Movement]:
         books = with_due_fees(read_books_of(self._journal), days[1])
-        return any(map(is_ours, find_billed_entries(books, self.partner, days, list_closings(self._journal))))
+        return find_billed_entries(books, self.partner, days, list_closings(self._journal))
+
+    def list_fee_periods(self, with_calls: Sequence[Days]) -> list[Days]:
+        """Return the open periods that have fees but no calls. Raises StoreError."""
+        fee_days = find_fee_days(read_books_of(self._journal), self.partner)
+        cycle = self.billing_on(self.calendar.day_of(now_ms())).cycle
+        return find_periods_of(fee_days, cycle, with_calls, [each.days for each in self.closed.in_force])
+
+    def has_late_fees(self, days: Days) -> bool:
+        """Return whether the document for a period would have a fee for days that are closed. Raises StoreError."""
+        return any(each.effective_day < days[0] for each in self._find_entries(days))
 
     def find_damage(self) -> Iterator[Obstacle]:
-        """Yield an obstacle if the journal, the rates or the log of the books are damaged."""
+        """Yield an obstacle if the journal, the rates, the log of the books or the company details are damaged."""
         try:
             self._journal.verify_with_log()
             self._check_anchored_books()
@@ -102,6 +117,10 @@ class OwnAccountState(AccountState):
             yield Obstacle("damaged", error.what, error.hint)
         except StoreDamaged as error:
             yield Obstacle("damaged", error.what, "Run the doctor to find the file, and restore it from a backup")
+        try:
+            read_addresses(self._journal, self.members)
+        except StoreError as error:
+            yield Obstacle("damaged", error.what, error.hint)
 
     def _check_anchored_books(self) -> None:
         if (log := log_of_account(self._journal.path.parent)) is not None:

@@ -20,7 +20,7 @@ from ledgerd.billing.accounts.earlier_costs import find_earlier_costs
 from ledgerd.billing.accounts.views import Account, AccountPeriod, Payment
 from ledgerd.billing.journal.own_journal import OwnJournal
 from ledgerd.billing.statements.account_log import AccountLog
-from ledgerd.billing.statements.billed_entries import find_billed_entries, list_closings
+from ledgerd.billing.statements.billed_entries import find_billed_entries, find_periods_of, list_closings
 from ledgerd.billing.statements.booked_amounts import (
     books_at,
     find_fee_days,
@@ -29,7 +29,7 @@ from ledgerd.billing.statements.booked_amounts import (
     with_closings,
 )
 from ledgerd.bookkeeping.books import CarrierBooks
-from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, EarlierCost
+from ledgerd.bookkeeping.facts import AccountFacts, BilledPeriod, EarlierCost, OpenAmount
 from ledgerd.bookkeeping.invoice_offsets import UNBILLED
 from ledgerd.bookkeeping.movements import Movement
 from ledgerd.bookkeeping.records import Entry, FeeEnd, MonthlyFee, Reversal
@@ -121,9 +121,7 @@ def _with_totals(account: Account, books: CarrierBooks, journal: OwnJournal, own
     part = _PartnerBooks(books, journal, own, partner)
     if not part.has_charges:
         return account
-    periods = list(account.periods)
-    for day in sorted(find_fee_days(part.books, partner)):
-        periods += find_further_period(account, periods, day)
+    periods = [*account.periods, *find_further_periods(account, find_fee_days(part.books, partner))]
     periods.sort(key=lambda each: (each.last_day, each.first_day), reverse=True)
     open_days = sorted(parse_period_days(each.period) for each in periods if not each.digest)
     periods = _move_adjustments(account, periods, own)
@@ -152,19 +150,43 @@ def _move_adjustments(account: Account, periods: list[AccountPeriod], own: str) 
 
 
 def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJournal, own: str) -> AccountFacts:
-    """Return an account whose ended periods have their entries in their totals. Raises StoreError."""
-    periods = sorted({parse_period_days(item.period) for item in account.open if item.state == "due"})
-    if not periods or not (part := _PartnerBooks(books, journal, own, account.partner)).has_charges:
+    """Return an account whose ended periods have their entries in their totals, even without calls.
+
+    Raises StoreError.
+    """
+    if account.problem or not (part := _PartnerBooks(books, journal, own, account.partner)).has_charges:
         return account
-    amounts = Counter[tuple[str, str, str]]()
+    with_calls = account.list_periods("running", "due")
+    periods = sorted([*account.list_periods("due"), *_find_ended_fee_periods(account, part, with_calls)])
+    items, amounts = account.open, Counter[tuple[str, str]]()
+    if periods and periods[0] < min(with_calls, default=UNBILLED):
+        # The earliest period bills the adjustments.
+        items = [replace(item, additions=0) for item in items]
+        for item in (item for item in items if item.state == "adjustments"):
+            amounts[format_period(periods[0]), item.currency] += item.amount
     for days, movements in part.list_open_entries(periods, account.earlier_costs).items():
         for each in movements:
-            amounts["due", format_period(days), each.currency] += each.amount
+            amounts[format_period(days), each.currency] += each.amount
     items = [
-        replace(item, additions=item.additions + amounts[item.state, item.period, item.currency])
-        for item in account.open
+        replace(item, additions=item.additions + amounts.pop((item.period, item.currency), 0))
+        if item.state == "due"
+        else item
+        for item in items
     ]
+    items += (
+        OpenAmount("due", currency, 0, period, additions=amount) for (period, currency), amount in amounts.items()
+    )
+    items.sort(key=lambda item: parse_period_days(item.period) if item.period else UNBILLED)
     return replace(account, open=items)
+
+
+def _find_ended_fee_periods(account: AccountFacts, part: _PartnerBooks, with_calls: Sequence[Days]) -> list[Days]:
+    """Return the periods without calls that bill fees. Late fees need one only if no other period is open."""
+    today, closed = now_ms() // DAY_MS, [each.days for each in part.books.periods_in_force]
+    periods = find_periods_of(find_fee_days(part.books, account.partner), account.cycle, with_calls, closed)
+    if not (periods or with_calls) and any(map(part.books.awaits_statement, part.books.entries_in_force)):
+        periods = find_periods_of([period_of(today, account.cycle)[0] - 1], account.cycle, [], closed)
+    return [days for days in periods if days[1] < today]
 
 
 def _add_up(payments: Sequence[Payment], entries: Sequence[Movement], own: str, partner: str) -> list[Payment]:
@@ -183,14 +205,14 @@ def _make_payments(owed: Mapping[str, int], own: str, partner: str) -> list[Paym
     ]
 
 
-def find_further_period(account: Account, periods: Sequence[AccountPeriod], day: int) -> list[AccountPeriod]:
-    """Return the period of a day, unless the day is in one of some periods, or before a closed one."""
-    taken = [parse_period_days(each.period) for each in periods]
-    closed_until = max((each.last_day for each in periods if each.state == "agreed"), default="")
-    if format_day(day) <= closed_until or any(first <= day <= last for first, last in taken):
-        return []
-    first, last = period_of(day, cast("Cycle", account.cycle))
-    first = max([first, *(other_last + 1 for _, other_last in taken if other_last < day)])
-    last = min([last, *(other_first - 1 for other_first, _ in taken if other_first > day)])
-    period = AccountPeriod(format_period((first, last)), format_day(first), format_day(last), "due", "", [])
-    return [period if last < now_ms() // DAY_MS else replace(period, state="running")]
+def find_further_periods(account: Account, days: Iterable[int]) -> list[AccountPeriod]:
+    """Return the periods of some days, except those that the account lists, and those before a closed one."""
+    taken = [parse_period_days(each.period) for each in account.periods]
+    closed = [parse_period_days(each.period) for each in account.periods if each.state == "agreed"]
+    today = now_ms() // DAY_MS
+
+    def describe(period: Days) -> AccountPeriod:
+        due = AccountPeriod(format_period(period), format_day(period[0]), format_day(period[1]), "due", "", [])
+        return due if period[1] < today else replace(due, state="running")
+
+    return list(map(describe, find_periods_of(days, cast("Cycle", account.cycle), taken, closed)))

@@ -22,8 +22,8 @@ from ledgerd.account_pages.stated_balances import StatedBalance
 from ledgerd.billing.accounts.lines import UNREAD_GAP
 from ledgerd.billing.accounts.views import Account, AccountPeriod, Payment, StatementReview
 from ledgerd.billing.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
-from ledgerd.billing.statements.booked_amounts import after_drafts
-from ledgerd.billing.statements.period_totals import find_further_period
+from ledgerd.billing.statements.booked_amounts import after_drafts, follows_open_period
+from ledgerd.billing.statements.period_totals import find_further_periods
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.requests import ShortText
@@ -124,10 +124,15 @@ class _ChainCloser:
             obstacles=[],
         )
         try:
-            review = after_drafts(self._review(partner, period), self._previewed[partner], books)
+            review = self._review(partner, period)
             blocked = replace(blocked, total=review.total)
+            if follows_open_period(review):
+                # If the earlier period is blocked, this one bills the adjustments.
+                review = self._review(partner, period, is_draft=True)
+            review = after_drafts(review, self._previewed[partner], books)
             if obstacles := _list_obstacles(review, is_awaiting_partner=is_awaiting_partner):
                 return replace(blocked, obstacles=obstacles)
+            blocked = replace(blocked, total=review.total)
             if review.state == "draft":
                 if self._request.is_preview:
                     self._previewed[partner].append(review)
@@ -138,9 +143,9 @@ class _ChainCloser:
             return replace(blocked, obstacles=[error.what])
         return replace(blocked, state="closed" if review.is_own_records else "sent", payments=review.payments)
 
-    def _review(self, partner: str, period: AccountPeriod) -> StatementReview:
+    def _review(self, partner: str, period: AccountPeriod, *, is_draft: bool = False) -> StatementReview:
         """Return a statement once the accounts have caught up. If they do not, further periods do not wait again."""
-        request = WebPageRequest("review", partner, parse_period_days(period.period))
+        request = WebPageRequest("review", partner, parse_period_days(period.period), is_draft=is_draft)
         for _ in range(1 if self._is_behind else REVIEWS_MAX):
             review = self._ask(request, StatementReview)
             self._is_behind = any(obstacle.text == NOT_SYNCED for obstacle in review.obstacles)
@@ -166,11 +171,12 @@ def _find_period_for_late_items(account: Account, books: CarrierBooks, last_day:
         return []
     following_day = min(parse_period_days(last_day)[0] + 1, now_ms() // DAY_MS)
     first_day, _ = period_of(following_day, cast("Cycle", account.cycle))
-    return find_further_period(account, account.periods, first_day - 1)
+    return find_further_periods(account, [first_day - 1])
 
 
 def _list_obstacles(review: StatementReview, *, is_awaiting_partner: bool) -> list[str]:
-    obstacles = [obstacle.text for obstacle in review.obstacles]
+    # Other obstacles have their remedy on the statement's page. Damage is repaired elsewhere.
+    obstacles = [f"{each.text}. {each.hint}" if each.code == "damaged" else each.text for each in review.obstacles]
     if review.state == "received":
         obstacles.append("the partner's statement awaits your approval")
     has_adjustments = any(line.period != review.period or line.causes == ["note"] for line in review.lines)

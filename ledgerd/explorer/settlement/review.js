@@ -5,6 +5,7 @@ import { downloadButton, emptyCell, field, fullId, pageHeading } from "../lib/co
 import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
+import { displayName } from "../lib/service_menu.js";
 import { headlineAmount, isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
 import { namesFor, readContacts, storeAddress, storedAddress } from "./addresses.js";
 import { disputesTable } from "./disputes.js";
@@ -37,9 +38,11 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
     const review = await request().catch(() => shown);
     if (JSON.stringify(review) !== JSON.stringify(shown)) await draw(review).catch(() => {});
   });
-  return `Statement with ${partner}, ${periodName(period)}`;
+  return `Statement with ${displayName(partner)}, ${periodName(period)}`;
 });
 
+/** Return whether a draft leaves the adjustments to an earlier period that is still open. */
+const followsOpenPeriod = (review) => review.obstacles.some((obstacle) => obstacle.code === "order");
 const isBlocked = (review) => review.obstacles.some((obstacle) => !obstacle.accept);
 const explanation = ({ text, hint }) => [capitalised(text), hint].filter(Boolean).map((sentence) => sentence.replace(/\.?$/, ".")).join(" ");
 const negated = (amount) => (amount.startsWith("-") ? amount.slice(1) : `-${amount}`);
@@ -51,7 +54,7 @@ function reviewView(review, disputes, session, onSigned) {
   const related = disputes.filter((dispute) => dispute.partner === partner && (references.has(dispute.id) || (dispute.first_day <= review.last_day && review.first_day <= dispute.last_day)));
   const isSignable = state === "draft" || state === "received";
   const origin = review.is_own_records ? "Based on our records alone" : state === "draft" ? "Not sent yet" : review.made_by === own ? "Sent by you" : `Sent by ${partner}`;
-  const heading = pageHeading(`Statement with ${partner}, ${periodName(period)}`);
+  const heading = pageHeading(`Statement with ${displayName(partner)}, ${periodName(period)}`);
   // A draft of a period that is partly closed has no meaningful figures.
   const overlap = state === "draft" && review.obstacles.find((obstacle) => obstacle.code === "overlap");
   if (overlap) return [heading, h("p", { class: "banner warn" }, explanation(overlap))];
@@ -208,15 +211,17 @@ function approvalForm(review, own, onSigned) {
     obstacles.map((obstacle) => (obstacle.accept
       ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }),
         h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency, obstacle.kind)), h("span", { class: "second" }, explanation(obstacle), remedy(obstacle, partner))))
-      : h("p", { class: "banner warn" }, explanation(obstacle)))),
+      : h("p", { class: "banner warn" }, explanation(obstacle), obstacle.code !== "order" ? null
+        : [" ", h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Bill them with this period instead")]))),
     h("p", null, effect, " Later changes will appear as adjustments on the next statement."),
     h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(totalOf(review), own)}`),
       isOurs ? null : h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Send your own statement instead")));
 }
 
-function filesPanel({ partner, period, state, is_own_records: isAlone }, { roles }) {
+function filesPanel(review, { roles }) {
+  const { partner, period, state, is_own_records: isAlone } = review;
   const nameField = (label, member) => field(label, h("textarea", { rows: 3, maxlength: 1000, oninput: ({ target }) => storeAddress(member, target.value.trim()) }, storedAddress(member)));
-  const draft = state === "draft" ? "true" : "";
+  const draft = state === "draft" && !followsOpenPeriod(review) ? "true" : "";
   const button = (label, ending, path) => downloadButton(label, `statement-${partner}-${period}.${ending}`, async () => requestFile(await path()));
   const proofPath = async () => `/statements/${partner}/${period}/proof${queryString(namesFor(await readContacts(), partner))}`;
   const cdrButton = (label, direction) => downloadButton(label, `cdrs-${partner}-${period}-${direction}.csv`,

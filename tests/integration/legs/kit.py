@@ -99,8 +99,11 @@ class Carrier(VirtualCarrier):
         self.stop()
         restored = backup.with_name("restored")
         self.run("restore", backup, restored)
-        shutil.rmtree(self.carrier.path / part)
-        shutil.copytree(restored / part, self.carrier.path / part)
+        if (restored / part).is_file():
+            shutil.copy(restored / part, self.carrier.path / part)
+        else:
+            shutil.rmtree(self.carrier.path / part)
+            shutil.copytree(restored / part, self.carrier.path / part)
         self.restart()
 
     def run(self, *words):
