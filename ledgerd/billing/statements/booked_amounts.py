@@ -113,6 +113,8 @@ def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[Clo
     place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
     books = books_at(present, closings, place, days[1])
     entries = find_stated_entries(books, closings, place, partner, days) if review.is_own_records else []
+    if follows_open_period(review):
+        entries = [each for each in entries if each.effective_day >= days[0]]
     movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
     entries, movements, previous = (
         _with_title(entries, title),
@@ -131,6 +133,11 @@ def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[Clo
         amounts_due={name: _amount_due(payment, partner, unpaid[name]) for name, payment in payments.items()},
         titles={partner: title} if title else {},
     )
+
+
+def follows_open_period(review: StatementReview) -> bool:
+    """Return whether a draft leaves the adjustments and late fees to an earlier period."""
+    return any(obstacle.code == "order" for obstacle in review.obstacles)
 
 
 def find_stated_entries(
