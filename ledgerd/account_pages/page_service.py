@@ -293,7 +293,14 @@ class PageService:
             return error
 
     def _review(self, request: WebPageRequest) -> StatementReview:
-        return review_statement(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
+        return review_statement(
+            self._settlement,
+            self._tables,
+            request.partner,
+            request.days,
+            ours=request.is_draft,
+            in_order=request.is_in_order,
+        )
 
     def _assign_trunks(self, request: WebPageRequest) -> TrunkList:
         assignment = request.assignment

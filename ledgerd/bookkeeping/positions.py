@@ -31,7 +31,16 @@ from ledgerd.rating.periods import format_day, format_period
 CHART_DAYS: Final = 35
 DUE_SOON_DAYS: Final = 7
 """A payment that we owe becomes a task this long before it is due."""
-_COLUMNS: Final = ("overdue", "unpaid", "awaiting_you", "awaiting_partner", "running", "in_doubt", "balance")
+_COLUMNS: Final = (
+    "overdue",
+    "unpaid",
+    "awaiting_you",
+    "awaiting_partner",
+    "running",
+    "in_doubt",
+    "balance",
+    "unstated",
+)
 _COLUMN_OF: Final = {
     "received": "awaiting_you", "sent": "awaiting_partner", "running": "running", "due": "running",
     "adjustments": "running", "difference": "in_doubt", "claim": "in_doubt",
@@ -55,7 +64,9 @@ def _column_amounts(balances: Balances, accounts: Accounts) -> Iterator[tuple[Ac
     for debt in balances.debts:
         key = AccountKey(debt.partner, debt.currency)
         closing_balances[key] += debt.outstanding
-        yield key, "running" if debt.awaits_statement else "overdue" if debt.is_overdue else "unpaid", debt.outstanding
+        yield key, "overdue" if debt.is_overdue else "unpaid", debt.outstanding
+        if debt.awaits_statement:
+            yield key, "unstated", debt.outstanding
     yield from ((key, "unpaid", amount) for key, amount in balances.on_account.items())
     yield from ((key, "balance", amount) for key, amount in closing_balances.items())
     yield from ((key, "in_doubt", -amount) for (key, _), amount in balances.held.items())

@@ -22,24 +22,26 @@ class Owed(msgspec.Struct, frozen=True):
 
 
 class Position(msgspec.Struct, frozen=True):
-    """All open amounts in one currency. Each amount is in exactly one field, apart from ``balance``."""
+    """All open amounts in one currency. Each amount is in exactly one field, apart from the last two."""
 
     partner: str
     """Empty for the total of all partners."""
     currency: str
     overdue: Owed
     unpaid: Owed
-    """Agreed or closed, and not yet overdue; and money on account."""
+    """Agreed, closed or entered in the books, and not yet overdue; and money on account."""
     awaiting_you: Owed
     """Statements that partners have sent."""
     awaiting_partner: Owed
     """Statements that you have sent."""
     running: Owed
-    """Calls, adjustments, fees and notes that are not on a statement yet, by your records."""
+    """Calls and adjustments that are not on a statement yet, by your records."""
     in_doubt: Owed
     """What would be added if the partner's differing records counted, or by the outcome of open claims."""
     balance: Owed
-    """The closing balance of each partner's statement of account: overdue, unpaid, and the running fees and notes."""
+    """Overdue and unpaid amounts, offset for each partner: the closing balance of its statement of account."""
+    unstated: Owed
+    """The part of ``unpaid`` that is fees and notes for a statement that is not closed yet."""
 
 
 class TaskTotal(msgspec.Struct, frozen=True):

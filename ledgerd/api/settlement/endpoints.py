@@ -167,13 +167,14 @@ def _read_statement_request(
 ) -> WebPageRequest:
     partner, days = _path_partner(request), _read_period(request.match_info["period"])
     names = request.query.get("ours", ""), request.query.get("theirs", "")
-    return WebPageRequest(view, partner, days, file=file, names=names, is_draft=_read_draft(request))
+    is_draft, is_in_order = _read_flag(request, "draft"), _read_flag(request, "in_order")
+    return WebPageRequest(view, partner, days, file=file, names=names, is_draft=is_draft, is_in_order=is_in_order)
 
 
-def _read_draft(request: web.Request) -> bool:
-    text = request.query.get("draft", "false")
+def _read_flag(request: web.Request, name: str) -> bool:
+    text = request.query.get(name, "false")
     if text not in {"true", "false"}:
-        raise FieldError("must be true or false", where="draft", actual=text)
+        raise FieldError("must be true or false", where=name, actual=text)
     return text == "true"
 
 
@@ -428,9 +429,14 @@ async def get_balance_pdf(request: web.Request) -> web.Response:
 async def get_workbook(request: web.Request) -> web.Response:
     """Return the statement and the differences of a period as an Excel workbook."""
     request_page, days = _authorized_query(request), _read_period(request.query.get("period", ""))
+    partner, is_draft, is_in_order = (
+        _read_partner(request),
+        _read_flag(request, "draft"),
+        _read_flag(request, "in_order"),
+    )
     return await _service_response(
         request_page,
-        WebPageRequest("file", _read_partner(request), days, file="workbook", is_draft=_read_draft(request)),
+        WebPageRequest("file", partner, days, file="workbook", is_draft=is_draft, is_in_order=is_in_order),
         WORKBOOK,
     )
 

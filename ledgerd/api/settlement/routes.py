@@ -31,12 +31,16 @@ _PARTNER_FILTER: Final = Parameter("partner", str, "Only results for this partne
 _DIRECTION: Final = Parameter("direction", Literal["incoming", "outgoing"], "Only calls in this direction.")
 _DESTINATION: Final = Parameter("destination", str, "Only calls to this destination.")
 _DRAFT: Final = Parameter(
-    "draft",
+    "draft", bool, "Return a new draft of your statement, even if a statement already exists.", default=False
+)
+_IN_ORDER: Final = Parameter(
+    "in_order",
     bool,
-    "Return a new draft of your statement, even if a statement already exists or an earlier period is open.",
+    "Leave a draft's adjustments and late fees to an earlier period that is still open. The draft then has the "
+    "obstacle `order`, and cannot be signed.",
     default=False,
 )
-_STATEMENT: Final = (_PARTNER, _PERIOD, _DRAFT)
+_STATEMENT: Final = (_PARTNER, _PERIOD, _DRAFT, _IN_ORDER)
 _ADDRESSES: Final = (
     Parameter("ours", str, "Your name, address and bank account, one line each. Defaults to your member name."),
     Parameter("theirs", str, "The partner's name, address and bank account."),
@@ -523,6 +527,7 @@ ROUTES: Final = (
         _PERIOD,
         _PARTNER_FILTER,
         _DRAFT,
+        _IN_ORDER,
     ),
     _get(
         "/tasks/{task_id}",

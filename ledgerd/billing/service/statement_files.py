@@ -64,8 +64,6 @@ def render_statement_pdf(
     if journal is None:
         present = read_addresses(home_of_settlement(log.folder), members)
         details, kept = _read_shared_details(log, tables, review)
-        # The service adds the present company details to each request. They must not replace those of the signature.
-        names = {member: text for member, text in names.items() if text.split() != present.get(member, "").split()}
     else:
         present = read_addresses(home_of_account(journal.path.parent), members)
         details, kept = _read_own_details(journal, tables, review)

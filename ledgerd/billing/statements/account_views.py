@@ -146,13 +146,12 @@ def _undisputed_entries(basis: Basis, groups: tuple[CallGroup, ...], days: Days)
 
 
 def review_statement(
-    log: AccountLog, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False
+    log: AccountLog, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False, in_order: bool = False
 ) -> StatementReview:
     """Return the agreed statement of a period, else the last one sent, else the one that we would send.
 
-    A draft is shown as it will be once the earlier open periods are closed, as in ``list_periods``.
-
-    ours: return the one that we would send now, even if one was sent or earlier periods are open. Raises LedgerError.
+    ours: return the one that we would send, even if one was sent. in_order: return a draft as it will be once the
+    earlier open periods are closed, as in ``list_periods``. Raises LedgerError.
     """
     with open_period(log, tables, partner, days, wait_s=VIEW_WAIT_S) as account:
         left_out = read_left_out(account.tables, days)
@@ -165,7 +164,7 @@ def review_statement(
         draft = account.draft(days, Basis(account.own) if sent is None else sent.basis)
         compared = account.draft(days, Basis(account.own, is_one_sided=True)).entries
         obstacles = [*account.find_damage(), *account.find_obstacles(days, draft, sent)]
-        if sent is None and not ours and (order := _find_order_obstacle(account, days, draft)) is not None:
+        if sent is None and in_order and (order := _find_order_obstacle(account, days, draft)) is not None:
             obstacles.append(order)
             draft, compared = draft._replace(entries=_of_period(draft.entries, days)), _of_period(compared, days)
         if sent is None:

@@ -16,7 +16,6 @@ from yarl import URL
 from ledgerd.api.context import VIEWED_PARTNER
 from ledgerd.api.records.private_search import FOUND_MAX, SEARCH_BODY
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.mailing.contact_routes import stored_names
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.errors import NotFound, ServiceDown
 from ledgerd.http.json_responses import json_response
@@ -32,10 +31,7 @@ def not_running(request: web.Request) -> ServiceDown:
 
 async def forward_to_view(request: web.Request, runner: ChainRunner, partner: str) -> web.StreamResponse:
     """Answer a request to a chain, or to a partner's view of it."""
-    inner, path = (
-        _without_prefix(request, partner, await stored_names(request, runner.chain)),
-        request.match_info["rest"],
-    )
+    inner, path = _without_prefix(request, partner), request.match_info["rest"]
     former = runner.former_chain(partner) if path == _FIND or _BY_TRANSACTION.fullmatch(path) else None
     if former is None:
         return await _forward(request, runner, inner)
@@ -62,11 +58,11 @@ async def forward_to_former(request: web.Request, name: str) -> web.StreamRespon
         return await _forward(request, runner, _without_prefix(request))
 
 
-def _without_prefix(request: web.Request, partner: str = "", defaults: dict[str, str] | None = None) -> web.Request:
+def _without_prefix(request: web.Request, partner: str = "") -> web.Request:
     url = request.rel_url
     path = "/" + url.raw_path.split("/", 3)[3]
     inner_url = URL.build(path=path, query_string=url.raw_query_string, encoded=True)
-    inner = request.clone(rel_url=inner_url.update_query(defaults) if defaults else inner_url)
+    inner = request.clone(rel_url=inner_url)
     inner[VIEWED_PARTNER] = partner
     return inner
 

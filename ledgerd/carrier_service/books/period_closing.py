@@ -124,11 +124,11 @@ class _ChainCloser:
             obstacles=[],
         )
         try:
-            review = self._review(partner, period)
+            review = self._review(partner, period, is_in_order=True)
             blocked = replace(blocked, total=review.total)
             if follows_open_period(review):
                 # If the earlier period is blocked, this one bills the adjustments.
-                review = self._review(partner, period, is_draft=True)
+                review = self._review(partner, period)
             review = after_drafts(review, self._previewed[partner], books)
             if obstacles := _list_obstacles(review, is_awaiting_partner=is_awaiting_partner):
                 return replace(blocked, obstacles=obstacles)
@@ -143,9 +143,9 @@ class _ChainCloser:
             return replace(blocked, obstacles=[error.what])
         return replace(blocked, state="closed" if review.is_own_records else "sent", payments=review.payments)
 
-    def _review(self, partner: str, period: AccountPeriod, *, is_draft: bool = False) -> StatementReview:
+    def _review(self, partner: str, period: AccountPeriod, *, is_in_order: bool = False) -> StatementReview:
         """Return a statement once the accounts have caught up. If they do not, further periods do not wait again."""
-        request = WebPageRequest("review", partner, parse_period_days(period.period), is_draft=is_draft)
+        request = WebPageRequest("review", partner, parse_period_days(period.period), is_in_order=is_in_order)
         for _ in range(1 if self._is_behind else REVIEWS_MAX):
             review = self._ask(request, StatementReview)
             self._is_behind = any(obstacle.text == NOT_SYNCED for obstacle in review.obstacles)

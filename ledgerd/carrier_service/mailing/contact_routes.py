@@ -6,7 +6,6 @@ Source: docs/settle/many-partners.md, "Send the statements".
 from __future__ import annotations
 
 import asyncio
-import re
 from typing import Final
 
 import msgspec
@@ -15,14 +14,12 @@ from aiohttp import web
 from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.contacts import Contact, parse_recipients, read_contacts, save_contacts
-from ledgerd.carrier.directory import Carrier, Chain
+from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.money_routes import check_partner
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.routes import Content, Parameter, Route
 from ledgerd.schemas.types import MemberName
-
-_STATEMENT_FILE: Final = re.compile(r"v1/settlement/statements/([a-z0-9-]+)/[^/]+/(?:pdf|proof)")
 
 
 class Contacts(msgspec.Struct, frozen=True):
@@ -39,21 +36,6 @@ class ContactChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Its name, address and bank details, on several lines."""
     email: str = ""
     """Addresses, separated by commas."""
-
-
-async def stored_names(request: web.Request, chain: Chain) -> dict[str, str]:
-    """Return the parameters that a request to a chain for a statement's file lacks. Raises StoreError."""
-    # An own account finds them itself, because its closed statements keep those of their time.
-    if chain.is_carriers_own or (match := _STATEMENT_FILE.fullmatch(request.match_info["rest"])) is None:
-        return {}
-    carrier = request.app[SERVICE].carrier
-    contacts = await asyncio.to_thread(read_contacts, carrier)
-    members = {"ours": carrier.name, "theirs": match[1]}
-    return {
-        parameter: contacts[member].postal_address
-        for parameter, member in members.items()
-        if member in contacts and parameter not in request.query
-    }
 
 
 async def get_contacts(request: web.Request) -> Contacts:

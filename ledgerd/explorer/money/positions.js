@@ -30,9 +30,16 @@ function labelOf(field, direction, partner) {
   return direction === "payable" ? `You owe ${partner}`.trim() : partner ? `${partner} owes you` : "Owed to you";
 }
 
+/** Return a position in which the fees and notes of open periods are running, like their calls. */
+function withRunningFees(position) {
+  const add = (/** @type {any} */ owed, /** @type {string} */ sign) => Object.fromEntries(["receivable", "payable"]
+    .map((direction) => [direction, sumAmounts([owed[direction], `${sign}${position.unstated[direction]}`])]));
+  return { ...position, unpaid: add(position.unpaid, "-"), running: add(position.running, "") };
+}
+
 /** Return the amounts of some positions in one column, each with who owes it. */
 function amountsIn({ fields }, positions) {
-  return positions.flatMap((position) => fields.flatMap(([field, remark]) => ["receivable", "payable"]
+  return positions.map(withRunningFees).flatMap((position) => fields.flatMap(([field, remark]) => ["receivable", "payable"]
     .filter((direction) => !isZero(position[field][direction]))
     .map((direction) => h("span", { class: `owing ${direction} ${field}` }, h("span", { class: "who" }, labelOf(field, direction, position.partner)), " ",
       h("strong", null, headlineMoney(position[field][direction], position.currency)), remark ? [" ", h("span", { class: "who" }, `awaits ${remark}`)] : null))));

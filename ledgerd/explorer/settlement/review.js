@@ -18,7 +18,7 @@ import { gapList } from "./statements.js";
 export const showReview = settlementPage("Statements", async (page, { partner, period, query, session }, signal) => {
   let isDraft = query.draft === "true";
   let shown = null;
-  const request = () => requestSettlement(`/statements/${partner}/${period}${queryString({ draft: isDraft ? "true" : "" })}`, { signal });
+  const request = () => requestSettlement(`/statements/${partner}/${period}${queryString(isDraft ? { draft: "true" } : { in_order: "true" })}`, { signal });
   const draw = async (review) => {
     const { disputes } = await requestSettlement("/disputes", { signal });
     shown = review;
@@ -221,19 +221,19 @@ function approvalForm(review, own, onSigned) {
 function filesPanel(review, { roles }) {
   const { partner, period, state, is_own_records: isAlone } = review;
   const nameField = (label, member) => field(label, h("textarea", { rows: 3, maxlength: 1000, oninput: ({ target }) => storeAddress(member, target.value.trim()) }, storedAddress(member)));
-  const draft = state === "draft" && !followsOpenPeriod(review) ? "true" : "";
+  const version = { draft: state === "draft" ? "true" : "", in_order: followsOpenPeriod(review) ? "true" : "" };
   const button = (label, ending, path) => downloadButton(label, `statement-${partner}-${period}.${ending}`, async () => requestFile(await path()));
   const proofPath = async () => `/statements/${partner}/${period}/proof${queryString(namesFor(await readContacts(), partner))}`;
   const cdrButton = (label, direction) => downloadButton(label, `cdrs-${partner}-${period}-${direction}.csv`,
-    () => requestFile(`/statements/${partner}/${period}/cdrs${queryString({ draft, direction })}`));
+    () => requestFile(`/statements/${partner}/${period}/cdrs${queryString({ ...version, direction })}`));
   return section("Documents", null,
     isAlone && state === "agreed" ? [h("p", { class: "downloads" }, button(`Statement for ${partner}, with proof (ZIP)`, "zip", proofPath), " · ",
       downloadButton("Offline verification page", "verify-statement.html", () => requestFile("/statement-verifier"))),
     h("p", { class: "note" }, `The ZIP file lists every call. With the page, ${partner} can check your signature and each price, without installing anything. ` +
         "This does not prove that the calls took place.")] : null,
-    h("p", { class: "downloads" }, button("PDF", "pdf", async () => `/statements/${partner}/${period}/pdf${queryString({ draft, ...namesFor(await readContacts(), partner) })}`), " · ",
-      button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
-      button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
+    h("p", { class: "downloads" }, button("PDF", "pdf", async () => `/statements/${partner}/${period}/pdf${queryString({ ...version, ...namesFor(await readContacts(), partner) })}`), " · ",
+      button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, ...version })}`), " · ",
+      button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString(version)}`)),
     h("p", { class: "note" }, "The PDF, the workbook and the CSV file contain the lines above. The amount column in the CSV file adds " +
       (isAlone ? "up to the total without fees and notes." : "up to the total.")),
     roles.includes("private") ? [h("p", { class: "downloads" }, cdrButton(`CDRs from ${partner}, with numbers`, "incoming"), " · ", cdrButton(`CDRs to ${partner}, with numbers`, "outgoing")),

@@ -30,7 +30,7 @@ export const showSettlement = settlementPage("Calls", async (main, { query, sess
   const chosen = { period, partner, ...filters };
   const [doubts, sums, details] = [h("div"), h("div"), h("div")];
   const trouble = h("div", { role: "status" });
-  const workbook = downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`));
+  const workbook = downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner, in_order: "true" })}`));
   const parts = session.own_records ? OWN_RECORDS : COMPARISON;
   setContent(main, pageHeading(`Calls with ${displayName(partner) || "partners"}`), periodChoice(found, chosen, parts.tools(chosen, workbook, signal)), trouble, doubts, sums, details);
   const draw = () => {

@@ -67,7 +67,7 @@ def sum_owed(positions: Iterable[Position]) -> dict[AccountKey, int]:
     """Return what each partner owes, less what it is owed. Amounts in doubt do not count."""
     owed = {}
     for position in positions:
-        parts = position.overdue, position.unpaid, position.awaiting_you, position.awaiting_partner, position.running
+        parts = position.balance, position.awaiting_you, position.awaiting_partner, position.running
         net = sum(Decimal(part.receivable) - Decimal(part.payable) for part in parts)
         owed[AccountKey(position.partner, position.currency)] = to_call_units(net)
     return owed

@@ -8,7 +8,7 @@ from tests.browser.month_kit import Analyst
 from tests.integration.service.whole_way_kit import Service
 
 pytestmark = BROWSER
-FIELDS = ("overdue", "unpaid", "awaiting_you", "awaiting_partner", "running", "in_doubt", "balance")
+FIELDS = ("overdue", "unpaid", "awaiting_you", "awaiting_partner", "running", "in_doubt", "balance", "unstated")
 
 
 @pytest.fixture

@@ -88,8 +88,7 @@ class OwnAccount:
         """Close some days, and return the statement's file."""
         period = f"{DAYS[first]}..{DAYS[last]}" if first < last else str(DAYS[first])
         path = f"{self.path}/statements/{self.partner}/{period}"
-        # Earlier days may stay open.
-        until(lambda: not self.service.request("GET", f"{path}?draft=true")["obstacles"])
+        until(lambda: not self.service.request("GET", path)["obstacles"])
         self.service.request(
             "POST", f"{self.path}/balances", {"partner": self.partner, "period": period, "step": "send"}
         )

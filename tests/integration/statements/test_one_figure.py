@@ -74,11 +74,11 @@ class Bookkeeper(Carrier):
     def download(self, partner, path):
         return get(self, f"/{path}", partner=partner)
 
-    def pdf(self, partner, day):
-        return text_of(self.download(partner, f"statements/{partner}/{day}/pdf")).splitlines()
+    def pdf(self, partner, day, query=""):
+        return text_of(self.download(partner, f"statements/{partner}/{day}/pdf{query}")).splitlines()
 
-    def sheets(self, partner, day):
-        file = io.BytesIO(self.download(partner, f"workbook?partner={partner}&period={day}"))
+    def sheets(self, partner, day, query=""):
+        file = io.BytesIO(self.download(partner, f"workbook?partner={partner}&period={day}{query}"))
         workbook = CalamineWorkbook.from_filelike(file)
         return {name: workbook.get_sheet_by_name(name).to_python()[1:] for name in workbook.sheet_names}
 

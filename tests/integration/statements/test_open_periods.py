@@ -14,6 +14,7 @@ from tests.integration.service.whole_way_kit import RefusedError
 from tests.integration.statements.test_one_figure import NEXT_DAY, Bookkeeper, owed_by
 
 THIRD_DAY = NEXT_DAY + timedelta(1)
+IN_ORDER = "?in_order=true"
 
 
 class Analyst(Bookkeeper):
@@ -22,24 +23,26 @@ class Analyst(Bookkeeper):
         (row,) = (
             each for each in self.request("GET", "/v1/overview")["money"]["partners"] if each["partner"] == partner
         )
-        sides = {name: row[name] for name in ("overdue", "unpaid", "running", "balance")}
+        sides = {name: row[name] for name in ("overdue", "unpaid", "running", "balance", "unstated")}
         owed = {name: Decimal(each["receivable"]) - Decimal(each["payable"]) for name, each in sides.items()}
+        assert owed["balance"] == owed["overdue"] + owed["unpaid"]
+        unstated = owed.pop("unstated")
+        owed |= {"unpaid": owed["unpaid"] - unstated, "running": owed["running"] + unstated}
         return {name: amount for name, amount in owed.items() if amount}
 
     def tasks(self, partner):
         tasks = self.request("GET", "/v1/overview")["money"]["tasks"]
         return [(each["kind"], each["period"], each["periods"]) for each in tasks if each["partner"] == partner]
 
-    def review(self, partner, period, query=""):
+    def review(self, partner, period, query=IN_ORDER):
         return self.request("GET", f"/chains/{partner}-own/v1/settlement/statements/{partner}/{period}{query}")
 
-    def drafted(self, partner, period, query=""):
+    def drafted(self, partner, period, query=IN_ORDER):
         """Return the amount to pay on a draft's page, which its PDF must have too."""
         review = self.review(partner, period, query)
         total = owed_by(partner, review["total"] or review["payments"])
-        if not query:
-            assert f"Total {abs(total):.2f}" in self.pdf(partner, period)
-            assert abs(self.sheets(partner, period)["Balance"][-1][3]) == float(abs(total))
+        assert f"Total {abs(total):.2f}" in self.pdf(partner, period, query)
+        assert abs(self.sheets(partner, period, query.replace("?", "&"))["Balance"][-1][3]) == float(abs(total))
         return total
 
     def closing(self, day, **more):
@@ -116,7 +119,7 @@ def test_only_the_earliest_draft_has_the_late_calls_and_fees(alpha, has_calls):
     step = {"partner": "beta", "period": str(THIRD_DAY), "step": "send", "digest": review["digest"]}
     with pytest.raises(RefusedError, match="Review them again"):
         alpha.request("POST", "/chains/beta-own/v1/settlement/balances", step)
-    assert alpha.drafted("beta", THIRD_DAY, "?draft=true") == carried + 3
+    assert alpha.drafted("beta", THIRD_DAY, "") == carried + 3
     assert {row["period"]: owed_by("beta", row["total"]) for row in alpha.closing(THIRD_DAY)} == expected
 
 
