@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -26,7 +26,9 @@ from ledgerd.agent.routing.recent_deliveries import RECENT_MS
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED
+from ledgerd.cdr.trunks.declarations import TrunkRule
 from ledgerd.cdr.trunks.overlaps import TrunkOutline, subtract
+from ledgerd.cdr.trunks.specificity import most_specific
 from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.vault import Vault
 
@@ -45,6 +47,17 @@ class UnstoredCalls(NamedTuple):
     seconds: int
 
 
+class Takeover(NamedTuple):
+    """A partner's trunk may have taken calls from that of another partner, or from the carrier's own."""
+
+    former_partner: str
+    partner: str
+    from_ms: int
+    until_ms: int
+    is_likely: bool
+    """Whether the trunks have a condition in common, and do not merely fail to exclude each other."""
+
+
 class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
     """Which calls a change may concern."""
 
@@ -59,6 +72,15 @@ class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
     former_trunks: frozenset[str] = frozenset()
     """The same for those that may have lost some."""
     unstored: tuple[UnstoredCalls, ...] = ()
+    lost: tuple[TrunkOutline, ...] = ()
+    """The partners' trunks that were edited or removed, as they were."""
+    takeovers: frozenset[Takeover] = frozenset()
+    alters_own_side: bool = False
+    """Whether one of the carrier's own trunks got a partner, or reads numbers differently."""
+
+    def __hash__(self) -> int:
+        """Hash only its time, because outlines have no hash."""
+        return hash(self.time_ms)
 
     def may_concern(self, partner: str, setup_ms: int) -> bool:
         """Return whether a record has to be compared."""
@@ -158,30 +180,73 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
     gained = [new for new in gained if new.name not in imported]
     pairs = [(old, new) for new in gained for old in (*state.present, *state.removed) if old.overlaps(new)]
     pairs += [(old, new) for old in lost for new in present if old.overlaps(new)]
+    rule_of = {outline.digest: rule for outline, rule in zip(present, rules, strict=True)}
+    change = _describe(pairs, lost, rule_of, router, time_ms=time_ms)
     removed = [*state.removed, *(old.without_personal_data() for old in lost)]
     return _State(
         present=present,
         removed=[old for old in removed if old.until_ms > time_ms - KEEP_MS],
-        changes=[*state.changes, *([_describe(pairs, router, time_ms)] if pairs else [])],
+        changes=[*state.changes, *([change] if change else [])],
     )
 
 
-def _describe(pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], router: Router, time_ms: int) -> TrunkChange:
-    """Return a change, given each former trunk with a present one that may have taken over some of its calls."""
+def _describe(
+    pairs: Sequence[tuple[TrunkOutline, TrunkOutline]],
+    lost: Sequence[TrunkOutline],
+    rule_of: Mapping[str, TrunkRule],
+    router: Router,
+    *,
+    time_ms: int,
+) -> TrunkChange | None:
+    """Return a change; None if it concerns no recorded call.
+
+    pairs: each former trunk with a present one that may have taken over some of its calls.
+    rule_of: the present trunks by their digests.
+    """
     carrier = router.table.carrier
+    lost_by_partners = tuple(old for old in lost if old.partner != carrier)
+    spans = [*(_common_span(old, new) for old, new in pairs), *((o.since_ms, o.until_ms) for o in lost_by_partners)]
+    if not spans:
+        return None
+    former = [*(old for old, _ in pairs), *lost_by_partners]
     # An own trunk has no records, and a trunk's number format may also decide the number at a call's other side.
     concerns_all = any((old.partner == carrier != new.partner) or not old.reads_numbers_like(new) for old, new in pairs)
+    won = [(old, new) for old, new in pairs if _may_win(new, old, rule_of, carrier)]
     return TrunkChange(
         time_ms=time_ms,
-        from_ms=min(max(old.since_ms, new.since_ms) for old, new in pairs),
-        until_ms=max(min(old.until_ms, new.until_ms) for old, new in pairs),
-        partners=None if concerns_all else frozenset(old.partner for old, _ in pairs),
+        from_ms=min(from_ms for from_ms, _ in spans),
+        until_ms=max(until_ms for _, until_ms in spans),
+        partners=None if concerns_all else frozenset(old.partner for old in former),
         trunks=frozenset(new.name for _, new in pairs),
-        former_trunks=frozenset(old.name for old, _ in pairs),
+        former_trunks=frozenset(old.name for old in former),
         unstored=tuple(
             _find_unstored([(old, new) for old, new in pairs if old.partner == carrier != new.partner], router)
         ),
+        lost=lost_by_partners,
+        takeovers=frozenset(
+            Takeover(old.partner, new.partner, *_common_span(old, new), is_likely=old.shares_condition(new))
+            for old, new in won
+            if new.partner not in {old.partner, carrier}
+        ),
+        alters_own_side=any(
+            old.partner == carrier
+            and old.shares_condition(new)
+            and (new.partner != carrier or not old.reads_numbers_like(new))
+            for old, new in won
+        ),
     )
+
+
+def _common_span(old: TrunkOutline, new: TrunkOutline) -> tuple[int, int]:
+    return max(old.since_ms, new.since_ms), min(old.until_ms, new.until_ms)
+
+
+def _may_win(new: TrunkOutline, old: TrunkOutline, rule_of: Mapping[str, TrunkRule], carrier: str) -> bool:
+    """Return False if a former trunk is still in use, and keeps the calls that also match a present one."""
+    rule, former = rule_of[new.digest], rule_of.get(old.digest)
+    if former is None or former.since_ms > old.since_ms or former.until_ms < old.until_ms:
+        return True
+    return rule in most_specific([former, rule], carrier)
 
 
 def _find_unstored(pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], router: Router) -> Iterator[UnstoredCalls]:

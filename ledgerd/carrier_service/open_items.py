@@ -109,7 +109,8 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "misrouted": (
         "{size}{with_partner} that the current trunks would bill differently",
-        "Apply the trunks to earlier calls from {first_day} on, for the partner that has or had them" + _OR_KEEP,
+        "Apply the trunks to earlier calls from {first_day} on, for the partner that has or had them. If their trunk "
+        "was removed, first assign it to its partner or to {carrier} (“Not a partner”)" + _OR_KEEP,
         "ledger-settle correction reroute PARTNER {period} --reason TEXT",
     ),
     "unbilled_side": (
@@ -123,7 +124,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "ledgerctl trunks keep",
     ),
     "uncomparable": (
-        "{size}{with_partner} whose trunk has changed, but whose CDRs were erased",
+        "{size}{with_partner} whose trunk has changed, but whose CDRs were erased or are on a closed chain",
         "Settle any difference with a credit or debit note. Then keep earlier calls on the Trunks page",
         "ledgerctl trunks keep",
     ),

@@ -12,7 +12,7 @@ import asyncio
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from itertools import chain
@@ -21,13 +21,15 @@ from weakref import WeakKeyDictionary
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
+from ledgerd.agent.call_counts import DELIVERED, read_counts_since
 from ledgerd.agent.routing.quotes import Quote
 from ledgerd.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier.trunk_changes import TrunkChange
 from ledgerd.carrier_service.call_flow import SYNC_WAIT_S, Missing
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.moves.misrouted_calls import Difference, SlotComparison, Total, read_checksums
+from ledgerd.carrier_service.moves.misrouted_calls import Difference, SlotComparison, Total
+from ledgerd.carrier_service.moves.recorded_sides import read_checksums
 from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
@@ -133,7 +135,7 @@ def _find_undecided(
     # A chain that does not run must not stop the statements of all others.
     runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
     stopped = {partner for name, runner in chains.items() if name not in runners for partner in runner.partners}
-    old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS]
+    old = [change for change in changes if len(runners) == len(chains) and now_ms() - change.time_ms >= SETTLED_MS]
     old = [
         change for change in old if all(has_caught_up(each, change.time_ms + SETTLED_MS) for each in chains.values())
     ]
@@ -142,7 +144,8 @@ def _find_undecided(
         is_complete = _compare(service, comparisons, runners, changes, deadline_s=deadline_s)
         differences = [pair for _, totals in comparisons.by_slot.values() for pair in totals.items()]
     undecided, unsettled = list[tuple[Missing, bool]](), set[TrunkChange]()
-    for change, calls, is_lacking in _list_calls(differences, changes):
+    unread = _list_unread(service, changes, stopped=chains.keys() - runners.keys())
+    for change, calls, is_lacking in chain(_list_calls(differences, changes), unread):
         if calls.partner not in stopped and (until_ms := _stops_until(calls, change, closed_periods(calls.partner))):
             undecided.append((calls._replace(until_ms=until_ms), is_lacking))
             unsettled.add(change)
@@ -193,6 +196,29 @@ def _list_calls(
     for change in changes:
         for partner, day, count, seconds in change.unstored:
             yield change, Missing("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds)), False
+
+
+def _list_unread(
+    service: CarrierService, changes: Sequence[TrunkChange], *, stopped: Collection[str]
+) -> Iterator[tuple[TrunkChange, Missing, bool]]:
+    """Yield the most calls on stopped and closed chains that a partner may have taken over, as ``_list_calls`` does."""
+    router, closed = service.router, set(service.closed)
+    takeovers = [(change, each) for change in reversed(changes) for each in change.takeovers]
+    if not takeovers or not (stopped or closed):
+        return
+    for count in read_counts_since(router.vault, min(each.from_ms for _, each in takeovers) // DAY_MS, (DELIVERED,)):
+        from_ms, until_ms = count.day * DAY_MS, (count.day + 1) * DAY_MS
+        is_stopped, latest = count.chain in stopped, dict[str, TrunkChange]()
+        for change, each in takeovers if count.calls > 0 else ():
+            if (
+                (is_stopped or (count.chain in closed and each.is_likely))
+                and each.former_partner in {count.partner, router.table.carrier}
+                and max(from_ms, each.from_ms) < min(until_ms, each.until_ms)
+            ):
+                latest.setdefault(each.partner, change)
+        for partner, change in latest.items():
+            size = Size(count.calls, count.seconds)
+            yield change, Missing("waiting" if is_stopped else "uncomparable", partner, from_ms, until_ms, size), False
 
 
 def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod]) -> int:

@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkRule
 
 _WILDCARD: Final = re.compile(r"[*?\[]")
@@ -68,12 +69,41 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
             and all(a.startswith(b) or b.startswith(a) for a, b in [*leads, (self.tech_prefix, other.tech_prefix)])
         )
 
+    def shares_condition(self, other: TrunkOutline) -> bool:
+        """Return whether both have an address, a tech prefix, or a pattern for the same field."""
+        has_field = not self.leads.keys().isdisjoint(other.leads)
+        return has_field or bool((self.addresses and other.addresses) or (self.tech_prefix and other.tech_prefix))
+
+    def covers(self, other: TrunkOutline) -> bool:
+        """Return True only if its conditions hold wherever those of another trunk do."""
+        own, their = self.addresses, other.addresses
+        has_addresses = not own or (
+            their is not None and own[0] == their[0] and own[1] <= their[1] <= their[2] <= own[2]
+        )
+        # An outline has only the start of a pattern.
+        has_others = not self.leads and self.port in {0, other.port} and self.tech_prefix in {"", other.tech_prefix}
+        return self.digest == other.digest or (has_addresses and has_others)
+
+    def may_match(self, call: CallSides, side: str) -> bool:
+        """Return False if it cannot be the trunk at one side of a call."""
+        return (
+            self.since_ms <= call.setup_ms < self.until_ms
+            and (self.addresses is None or self.may_have(ADDRESS_FIELD, call.address(side)))
+            and (not self.port or call.port(side) == str(self.port))
+            and (not self.tech_prefix or any(self.tech_prefix in text for text in call.as_written().called(side)))
+            and all(
+                (value := call.field(field.split("."))) is not None and self.may_have(field, value)
+                for field in self.leads
+            )
+        )
+
     def may_have(self, field: str, value: str) -> bool:
         """Return whether one of its conditions may hold for an address, or for the value of a CDR field."""
         if field != ADDRESS_FIELD:
             return field in self.leads and value.startswith(self.leads[field])
         try:
             address = ip_address(value)
+            address = getattr(address, "ipv4_mapped", None) or address
         except ValueError:
             return False
         version, first, last = self.addresses or (0, 0, 0)

@@ -84,7 +84,7 @@ def test_a_backdated_transfer_stops_both_closings_until_the_trunks_are_applied(a
 
 def remove_and_assign(alpha):
     alpha.command("trunks", "remove", "beta")
-    assert tasks(alpha) == {}
+    assert tasks(alpha) == misrouted(CALLS, "beta")
     alpha.restart()
     alpha.command("trunks", "assign", "oak", ADDRESSES["beta"])
 
@@ -95,8 +95,14 @@ def edit_while_stopped(alpha):
     alpha.restart()
 
 
+def add_beta(alpha, name, *options):
+    words = "--direction", "incoming", "--address", ADDRESSES["beta"], "--number-format", "international"
+    alpha.command("trunks", "add", "beta", name, *words, *options)
+
+
 def transfer_from_first_moment(alpha):
     replace(alpha, since=AFTER_TWO_CALLS)
+    add_beta(alpha, "earlier", "--until", AFTER_TWO_CALLS)
     transfer(alpha, "beta", "oak")
 
 
@@ -130,6 +136,28 @@ def test_any_change_of_partner_stops_both_closings_until_the_trunks_are_applied(
     apply_trunks(alpha, "beta")
     assert close(alpha, "beta", DAY) == amounts_of(CALLS[:kept])["beta"]
     assert alpha.close_day("oak") == amounts_of(CALLS[kept:], OAK)
+
+
+def test_calls_that_lose_their_trunk_stop_the_closing_until_it_is_assigned_or_they_are_kept(alpha):
+    kept, mistaken = "198.51.100.8", "198.51.100.9"
+    replace(alpha, address=[ADDRESSES["beta"], kept])
+    alpha.command("trunks", "assign", "beta", mistaken)
+    addresses = [ADDRESSES["beta"], kept, mistaken, mistaken]
+    alpha.post_cdrs(call.cdr() | {"src_ip": address} for call, address in zip(CALLS, addresses, strict=True))
+    alpha.wait_until_idle()
+    replace(alpha, until=AFTER_TWO_CALLS)
+    assert tasks(alpha) == {}
+    replace(alpha, address=[ADDRESSES["beta"]])
+    assert tasks(alpha) == misrouted(CALLS[1:2], "beta")
+    alpha.command("trunks", "keep")
+
+    alpha.command("trunks", "remove", "beta", mistaken)
+    assert tasks(alpha) == misrouted(CALLS[2:], "beta")
+    assert_stopped(alpha, "beta", text="If their trunk was removed, first assign it")
+    alpha.command("trunks", "assign", "alpha", mistaken)
+    assert tasks(alpha) == misrouted(CALLS[2:], "beta")
+    apply_trunks(alpha, "beta")
+    assert alpha.close_day() == amounts_of(CALLS) | {"beta": amounts_of(CALLS[:2])["beta"]}
 
 
 def test_a_new_product_stops_the_closing_until_the_calls_are_priced_again(alpha):
@@ -192,6 +220,7 @@ def test_calls_that_a_closing_has_accepted_do_not_stop_later_ones(alpha):
     later = [call._replace(serial=9, setup_s=call.setup_s + 86_400) for call in CALLS[:1]]
     alpha.deliver(CALLS + later, "live")
     replace(alpha, until=str(NEXT_DAY), partner="oak")
+    add_beta(alpha, "later", "--since", str(NEXT_DAY))
     alpha.advance(1)
     assert close(alpha, "beta", DAY, missing=4) == amounts_of(CALLS)["beta"]
     assert tasks(alpha) == misrouted(CALLS, "oak")
@@ -232,6 +261,26 @@ def test_a_side_that_was_the_carriers_own_stops_the_closing_until_it_is_sent_aga
     assert alpha.close_day("oak", "gamma") == amounts_of(CALLS, OAK) | {"gamma": amounts_of(CALLS)["gamma"]}
 
 
+def test_a_missing_side_is_not_hidden_by_a_similar_call_of_its_partner(alpha):
+    def cdr(call, delay_s=0, **fields):
+        return call._replace(serial=call.serial + 10 * delay_s, setup_s=call.setup_s + delay_s).cdr() | fields
+
+    own, spare = "10.0.0.1", "203.0.113.9"
+    alpha.command("trunks", "assign", "alpha", own, spare)
+    # Each call from the spare address follows one of beta's that is as long, and has the same called number.
+    alpha.post_cdrs([cdr(CALLS[0]), cdr(CALLS[1], dst_ip=own), cdr(CALLS[2], dst_ip=own)])
+    lacking = [cdr(call, 1, src_ip=spare) for call in CALLS[:2]]
+    # Another switch has recorded the supplier's side of two of beta's calls, under other Call-IDs.
+    alpha.post_cdrs([*lacking, *(cdr(call, src_ip=spare, call_id=f"{call.serial}@switch") for call in CALLS[1:3])])
+    alpha.wait_until_idle()
+    alpha.command("trunks", "remove", "alpha", spare)
+    alpha.command("trunks", "assign", "beta", spare)
+    assert tasks(alpha) == {("unbilled_side", "beta"): (2, amounts_of(CALLS[:2])["beta"])}
+    alpha.post_cdrs(lacking)
+    alpha.wait_until_idle()
+    assert alpha.close_day() == amounts_of(CALLS[:3] + CALLS[:2])
+
+
 def test_a_side_that_was_the_other_partners_stops_the_closing_until_it_is_sent_again(alpha):
     alpha.command("trunks", "remove", "gamma")
     alpha.command("trunks", "assign", "beta", ADDRESSES["gamma"])
@@ -267,6 +316,28 @@ def test_an_erased_call_whose_trunk_has_moved_stops_the_closing_until_a_person_k
     assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:1])["beta"]} | amounts_of(CALLS[1:], OAK)
 
 
+def test_an_erased_call_is_a_task_only_if_a_change_may_bill_it_differently(alpha):
+    def keep(*partners):
+        amounts = amounts_of(CALLS[:1])
+        assert tasks(alpha) == {("uncomparable", partner): (1, amounts[partner]) for partner in partners}
+        alpha.command("trunks", "keep")
+
+    alpha.deliver(CALLS[:1], "live")
+    alpha.command("erase", CALLS[0].called, "--reason", "On request")
+    replace(alpha, address=[ADDRESSES["beta"], "203.0.113.9"])
+    replace(alpha, "gamma", address=["198.51.100.2/31"])
+    alpha.command("trunks", "assign", "oak", "198.51.0.0/16")
+    keep()
+    replace(alpha, address=["203.0.113.9"])
+    keep("beta", "gamma")
+    replace(alpha, "gamma", number_format="national:GB")
+    keep("beta", "gamma")
+    words = "--direction", "incoming", "--address", "203.0.113.9", "--number-format", "international"
+    alpha.command("trunks", "add", "oak", "oak", *words, "--port", "5080")
+    keep("beta")
+    assert alpha.close_day() == amounts_of(CALLS[:1])
+
+
 def test_a_change_is_still_noticed_after_the_routers_vault_is_lost(alpha):
     alpha.deliver(CALLS, "live")
     replace(alpha, partner="oak")
@@ -275,6 +346,20 @@ def test_a_change_is_still_noticed_after_the_routers_vault_is_lost(alpha):
     alpha.restart()
     alpha.wait_until_idle()
     assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
+
+
+def test_a_removal_is_still_noticed_after_the_routers_vault_is_lost(alpha):
+    alpha.deliver(CALLS, "live")
+    alpha.command("erase", CALLS[0].called, "--reason", "On request")
+    alpha.command("trunks", "remove", "beta")
+    alpha.stop()
+    shutil.rmtree(alpha.carrier.spool / "vault")
+    alpha.restart()
+    alpha.wait_until_idle()
+    erased = {("uncomparable", "beta"): (1, amounts_of(CALLS[:1])["beta"])}
+    items = tasks(alpha)
+    assert items.pop(("no_customer", ""))[0] == 3
+    assert items == misrouted(CALLS[1:], "beta") | erased
 
 
 def test_calls_that_arrive_right_after_a_command_use_its_trunks(alpha):

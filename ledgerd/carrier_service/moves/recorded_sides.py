@@ -1,0 +1,114 @@
+"""Reads the answered records in the accounts, and their CDRs, for the comparison with the present trunks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+
+from ledger.errors import StoreError
+from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.billing.formats.account_parts import SHIFT_DAYS
+from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.billing.legs.leg_table import PLACE
+from ledgerd.billing.legs.moved_calls import read_moved_records
+from ledgerd.billing.service.former_vaults import vaults_of
+from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.rereading.recorded_parties import locate_records, query_calls
+from ledgerd.cdr.call_routes import CallRoute, decode_routes
+from ledgerd.vault.vault import Vault
+
+CallKey = tuple[int, int, int | None]
+_OWN_SIDES: Final = f"""SELECT partner, {PLACE} AS place, start_ms, start_ms - coalesce(shift_ms, 0) AS setup_ms,
+        recorded_talk_ms AS talk_ms, (coalesce(corrected_talk_ms, recorded_talk_ms) + 999) // 1000 AS seconds,
+        direction, trunk, product, price, currency, call_id
+    FROM book.leg WHERE outcome <> 'duplicate' AND start_ms BETWEEN $low AND $high"""  # noqa: S608 - a constant
+_SHARED_SIDES: Final = """SELECT seen.partner, place, seen.start_ms, seen.start_ms - coalesce(shift_ms, 0) AS setup_ms,
+        talk_ms, seconds_ours AS seconds, direction, trunk, product, price_ours AS price, currency, call_id
+    FROM book.seen seen JOIN book.call_row calls ON calls.partner = seen.partner AND record_ours = place
+    WHERE is_ours AND outcome <> 'duplicate'
+        AND seen.start_ms BETWEEN $low AND $high AND calls.start_ms BETWEEN $low AND $high"""
+_ANSWERED: Final = """(SELECT * REPLACE (coalesce(talk_ms, 0) AS talk_ms, coalesce(seconds, 0) AS seconds,
+        coalesce(trunk, '') AS trunk, coalesce(product, '') AS product)
+    FROM ({sides}) WHERE (talk_ms > 0 OR seconds > 0) AND setup_ms >= $from_ms AND setup_ms < $until_ms)"""
+_ROWS: Final = "SELECT * FROM {answered}"
+_CHECKSUMS: Final = f"""SELECT setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS} AS slot,
+        bit_xor(hash(partner, place, start_ms, seconds, direction, product, price)), list(DISTINCT partner)
+    FROM {{answered}} GROUP BY slot"""  # noqa: S608 - a constant
+
+
+class RecordedSide(NamedTuple):
+    """An answered record in an account."""
+
+    chain: str
+    partner: str
+    place: str
+    start_ms: int
+    """As it is billed. Trunks apply to ``setup_ms``, the recorded time."""
+    setup_ms: int
+    talk_ms: int
+    seconds: int
+    """As it is billed; 0 if it was withdrawn."""
+    direction: str
+    trunk: str
+    product: str
+    price: Decimal | None
+    currency: str | None
+    call_id: int | None
+
+    @property
+    def call(self) -> CallKey:
+        """What the records have in common that were made from one CDR."""
+        return self.setup_ms, self.talk_ms, self.call_id
+
+    @property
+    def trunk_name(self) -> str:
+        """The trunk that it was recorded with; empty if that is unknown."""
+        return self.trunk.removeprefix(ASSUMED_MARK).strip()
+
+
+def _query(runner: ChainRunner, query: str, from_ms: int, until_ms: int) -> list[Any]:
+    if (follower := runner.settlement.follower) is None:
+        raise StoreError("the chain is not running", where=runner.chain.name)
+    answered = _ANSWERED.format(sides=_OWN_SIDES if runner.accounts is not None else _SHARED_SIDES)
+    margin_ms = SHIFT_DAYS * DAY_MS
+    values = {"from_ms": from_ms, "until_ms": until_ms, "low": from_ms - margin_ms, "high": until_ms + margin_ms}
+    return query_calls(follower, runner.chain.name, query.format(answered=answered), values)
+
+
+def read_checksums(runner: ChainRunner, from_ms: int, until_ms: int) -> list[tuple[int, int, list[str]]]:
+    """Return each quarter of an hour with a checksum of its calls, and their partners. Blocks; raises StoreError."""
+    return _query(runner, _CHECKSUMS, from_ms, until_ms)
+
+
+def read_sides(runners: Mapping[str, ChainRunner], from_ms: int, until_ms: int) -> list[RecordedSide]:
+    """Return the records that were set up within a span. Blocks; raises StoreError."""
+    return [
+        RecordedSide(name, *row) for name, runner in runners.items() for row in _query(runner, _ROWS, from_ms, until_ms)
+    ]
+
+
+def read_records(
+    runner: ChainRunner, partner: str, sides: Sequence[RecordedSide]
+) -> Iterator[tuple[RecordedSide, Mapping[str, bytes], CallRoute | None]]:
+    """Yield each side with those of its private fields that were not erased, and its stored route."""
+    running, agent, follower = runner.running, runner.agent, runner.settlement.follower
+    if running is None or agent is None or follower is None:
+        raise StoreError("the chain is not running", where=runner.chain.name)
+    keys = {place: at.record_key for place, at in locate_records(running, (side.place for side in sides)).items()}
+    if len(keys) < len(sides) and partner in runner.moves:
+        days = (sides[0].setup_ms // DAY_MS,) * 2
+        keys |= {
+            each.place: each.record_key for each in read_moved_records(follower.settlement.journal_of(partner), days)
+        }
+    with vaults_of(runner, agent.vault, partner) as vaults:
+        for side in sides:
+            yield side, *_read_record(vaults, keys.get(side.place), partner)
+
+
+def _read_record(vaults: Sequence[Vault], key: bytes | None, partner: str) -> tuple[dict[str, bytes], CallRoute | None]:
+    for vault in vaults:
+        if key is not None and (view := vault.private_view(key)) is not None:
+            routes = (route for route in decode_routes(vault.routes_of([key]).get(key, "")) if route.partner == partner)
+            return {name: field.value for name, field in view.fields.items()}, next(routes, None)
+    return {}, None
