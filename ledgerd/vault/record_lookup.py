@@ -63,6 +63,18 @@ class RecordLookup:
         with self._reported_damage((), record_key):
             return fields_of_row(self._files, number) if segment is None else self._reader.fields_of(segment, number)
 
+    def values_of(self, records: Sequence[Located]) -> dict[bytes, dict[str, bytes]]:
+        """Return by record key the values of the fields that ``fields_of`` returns, without deriving their salts."""
+        with self._reported_damage(records):
+            stored = self._reader.records([(row[2], row[0]) for row in records if row[2] is not None])
+        values = dict[bytes, dict[str, bytes]]()
+        for row in records:
+            if (record := stored.get(row[0])) is not None and not record.fields.erased:
+                values[row[1]] = dict(zip(PRIVATE_FIELDS, record.fields.values, strict=True))
+            elif (left := self.fields_of(row)) is not None:
+                values[row[1]] = {field.name: field.value for field in left.fields}
+        return values
+
     def document_hashes(self, records: Sequence[Located]) -> dict[bytes, bytes]:
         """Return the keyed hash of each record's document, by record key; empty if it was erased."""
         hashes = {}

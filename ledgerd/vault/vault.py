@@ -239,6 +239,13 @@ class Vault:
         """Return the result of ``routes_of``, and each callee that was not erased."""
         return self.routed_records(record_keys)[:2]
 
+    def routes_and_values(self, record_keys: Sequence[bytes]) -> dict[bytes, tuple[str, dict[str, bytes]]]:
+        """Return the routes and the remaining private fields of each record for which ``private_view`` has a result."""
+        with self._lock, self._translated():
+            rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
+            values = self._lookup.values_of(rows)
+            return {row[1]: (row[3], values[row[1]]) for row in rows if row[1] in values}
+
     def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
         """Return what settlement needs of the records that the vault has."""
         with self._lock, self._translated():

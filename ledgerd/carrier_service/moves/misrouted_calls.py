@@ -100,7 +100,7 @@ class SlotComparison:
             and any(change.may_concern(side.partner, side.setup_ms) for change in changes)
             and (side.seconds or self._has_moved_out(side))
         )
-        needs = dict[_Need, tuple[_Record, MatchedTrunk, TrunkChange]]()
+        needs = dict[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]()
         for record in self._read(sides):
             side = record.side
             own = [change for change in reversed(changes) if change.may_concern(side.partner, side.setup_ms)]
@@ -108,7 +108,7 @@ class SlotComparison:
                 self._compare_record(record, own)
             for need, trunk in self._unmet_needs(record):
                 if (change := self._change_of([trunk], own)) is not None:
-                    needs[need] = record, trunk, change
+                    needs[need] = side, _as_quoted(record, trunk, self._service.platform.region), change
         self._count_lacking(needs)
         return dict(self._totals)
 
@@ -205,7 +205,11 @@ class SlotComparison:
             return {}
         reach = _MARGIN_MS // 1000
         seconds = {other.setup_ms // 1000 + step for other in near for step in range(-reach, reach + 1)}
-        records = {each.side: each for each in self._read(s for s in self._sides if s.setup_ms // 1000 in seconds)}
+        records = {
+            # A busy quarter of an hour has too many CDRs to keep them in memory.
+            record.side: record._replace(fields={"callee": record.fields.get("callee", b"")}, cdr=None)
+            for record in self._read(side for side in self._sides if side.setup_ms // 1000 in seconds)
+        }
         ranked = dict[_Need, list[tuple[tuple[int, ...], RecordedSide]]]()
         for record in records.values():
             for need, _ in self._unmet_needs(record):
@@ -220,16 +224,16 @@ class SlotComparison:
         }
         return {need: other for need, (other, _) in pair_one_to_one(candidates).items()}
 
-    def _count_lacking(self, needs: Mapping[_Need, tuple[_Record, MatchedTrunk, TrunkChange]]) -> None:
+    def _count_lacking(self, needs: Mapping[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]) -> None:
         """Count the sides that the trunks give to partners who do not have them."""
         paired, differences, calls = self._pair_with_other_sources(needs), list[Difference](), list[QuotedCall]()
-        for need, (record, trunk, change) in needs.items():
+        for need, (side, call, change) in needs.items():
             if need in paired and not self._has_moved_out(paired[need]):
                 continue
-            has_record = need in paired or any(side.direction == need.direction for side in self._by_call[need.call])
+            has_record = need in paired or any(each.direction == need.direction for each in self._by_call[need.call])
             kind: _Kind = "misrouted" if has_record else "unbilled_side"
-            differences.append(_difference(kind, need.partner, record.side, change, is_lacking=True))
-            calls.append(_as_quoted(record, trunk, self._service.platform.region))
+            differences.append(_difference(kind, need.partner, side, change, is_lacking=True))
+            calls.append(call)
         quotes: Sequence[Quote | None] = without_rates(calls)
         # An account reports its own damaged rates.
         with suppress(LedgerError):

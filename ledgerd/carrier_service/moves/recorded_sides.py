@@ -16,9 +16,10 @@ from ledgerd.billing.service.former_vaults import vaults_of
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.rereading.recorded_parties import locate_records, query_calls
 from ledgerd.cdr.call_routes import CallRoute, decode_routes
-from ledgerd.vault.vault import Vault
 
 CallKey = tuple[int, int, int | None]
+_BATCH_SIZE: Final = 500
+"""Records that are read at once. New calls wait for the vault meanwhile."""
 _OWN_SIDES: Final = f"""SELECT partner, {PLACE} AS place, start_ms, start_ms - coalesce(shift_ms, 0) AS setup_ms,
         recorded_talk_ms AS talk_ms, (coalesce(corrected_talk_ms, recorded_talk_ms) + 999) // 1000 AS seconds,
         direction, trunk, product, price, currency, call_id
@@ -102,13 +103,11 @@ def read_records(
             each.place: each.record_key for each in read_moved_records(follower.settlement.journal_of(partner), days)
         }
     with vaults_of(runner, agent.vault, partner) as vaults:
-        for side in sides:
-            yield side, *_read_record(vaults, keys.get(side.place), partner)
-
-
-def _read_record(vaults: Sequence[Vault], key: bytes | None, partner: str) -> tuple[dict[str, bytes], CallRoute | None]:
-    for vault in vaults:
-        if key is not None and (view := vault.private_view(key)) is not None:
-            routes = (route for route in decode_routes(vault.routes_of([key]).get(key, "")) if route.partner == partner)
-            return {name: field.value for name, field in view.fields.items()}, next(routes, None)
-    return {}, None
+        for first in range(0, len(sides), _BATCH_SIZE):
+            batch, stored = sides[first : first + _BATCH_SIZE], dict[bytes, tuple[str, dict[str, bytes]]]()
+            for vault in vaults:
+                wanted = {keys[side.place] for side in batch if side.place in keys} - stored.keys()
+                stored |= vault.routes_and_values(list(wanted))
+            for side in batch:
+                routes, fields = stored.get(keys.get(side.place, b""), ("", {}))
+                yield side, fields, next((route for route in decode_routes(routes) if route.partner == partner), None)
