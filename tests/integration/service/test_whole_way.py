@@ -137,8 +137,12 @@ class History:
     # -- configuration -------------------------------------------------------------------------------------------------
 
     def assign(self, one, *addresses):
+        """The calls of an address that is removed stay with the partner."""
+        former = self.model.assigned[one.name]
         self.model.assigned[one.name] = set(addresses or [self.addresses[one.name]])
         one.set_trunks([{"field": "address", "value": address} for address in self.model.assigned[one.name]])
+        if former - self.model.assigned[one.name]:
+            one.command("trunks", "keep")
 
     def assign_all(self):
         for one in self.two.both:
