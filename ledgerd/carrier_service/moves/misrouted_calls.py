@@ -20,10 +20,10 @@ from ledgerd.carrier.trunk_changes import TrunkChange, hash_name
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.erased_calls import ErasedCalls
 from ledgerd.carrier_service.moves.recorded_sides import CallKey, RecordedSide, read_records, read_sides
-from ledgerd.carrier_service.moves.side_pairing import pair_one_to_one
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.call_routes import CallRoute
+from ledgerd.cdr.identity.one_to_one import match_one_to_one
 from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS
 from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.trunks.call_numbers import NumberReader
@@ -210,19 +210,20 @@ class SlotComparison:
             record.side: record._replace(fields={"callee": record.fields.get("callee", b"")}, cdr=None)
             for record in self._read(side for side in self._sides if side.setup_ms // 1000 in seconds)
         }
-        ranked = dict[_Need, list[tuple[tuple[int, ...], RecordedSide]]]()
+        candidates = dict[_Need, dict[tuple[RecordedSide, frozenset[str]], tuple[int, ...]]]()
         for record in records.values():
             for need, _ in self._unmet_needs(record):
                 others = (records[other] for other in self._records_near(need) if other in records)
                 distances = ((_distance(record, other), other.side) for other in others)
-                if fits := [((self._has_moved_out(other), *each), other) for each, other in distances if each]:
-                    ranked[need] = sorted(fits, key=lambda fit: (fit[0], fit[1].place))
-        # A record may stand for a call's billed side and for one that has moved out, if two sources described them.
-        candidates = {
-            need: [(other, self._billed_directions(need.call)) for _, other in ranked[need]]
-            for need in sorted(ranked, key=lambda need: (ranked[need][0][0], need in wanted, need.call[:2]))
-        }
-        return {need: other for need, (other, _) in pair_one_to_one(candidates).items()}
+                # A record may stand for a call's billed side and for one that has moved out, if two sources had them.
+                billed = self._billed_directions(need.call)
+                candidates[need] = {
+                    (other, billed): (self._has_moved_out(other), *each) for each, other in distances if each
+                }
+        # If two calls fit a record equally well, the one that a change concerns goes without, and is reported.
+        needs = sorted(candidates, key=lambda need: (need in wanted, need.call[:2]))
+        paired = match_one_to_one(dict(enumerate(candidates[need] for need in needs)))
+        return {needs[position]: other for position, (other, _) in paired.items()}
 
     def _count_lacking(self, needs: Mapping[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]) -> None:
         """Count the sides that the trunks give to partners who do not have them."""
