@@ -10,7 +10,7 @@ Source: docs/connect/import.md, "Hours without calls".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from ledgerd.agent.routing.sources.source_counts import Coverage
@@ -20,6 +20,10 @@ SPAN_HOURS_MIN: Final = 3
 _OUTLYING_PARTS: Final = 10
 """A file's first and last tenth of calls may be late ones, or lie in an hour that it shares with the next file."""
 _LANES_MAX: Final = 16
+_LATE_HOURS_MAX: Final = 96
+"""Less than a weekly file spans without its first and last tenth."""
+_NEIGHBOUR_HOURS: Final = 96
+"""A switch's daily files follow each other within this time, even over a long weekend."""
 
 
 class _File(NamedTuple):
@@ -54,18 +58,19 @@ def split_source(source: str, parts: Mapping[tuple[str, int], Coverage]) -> dict
         by_name[name].append(part)
     if len(by_name.keys() - {""}) > 1:
         return {Switch(source, name): Coverage.sum_of(own) for name, own in by_name.items()}
-    lanes = deal_into_lanes(part for (_, file), part in parts.items() if file)
+    lanes, others = deal_into_lanes(part for (_, file), part in parts.items() if file)
     if len(lanes) < 2:
         return {}
     # A short file, or a CDR that is sent again, may fill the gap of a lane.
-    rest = Coverage.sum_of(part for (_, file), part in parts.items() if not file or _without_outliers(part) is None)
+    rest = Coverage.sum_of([*others, *(part for (_, file), part in parts.items() if not file)])
     return {Switch(source, lane=number): lane for number, lane in enumerate(lanes, start=1)} | {Switch(source): rest}
 
 
-def deal_into_lanes(files: Iterable[Coverage]) -> list[Coverage]:
-    """Return the coverage of each lane. The larger files get the first lanes."""
-    spanning = [file for coverage in files if (file := _without_outliers(coverage)) is not None]
-    lanes, filled = list[list[Coverage]](), list[set[int]]()
+def deal_into_lanes(files: Iterable[Coverage]) -> tuple[list[Coverage], list[Coverage]]:
+    """Return the coverage of each lane, and the files that are in none. The larger files get the first lanes."""
+    trimmed = [(coverage, _without_outliers(coverage)) for coverage in files]
+    spanning = [file for _, file in trimmed if file is not None]
+    lanes, filled = list[list[_File]](), list[set[int]]()
     for file in sorted(spanning, key=lambda file: (-sum(own.calls for own in file.coverage.hours.values()), file[:2])):
         inner = range(file.first_hour + 1, file.last_hour)
         free = next((at for at, hours in enumerate(filled) if hours.isdisjoint(inner)), len(lanes))
@@ -75,8 +80,21 @@ def deal_into_lanes(files: Iterable[Coverage]) -> list[Coverage]:
             lanes.append([])
             filled.append(set())
         filled[free].update(inner)
-        lanes[free].append(file.coverage)
-    return list(map(Coverage.sum_of, lanes))
+        lanes[free].append(file)
+    others = [coverage for coverage, file in trimmed if file is None]
+    first_hour = min((file.first_hour for file in spanning), default=0)
+    for lane in lanes[1:]:
+        late = [file for file in lane if _has_late_calls(file, lane, first_hour)]
+        lane[:] = [file for file in lane if file not in late]
+        others += (file.coverage for file in late)
+    return [Coverage.sum_of(file.coverage for file in lane) for lane in lanes if lane], others
+
+
+def _has_late_calls(file: _File, lane: Sequence[_File], first_hour: int) -> bool:
+    """Return whether a file only supplements a few days of a source, instead of being one of a switch's series."""
+    start, stop = file.first_hour - _NEIGHBOUR_HOURS, file.last_hour + _NEIGHBOUR_HOURS
+    has_neighbour = any(other is not file and other.first_hour <= stop and other.last_hour >= start for other in lane)
+    return start > first_hour and file.last_hour - file.first_hour < _LATE_HOURS_MAX and not has_neighbour
 
 
 def _without_outliers(coverage: Coverage) -> _File | None:

@@ -9,7 +9,8 @@ def file_of(first, end, calls=10):
 
 
 def further_lanes(files):
-    return [lane.hours for lane in deal_into_lanes(Coverage(hours, dict.fromkeys(hours, 1)) for hours in files)[1:]]
+    lanes, _ = deal_into_lanes(Coverage(hours, dict.fromkeys(hours, 1)) for hours in files)
+    return [lane.hours for lane in lanes[1:]]
 
 
 def test_successive_files_with_shared_hours_late_calls_and_repeats_are_one_lane():
@@ -17,6 +18,17 @@ def test_successive_files_with_shared_hours_late_calls_and_repeats_are_one_lane(
     days[5] |= file_of(30, 40, calls=1)
     every_five_minutes = [file_of(200, 202)] * 12
     assert further_lanes([*days, file_of(0, 170, calls=0), *every_five_minutes]) == []
+
+
+def test_files_with_the_late_calls_of_a_few_days_are_no_switch():
+    months = [file_of(0, 744), file_of(744, 1_464)]
+    assert further_lanes([*months, file_of(456, 528, calls=3), file_of(1_200, 1_224, calls=3)]) == []
+
+
+def test_a_switch_that_is_added_later_is_a_lane_from_its_second_daily_or_first_weekly_file():
+    for added in [file_of(456, 480, calls=3), file_of(528, 552, calls=3)], [file_of(456, 624, calls=3)]:
+        (lane,) = further_lanes([file_of(0, 744), *added])
+        assert lane == added[0] | added[-1]
 
 
 def test_the_smaller_of_two_switches_is_the_second_lane_whatever_the_length_of_their_files():
