@@ -238,6 +238,8 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """The statement that we would send, even if the period has one."""
     is_in_order: bool = False
     """A draft as it will be once the earlier open periods are closed."""
+    has_closed: bool = False
+    """An overview includes the closed periods."""
     file: Literal["", "balance", "statement", "calls", "cdrs", "proof", "workbook", "evidence", "deck"] = ""
     names: tuple[str, str] = ("", "")
     """Name, address and account of both carriers, for the PDF page of a balance. For a deck: who charges it."""

@@ -13,6 +13,7 @@ from ledgerd.account_pages.stated_balances import FoundStatement
 from ledgerd.billing.accounts.views import Account
 from ledgerd.billing.legs.call_quality import CallQuality
 from ledgerd.billing.legs.transit_margin import TransitRoute
+from ledgerd.billing.statements.closed_periods import ClosedPeriod
 from ledgerd.billing.sums.difference_totals import PeriodBalance
 from ledgerd.billing.sums.overview import MonthBalance, PartnerDifference, TopDifference, UnpricedCalls
 from ledgerd.schemas.types import (
@@ -118,6 +119,9 @@ class Overview(Differences):
     """Voice quality in your own records, by partner, trunk and destination."""
     lines: list[DestinationTotals]
     """Empty unless the request names a partner."""
+    closed: list[ClosedPeriod] = []
+    """With the parameter `closed`, the closed periods that overlap `period` or a month in `owed`, as they were billed.
+    All other fields are based on the current records."""
 
 
 class ServiceMember(Struct):

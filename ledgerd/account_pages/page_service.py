@@ -11,13 +11,13 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.caches import drop_oldest
 from ledger.util.time_units import DAY_MS
@@ -47,12 +47,22 @@ from ledgerd.billing.service.agent_trunks import assign_trunks, list_trunks
 from ledgerd.billing.service.cdr_export import export_cdrs, read_charged_calls
 from ledgerd.billing.service.proven_statement import write_proven_statement
 from ledgerd.billing.service.statement_files import render_statement_pdf, write_calls_csv
-from ledgerd.billing.statements.account_views import iter_posted_calls, read_account, review_statement
+from ledgerd.billing.statements.account_views import (
+    find_agreed,
+    iter_posted_calls,
+    read_account,
+    read_history,
+    review_statement,
+)
 from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
 from ledgerd.billing.statements.booked_amounts import with_total
+from ledgerd.billing.statements.closed_charges import DestinationCharge
+from ledgerd.billing.statements.closed_periods import ClosedPeriod, list_closed_periods, with_open_adjustments
 from ledgerd.billing.statements.issuer_keys import IssuerKeys
 from ledgerd.billing.statements.period_totals import with_period_totals
 from ledgerd.billing.statements.period_workbook import render_period_workbook
+from ledgerd.billing.statements.shared_particulars import read_closed_destinations
+from ledgerd.billing.sums.account_calls import billing_day_sql
 from ledgerd.billing.sums.billing_totals import CarrierTotals, line_amounts, read_destination_lines
 from ledgerd.billing.sums.difference_totals import read_balances_by_partner
 from ledgerd.billing.sums.overview import (
@@ -229,6 +239,7 @@ class PageService:
             **self._agreements.readers,
         }
         self._caches = {view: ResponseCache() for view in CACHED_VIEWS}
+        self._destinations = lru_cache(RESPONSES_MAX)(self._read_destinations)
 
     def answer(self, request: WebPageRequest) -> WebPageResponse:
         """Return the response to a request."""
@@ -454,21 +465,45 @@ class PageService:
             request.partner,
         )
         trunks, destinations = read_top_differences(self._tables, days, partner)
+        owed = read_month_balances(self._tables, days[1] - BALANCE_DAYS, partner)
+        months = {parse_period_days(row.month) for row in owed}
         return responses.Overview(
             member_id=self._settlement.member_id,
             period=format_period(days),
             height=position.height,
             time_ms=position.time_ms,
-            owed=read_month_balances(self._tables, days[1] - BALANCE_DAYS, partner),
+            owed=owed,
             outcomes=count_outcomes(self._tables, days, partner),
             apart=read_partner_differences(self._tables, days, partner),
             trunks=trunks,
             destinations=destinations,
             balances=read_balances_by_partner(self._tables, days, partner),
-            quality=read_call_quality(self._tables, days, partner),
+            quality=read_call_quality(self._tables, days, partner, billing_day_sql(self._tables, partner, days[1])),
             lines=(_statement_lines(self._tables, partner, days) if partner else []),
+            closed=self._list_closed(partner, days, months) if request.has_closed else [],
             **msgspec.structs.asdict(self._read_differences(days, request)),
         )
+
+    def _list_closed(self, partner: str, days: Days, months: set[Days]) -> list[ClosedPeriod]:
+        """Return the closed periods that overlap ``days`` or a month. The requested one has its destinations."""
+        closed = list[ClosedPeriod]()
+        for name in self._partners(partner):
+            # A damaged account must not hide the calls. The pages of its statements report the damage.
+            with suppress(StoreError):
+                closed += list_closed_periods(read_history(self._settlement, name, self._tables), name, days, months)
+        accounts = self._read_accounts(partner).accounts if closed else []
+        open_lines = {account.partner: account.adjustments for account in accounts}
+        closed = [with_open_adjustments(each, open_lines.get(each.partner, [])) for each in closed]
+        for place, each in enumerate(closed):
+            if (each.partner, each.period) == (partner, format_period(days)):
+                with suppress(StoreError):
+                    closed[place] = msgspec.structs.replace(each, lines=self._destinations(partner, days))
+        return closed
+
+    def _read_destinations(self, partner: str, days: Days) -> list[DestinationCharge] | None:
+        """Return the destinations of a closed period. They never change, and reading them may take every call."""
+        review = find_agreed(self._settlement, partner, days, self._tables)
+        return None if review is None else read_closed_destinations(self._settlement, review)
 
 
 def _statement_lines(tables: DatabaseReader, partner: str, days: Days) -> list[responses.DestinationTotals]:

@@ -98,6 +98,15 @@ async def settle_and_pay(analyst, ours, theirs):
     await asyncio.to_thread(ours.until, lambda: ours.get("/v1/payments")["periods"])
 
     await page.go_back()
+    await page.get_by_role("link", name="Calls by destination").click()
+    await expect(analyst.region("Charges by destination")).to_contain_text(re.compile(r"closed.*Owed to you\s*6\.00"))
+    await tabs.get_by_text("Calls").click()
+    await expect(analyst.region("Charges by destination")).not_to_contain_text("closed")
+    await expect(page.get_by_role("heading", level=1)).to_have_text("Calls with beta")
+    await page.get_by_role("link", name=f"{EARLIER:%B %Y}").first.click()
+    await expect(analyst.region("Closed periods")).to_contain_text("6.00\xa0EUR")
+    for _ in range(3):
+        await page.go_back()
     await page.get_by_role("link", name="Due date and payments").click()
     await page.get_by_label("Days after the period ends").fill("1")
     await analyst.press("Save the terms")

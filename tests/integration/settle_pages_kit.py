@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 from ledgerd.account_pages.page_service import PageService
@@ -38,6 +39,9 @@ class Alone:
 
     def list_terms(self, _partner: str) -> list[object]:
         return []
+
+    def read_statements(self, _partner: str, _events: object) -> SimpleNamespace:
+        return SimpleNamespace(agreed=[])
 
     def partners(self) -> set[str]:
         return set()

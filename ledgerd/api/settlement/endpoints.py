@@ -342,7 +342,8 @@ def _read_page_request(request: web.Request, view: Literal["overview", "differen
         raise FieldError("invalid record position", where="after", expected="TXID/INDEX", actual=after)
     limit = _read_number(request, "limit", 0, (1, DIFFERENCES_MAX))
     names = query.get("trunk", ""), query.get("destination", ""), query.get("reason", "")
-    return WebPageRequest(view, partner, days, CallQuery(*names, direction, order, after, limit))
+    has_closed = view == "overview" and _read_flag(request, "closed")
+    return WebPageRequest(view, partner, days, CallQuery(*names, direction, order, after, limit), has_closed=has_closed)
 
 
 def _read_direction(request: web.Request) -> str:

@@ -157,6 +157,7 @@ ROUTES: Final = (
         "Get the balances and differences for a period",
         page_responses.Overview,
         Parameter("period", str, f"{_PERIODS} `latest` is the latest month with calls. Defaults to today (UTC)."),
+        Parameter("closed", bool, "Include what closed periods have billed, and their adjustments.", default=False),
         *_DIFFERENCES,
     ),
     _get(

@@ -93,7 +93,8 @@ def make_lines(entries: Sequence[Entry], members: Sequence[str], places_of: Plac
 def _make_line(entry: Entry, members: Sequence[str], amount: str) -> Line:
     causes = [cause for cause in Cause if entry.causes & cause]
     period, reference = format_period(entry.days), "" if entry.reference is None else entry.reference.hex()
-    words = " and ".join(_CAUSE_WORDS[cause] for cause in causes).capitalize()
+    names = [_CAUSE_WORDS[cause] for cause in causes]
+    words = " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:]))).capitalize()
     return Line(
         period=period,
         causes=[str(cause.name).lower() for cause in causes],

@@ -28,6 +28,7 @@ GROUPS_MAX: Final = 10
 """Number of partners, of trunks and of destinations that are shown, those with the most rated calls."""
 _OWN_SIDE: Final = ";own side"
 """Follows the scale in the table, as an ``AudioFault`` does."""
+_UTC_DAY: Final = f"start_ms // {DAY_MS}"
 _COLUMNS: Final = {"day": "BIGINT"} | dict.fromkeys(("partner", "trunk", "destination", "scale"), "VARCHAR")
 _COLUMNS.update(dict.fromkeys(("calls", "mos_milli", "poor"), "BIGINT"))
 
@@ -36,6 +37,7 @@ class DayQuality(msgspec.Struct, frozen=True):
     """The mean voice quality of a day's calls that have a MOS."""
 
     day: str
+    """In the account's time zone."""
     calls: int
     mos_milli: int
     """Mean MOS x 1000, rounded down."""
@@ -98,20 +100,47 @@ def merge_quality_sql(query: str) -> str:
         WHEN NOT MATCHED THEN INSERT"""
 
 
-def read_call_quality(tables: DatabaseReader, days: Days, partner: str = "") -> list[CallQuality]:
-    """Return the voice quality of a period by partner, by trunk and by destination, the most calls first."""
+def read_call_quality(
+    tables: DatabaseReader, days: Days, partner: str = "", day_sql: str = _UTC_DAY
+) -> list[CallQuality]:
+    """Return the voice quality of a period by partner, by trunk and by destination, the most calls first.
+
+    day_sql: the SQL of a call's billing day, from ``partner`` and ``billed_ms``.
+    """
+    sums = _billing_day_sums_sql(tables, days, day_sql)
     return [
-        one for by in ("partner", "trunk", "destination") for one in _read_quality_by_column(tables, days, partner, by)
+        one
+        for by in ("partner", "trunk", "destination")
+        for one in _read_quality_by_column(tables, sums, days=days, partner=partner, by=by)
     ]
 
 
-def _read_quality_by_column(tables: DatabaseReader, days: Days, partner: str, by: str) -> list[CallQuality]:
+def _billing_day_sums_sql(tables: DatabaseReader, days: Days, day_sql: str) -> str:
+    """Return a subquery of the table ``quality``, whose days are in UTC, with rows that move calls to billing days.
+
+    Legs do not record audio faults, so those stay on their days in UTC.
+    """
+    return f"""(FROM book.quality UNION ALL BY NAME
+        SELECT if(sign > 0, billing_day, {_UTC_DAY}) AS day, partner, trunk, destination,
+            facts.mos_scale || if(facts.mos_gain_milli IS NULL, '', '{_OWN_SIDE}') AS scale,
+            sign AS calls, sign * score AS mos_milli, sign * (score < {POOR_MILLI})::INTEGER AS poor
+        FROM (
+            SELECT *, {day_sql} AS billing_day, facts.mos_milli::BIGINT + coalesce(facts.mos_gain_milli, 0) AS score
+            FROM (SELECT partner, trunk, destination, facts, start_ms, start_ms AS billed_ms FROM {tables.legs_sql})
+            WHERE start_ms >= {(days[0] - 1) * DAY_MS} AND start_ms < {(days[1] + 2) * DAY_MS}
+        ), (VALUES (1), (-1)) AS signs (sign)
+        WHERE billing_day <> {_UTC_DAY} AND facts.mos_milli > 0)"""
+
+
+def _read_quality_by_column(
+    tables: DatabaseReader, source: str, *, days: Days, partner: str, by: str
+) -> list[CallQuality]:
     """Return the voice quality of a period for each value of a column. by: such as ``trunk``."""
     rows = tables.fetch_rows(
         f"""SELECT partner, {by} AS name, split_part(scale, ';', 1) AS own_scale, day, sum(calls), sum(mos_milli),
                 sum(poor), sum(calls * ends_with(scale, ?)::INTEGER), sum(calls * ends_with(scale, ?)::INTEGER),
                 sum(calls * (NOT ends_with(scale, ?))::INTEGER)
-            FROM book.quality WHERE day BETWEEN ? AND ? AND (? = '' OR partner = ?) AND {by} <> ''
+            FROM {source} WHERE day BETWEEN ? AND ? AND (? = '' OR partner = ?) AND {by} <> ''
             GROUP BY partner, name, own_scale, day ORDER BY partner, name, own_scale, day""",
         [AudioFault.ONE_WAY.value, AudioFault.DEAD_AIR.value, _OWN_SIDE, *days, partner, partner],
     )
@@ -119,6 +148,10 @@ def _read_quality_by_column(tables: DatabaseReader, days: Days, partner: str, by
     for (who, name, scale), each in groupby(rows, key=lambda row: row[:3]):
         sums = [tuple(map(int, row[3:])) for row in each]
         calls, mos, poor, *special = (sum(row[at] for row in sums) for at in range(1, 7))
-        daily = [DayQuality(format_period((day, day)), count, total // count) for day, count, total, *_ in sums]
-        found.append(CallQuality(by, who, name, scale, calls, mos // calls, poor, daily, *special))
+        daily = [
+            DayQuality(format_period((day, day)), count, total // count) for day, count, total, *_ in sums if count > 0
+        ]
+        if calls > 0:
+            counts = (min(max(count, 0), calls) for count in special)
+            found.append(CallQuality(by, who, name, scale, calls, mos // calls, poor, daily, *counts))
     return sorted(found, key=lambda one: (-one.calls, one.partner, one.name))[:GROUPS_MAX]

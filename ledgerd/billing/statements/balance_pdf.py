@@ -5,6 +5,7 @@ Source: docs/settle/own-statements.md and docs/settle/balances.md, "The PDF".
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -38,6 +39,7 @@ _ACCOUNT: Final[Sequence[Column]] = ((24, "L"), (122, "L"), (28, "R"))
 _CHARGES: Final[Sequence[Column]] = ((26, "L"), (56, "L"), (18, "R"), (22, "R"), (26, "R"), (26, "R"))
 _CHARGES_OF_ONE_PRODUCT: Final[Sequence[Column]] = ((82, "L"), *_CHARGES[2:])
 _SIGNATURES: Final[Sequence[Column]] = ((34, "L"), (40, "L"), (100, "L"))
+_PAYER_AND_PAYEE: Final = re.compile(r"(\S+) pays (\S+)")
 
 
 class PdfDetails(NamedTuple):
@@ -65,10 +67,10 @@ def render_balance_pdf(
     """
     details = details or PdfDetails(BookedStatement(review), "", (), ())
     booked = details.booked
-    if review.is_own_records:
-        # Our own details begin with the company's name.
-        own_title = names[review.made_by].partition("\n")[0] or review.made_by
-        booked = booked._replace(titles={**booked.titles, review.made_by: own_title})
+    # A company's details begin with its name. The partner of an own account has a display name instead.
+    named = [review.made_by] if review.is_own_records else names
+    titles = {member: names[member].partition("\n")[0] or member for member in named}
+    booked = booked._replace(titles={**booked.titles, **titles})
     texts = [
         *booked.titles.values(),
         *(row.actor for row in signatures),
@@ -87,7 +89,7 @@ def render_balance_pdf(
     if any(Decimal(payment.amount) for payment in booked.review.payments):
         due = f"{_describe_due(booked, details.number)}. " if booked.due_date else ""
         page.row([f"{due}Amounts exclude tax; this is not a tax invoice."])
-    for text in comparison_texts(review):
+    for text in comparison_texts(_titled(review, booked)):
         page.row([f"{text}."], colour=WARN)
     for currency, rows in booked.accounts.items():
         _write_account(page, booked.title_of(review.partner), currency, rows)
@@ -97,7 +99,7 @@ def render_balance_pdf(
         page.row(["\n".join(details.quality)])
     has_entries = any(line.causes == [ENTRY] for line in booked.review.lines)
     if signatures:
-        _write_signatures(page, [_with_titles(row, booked, review, has_entries=has_entries) for row in signatures])
+        _write_signatures(page, [_with_titles(row, booked, has_entries=has_entries) for row in signatures])
     if review.state != "draft":
         _write_verification(page, _titled(review, booked), has_entries=has_entries)
         page.row([f"Digest {review.digest}\nChain {chain_id.hex()}"], size=8, colour=SOFT)
@@ -113,16 +115,19 @@ def render_balance_pdf(
 def _titled(review: StatementReview, booked: BookedStatement) -> StatementReview:
     """Return a statement whose issuer and payments have the companies' names, for use in sentences."""
     title_of = booked.title_of
-    payments = [replace(each, pays=title_of(each.pays), to=title_of(each.to)) for each in review.payments]
-    return replace(review, made_by=title_of(review.made_by), payments=payments)
+    payments, our_payments = (
+        [replace(each, pays=title_of(each.pays), to=title_of(each.to)) for each in listed]
+        for listed in (review.payments, review.our_payments)
+    )
+    return replace(review, made_by=title_of(review.made_by), payments=payments, our_payments=our_payments)
 
 
-def _with_titles(row: SignedRow, booked: BookedStatement, review: StatementReview, *, has_entries: bool) -> SignedRow:
-    """Return a signature with the companies' names. That of an own account is for the payments in ``review``."""
-    if not review.is_own_records:
-        return row
-    amount = describe_payments(_titled(review, booked).payments) + (" for the calls" if has_entries else "")
-    return row._replace(member=booked.title_of(row.member), amount=row.amount and amount)
+def _with_titles(row: SignedRow, booked: BookedStatement, *, has_entries: bool) -> SignedRow:
+    """Return a signature with the companies' names. It does not cover the entries from the books."""
+    amount = _PAYER_AND_PAYEE.sub(lambda match: " pays ".join(map(booked.title_of, match.groups())), row.amount)
+    return row._replace(
+        member=booked.title_of(row.member), amount=f"{amount} for the calls" if amount and has_entries else amount
+    )
 
 
 def _describe_due(booked: BookedStatement, number: str) -> str:
@@ -149,18 +154,18 @@ def _write_head(page: Page, booked: BookedStatement, names: Mapping[str, str], n
     titles = (
         [f"From {booked.title_of(members[0])}", f"To {booked.title_of(members[1])}"]
         if review.is_own_records
-        else members
+        else list(map(booked.title_of, members))
     )
     page.row(titles, _PARTIES, size=11, is_bold=True, has_rule=True)
-    addresses = [_without_name(names[member], {member, booked.title_of(member)}, review) for member in members]
+    addresses = [_without_name(names[member], {member, booked.title_of(member)}) for member in members]
     if any(addresses):
         page.row(addresses, _PARTIES, size=10)
 
 
-def _without_name(address: str, names: Collection[str], review: StatementReview) -> str:
+def _without_name(address: str, names: Collection[str]) -> str:
     """Return an address without a first line that the heading above it already has."""
     first_line, _, rest = address.partition("\n")
-    return rest if first_line in names and (review.is_own_records or not rest) else address
+    return rest if first_line in names else address
 
 
 def _write_verification(page: Page, review: StatementReview, *, has_entries: bool) -> None:
@@ -178,7 +183,9 @@ def _write_verification(page: Page, review: StatementReview, *, has_entries: boo
         "and prices, drop the file on ledgerd's offline verification page, or give it to ledger-verify."
     )
     if has_entries:
-        text += f" That check covers the calls alone, for which {describe_payments(review.payments)}."
+        payable = [payment for payment in review.payments if Decimal(payment.amount)]
+        outcome = describe_payments(payable) if payable else "there is nothing to pay"
+        text += f" That check covers the calls alone, for which {outcome}."
     page.row([text])
 
 

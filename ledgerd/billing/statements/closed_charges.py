@@ -12,6 +12,8 @@ from decimal import Decimal
 from functools import partial
 from typing import Final, NamedTuple
 
+import msgspec
+
 from ledgerd.audit.statements import files
 from ledgerd.billing.accounts.entries import Cause
 from ledgerd.billing.accounts.views import StatementReview
@@ -24,6 +26,7 @@ from ledgerd.billing.sums.account_calls import iter_counted_calls
 from ledgerd.billing.sums.billing_totals import round_by_destination
 from ledgerd.billing.terms.call_prices import account_rates
 from ledgerd.rating.money import to_call_units
+from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.tables.workbooks import unescape_formula
 
 NOT_ITEMISED: Final = "Difference between the statement and the listed calls"
@@ -45,6 +48,17 @@ class Charge(NamedTuple):
     """The amounts of one carrier in one currency add up to its line for the period's calls."""
 
     key: ChargeKey
+    calls: int
+    seconds: int
+    amount: str
+
+
+class DestinationCharge(msgspec.Struct, frozen=True):
+    """The calls of a signed statement in one direction, to one destination."""
+
+    direction: str
+    destination: str
+    currency: str
     calls: int
     seconds: int
     amount: str
@@ -90,6 +104,23 @@ def round_charges(sums: Mapping[ChargeKey, ChargeSums], review: StatementReview)
                 for key, amount in zip(keys, amounts, strict=True)
             ]
     return charges
+
+
+def sum_by_destination(charges: Iterable[Charge], partner: str) -> list[DestinationCharge]:
+    """Return charges without their products and rates, in the order of ``read_destination_lines``."""
+    groups = defaultdict[tuple[str, str, str], list[Charge]](list)
+    for charge in charges:
+        direction = OUTGOING if charge.key.charged_by == partner else INCOMING
+        groups[direction, charge.key.destination, charge.key.currency].append(charge)
+    return [
+        DestinationCharge(
+            *key,
+            calls=sum(part.calls for part in parts),
+            seconds=sum(part.seconds for part in parts),
+            amount=str(sum(Decimal(part.amount) for part in parts)),
+        )
+        for key, parts in sorted(groups.items(), key=lambda item: (item[0][0] == INCOMING, item[0]))
+    ]
 
 
 def sum_shared_calls(account: AccountState, sent: SentStatement) -> dict[ChargeKey, ChargeSums]:

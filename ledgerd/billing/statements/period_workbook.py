@@ -5,8 +5,7 @@ Source: docs/operate/settlement-service.md, "In the browser".
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from io import BytesIO
@@ -17,7 +16,8 @@ from ledgerd.billing.accounts.views import DOUBT_KINDS, StatementReview
 from ledgerd.billing.legs.call_database import DatabaseReader
 from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.booked_amounts import add_booked_amounts
-from ledgerd.billing.statements.closed_charges import Charge, read_closed_charges
+from ledgerd.billing.statements.closed_charges import DestinationCharge
+from ledgerd.billing.statements.shared_particulars import read_closed_destinations
 from ledgerd.billing.statements.statement_rows import (
     SignedRow,
     comparison_texts,
@@ -30,12 +30,16 @@ from ledgerd.billing.sums.billing_totals import line_amounts, read_destination_l
 from ledgerd.billing.sums.difference_totals import PeriodBalance, read_balances_by_partner
 from ledgerd.billing.sums.overview import CallQuery, read_differences
 from ledgerd.rating.periods import Days
-from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
+from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
 
 CALLS_MAX: Final = 100_000
 """Number of calls in the workbook, those with the largest differences. More would make it slow to open."""
 UNKNOWN: Final = "unknown"
+CURRENT: Final = "current records"
+CURRENT_AFTER_CLOSING: Final = "current records, which may differ from the signed statement"
+CLOSED: Final = "closed statement"
+AGREED: Final = "statement agreed by both carriers"
 LINES: Final = ("partner", "period", "state", "line", "charged_by", "calls", "minutes", "amount", "currency")
 SIGNATURES: Final = ("partner", "time_utc", "member", "signed_by", "step", "amount", "overrides", "digest")
 SignedStatement = tuple[StatementReview, Sequence[SignedRow]]
@@ -55,17 +59,17 @@ def render_period_workbook(
 ) -> bytes:
     """Return a workbook with the statements, charges and differing calls of a period. partner: empty for all.
 
-    A closed period of an own account has the calls as they were billed.
+    A closed or agreed period has its balance and calls as they were billed.
     """
     import xlsxwriter
 
     balances, file = read_balances_by_partner(tables, days, partner), BytesIO()
     is_own_records = any(review.is_own_records for review, _ in statements)
-    journals = {review.partner: log.journal_of(review.partner) for review, _ in statements}
-    booked = [add_booked_amounts(review, journals[review.partner]).review for review, _ in statements]
-    charges = {review.partner: read_closed_charges(journals[review.partner], review) for review, _ in statements}
+    booked = [add_booked_amounts(review, log.journal_of(review.partner)).review for review, _ in statements]
+    charges = {review.partner: read_closed_destinations(log, review) for review, _ in statements}
     closed = {name: own for name, own in charges.items() if own is not None}
-    stated = {review.partner: review for review in booked if review.partner in closed or _has_own_adjustments(review)}
+    agreed = {review.partner for review in booked if review.state == "agreed"}
+    stated = {review.partner: review for review in booked if review.partner in agreed or _has_own_adjustments(review)}
     with xlsxwriter.Workbook(file, {**TEXT_STAYS_TEXT, "remove_timezone": True, "in_memory": True}) as book:
         if statements:
             write_sheet(book, "Amount to pay", LINES, (row for review in booked for row in _line_rows(review)))
@@ -82,13 +86,26 @@ def render_period_workbook(
             else:
                 statement_rows += _statement_rows(tables, name, days)
         calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
-        for title, columns, rows in (
-            ("Balance", BALANCE, balance_rows),
-            ("Statement", STATEMENT, statement_rows),
-            ("Differences", CALLS, map(_call_row, calls.differences)),
+        for title, columns, rows, fixed in (
+            ("Balance", BALANCE, balance_rows, agreed),
+            ("Statement", STATEMENT, statement_rows, set(closed)),
+            ("Differences", CALLS, map(_call_row, calls.differences), set[str]()),
         ):
-            write_sheet(book, title, columns, _without_partner_cells(columns, rows) if is_own_records else rows)
+            bases = dict.fromkeys(agreed, CURRENT_AFTER_CLOSING)
+            bases |= dict.fromkeys(fixed, CLOSED if is_own_records else AGREED)
+            shown = _without_partner_cells(columns, rows) if is_own_records else rows
+            write_sheet(book, title, (*columns, "basis"), _with_basis(columns, shown, bases))
+            book.worksheets()[-1].set_column(len(columns), len(columns), len(CURRENT_AFTER_CLOSING))
     return file.getvalue()
+
+
+def _with_basis(
+    columns: Sequence[str], rows: Iterable[Sequence[Any]], bases: Mapping[str, str]
+) -> Iterable[Sequence[Any]]:
+    """Yield rows with a further cell that says where their figures come from. bases: by partner."""
+    place = columns.index("partner")
+    for row in rows:
+        yield *row, *[None] * (len(columns) - len(row)), bases.get(row[place], CURRENT)
 
 
 def _without_partner_cells(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> Iterable[Sequence[Any]]:
@@ -169,18 +186,10 @@ def _stated_balance_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
                 yield partner, payment.currency, text, Decimal(amount)
 
 
-def _closed_statement_rows(partner: str, charges: Sequence[Charge]) -> Iterable[Sequence[Any]]:
-    by_destination = defaultdict[tuple[str, str, str], list[Charge]](list)
+def _closed_statement_rows(partner: str, charges: Sequence[DestinationCharge]) -> Iterable[Sequence[Any]]:
     for charge in charges:
-        direction = OUTGOING if charge.key.charged_by == partner else INCOMING
-        by_destination[direction, charge.key.destination, charge.key.currency].append(charge)
-    # In the order of ``read_destination_lines``.
-    for (direction, destination, currency), own in sorted(
-        by_destination.items(), key=lambda item: (item[0][0] == INCOMING, item[0])
-    ):
-        calls, seconds = sum(charge.calls for charge in own), sum(charge.seconds for charge in own)
-        amount = sum(Decimal(charge.amount) for charge in own)
-        yield partner, direction, destination, calls, None, seconds, None, amount, None, currency
+        counts = charge.calls, None, charge.seconds, None
+        yield partner, charge.direction, charge.destination, *counts, Decimal(charge.amount), None, charge.currency
 
 
 def _known(amount: Decimal, unpriced: int) -> Decimal | str:

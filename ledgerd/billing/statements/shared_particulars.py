@@ -15,9 +15,19 @@ import msgspec
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import replace_file, store_error_of
+from ledgerd.billing.accounts.views import StatementReview
+from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.account_state import AccountState
 from ledgerd.billing.statements.billed_entries import ClosedAt
-from ledgerd.billing.statements.closed_charges import ChargeKey, ChargeSums, sum_shared_calls
+from ledgerd.billing.statements.closed_charges import (
+    ChargeKey,
+    ChargeSums,
+    DestinationCharge,
+    read_closed_charges,
+    round_charges,
+    sum_by_destination,
+    sum_shared_calls,
+)
 from ledgerd.billing.statements.letterhead import read_addresses
 from ledgerd.billing.statements.statement_history import SentStatement, StatementHistory
 from ledgerd.billing.sums.period_quality import describe_period_quality
@@ -75,6 +85,17 @@ def store_particulars(folder: Path, account: AccountState, sent: SentStatement) 
 def read_particulars(folder: Path, digest: str) -> Particulars | None:
     """Return None if we have not signed the statement, or did so with an earlier release. Raises StoreError."""
     return _read(_path_of(folder, digest), Particulars)
+
+
+def read_closed_destinations(log: AccountLog, review: StatementReview) -> list[DestinationCharge] | None:
+    """Return the destinations in the PDF of a closed or agreed statement. Raises StoreError.
+
+    Returns None for any other statement, and for one on a chain that we signed with an earlier release.
+    """
+    charges = read_closed_charges(log.journal_of(review.partner), review)
+    if charges is None and review.state == "agreed" and (kept := read_particulars(log.folder, review.digest)):
+        charges = round_charges(dict(kept.charges), review)
+    return None if charges is None else sum_by_destination(charges, review.partner)
 
 
 def list_signings(folder: Path, history: StatementHistory) -> list[ClosedAt]:

@@ -11,7 +11,8 @@ import { errorText, requestSettlement } from "./settlement_api.js";
 
 /**
  * Return a view that asks the user to sign in, and then calls `show(page, route, signal)`. `route.session` has the token's
- * name and roles, and the name of this member. `section`: the title of the page that is marked.
+ * name and roles, and the name of this member. `route.onlyPartner` is set in a service, on a chain with one partner.
+ * `section`: the title of the page that is marked.
  */
 export function settlementPage(section, show) {
   return async function view(main, route, signal) {
@@ -19,9 +20,12 @@ export function settlementPage(section, show) {
       const session = await requestSettlement("/session", { signal });
       signal.throwIfAborted();
       setSteps(session.steps);
-      const header = serviceUrl() ? await headerInService(section, route, signal) : sectionBars(section, session);
+      const chain = serviceUrl() ? await readChain(signal) : null;
+      const onlyPartner = chain?.partners.length === 1 ? chain.partners[0] : "";
+      const named = chain?.partners.find((each) => each === (route.partner ?? route.query.partner));
+      const header = chain ? partnerHeader(chain, onlyPartner || (named ?? ""), section) : sectionBars(section, session);
       const page = h("div", { class: "settlement" });
-      const title = await show(page, { ...route, session: { ...session, maySign: session.roles.includes("settle") } }, signal).catch((error) => {
+      const title = await show(page, { ...route, onlyPartner, session: { ...session, maySign: session.roles.includes("settle") } }, signal).catch((error) => {
         if (!(error instanceof ApiError) || isAboutToken(error) || error.status >= 500) throw error;
         setContent(page, pageHeading(section), h("p", { class: "banner warn", role: "alert" }, errorText(error)));
         return section;
@@ -38,12 +42,10 @@ export function settlementPage(section, show) {
   };
 }
 
-async function headerInService(section, { partner, query }, signal) {
+async function readChain(signal) {
   const name = decodeURIComponent(location.pathname.split("/").at(-2) ?? "");
   const { status } = await knownService(signal);
-  const chain = status.chains.find((each) => each.name === name) ?? { name, partners: [] };
-  const named = chain.partners.find((each) => each === (partner ?? query.partner));
-  return partnerHeader(chain, chain.partners.length === 1 ? chain.partners[0] : named ?? "", section);
+  return status.chains.find((each) => each.name === name) ?? { name, partners: [] };
 }
 
 function sectionBars(section, { name, member_id: member, roles }) {

@@ -9,6 +9,7 @@ import { displayName } from "../lib/service_menu.js";
 import {
   errorText, headlineMoney, isZero, knownMoney, monthName, money, periodName, reasonText, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts,
 } from "./settlement_api.js";
+import { adjustmentsPanel, closedPeriodsPanel, withClosedAmounts } from "./closed_periods.js";
 import { settlementPage } from "./frame.js";
 import { doubtBanners, statementPath } from "./parts.js";
 import { differencesPanel, downloadRows } from "./settlement_calls.js";
@@ -21,10 +22,11 @@ const FILTERS = ["order", "trunk", "destination", "reason", "direction"];
 const today = () => f.utcDay(Date.now());
 
 /** Show settlement with all partners or one, for a day or a month; the latest month with calls if the address has no date. */
-export const showSettlement = settlementPage("Calls", async (main, { query, session }, signal) => {
-  const { partner = session.own_records ?? "", after = "" } = query;
+export const showSettlement = settlementPage("Calls", async (main, { query, session, onlyPartner }, signal) => {
+  const { after = "" } = query;
+  const partner = query.partner || session.own_records || onlyPartner;
   const filters = Object.fromEntries(FILTERS.map((name) => [name, query[name] ?? ""]));
-  const request = (period) => requestSettlement(queryString({ period, partner, ...filters, after }), { signal });
+  const request = (period) => requestSettlement(queryString({ period, partner, ...filters, after, closed: "true" }), { signal });
   let found = await request(query.period || "latest");
   const { period } = found;
   const chosen = { period, partner, ...filters };
@@ -32,7 +34,8 @@ export const showSettlement = settlementPage("Calls", async (main, { query, sess
   const trouble = h("div", { role: "status" });
   const workbook = downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner, in_order: "true" })}`));
   const parts = session.own_records ? OWN_RECORDS : COMPARISON;
-  setContent(main, pageHeading(`Calls with ${displayName(partner) || "partners"}`), periodChoice(found, chosen, parts.tools(chosen, workbook, signal)), trouble, doubts, sums, details);
+  const title = `Calls with ${displayName(partner) || "partners"}`;
+  setContent(main, pageHeading(title), periodChoice(found, chosen, parts.tools(chosen, workbook, signal, onlyPartner)), trouble, doubts, sums, details);
   const draw = () => {
     update(sums, parts.totals(found, chosen));
     update(details, parts.details(found, chosen));
@@ -58,7 +61,7 @@ export const showSettlement = settlementPage("Calls", async (main, { query, sess
       }
     });
   }
-  return "Calls with partners";
+  return title;
 });
 
 function periodChoice({ owed }, { period, partner }, tools) {
@@ -79,13 +82,19 @@ function periodChoice({ owed }, { period, partner }, tools) {
 const include = (...parts) => parts;
 const omit = () => [];
 
-const chargesPanel = (found, query, ifCompared) => (found.lines.length ? statementPanel(found, query.period, ifCompared) : null);
+/** Return the charges of the period: as they were billed if it is closed, and otherwise by the current records. */
+function chargesPanel(found, { partner, period }, ifCompared) {
+  const closed = found.closed.find((each) => each.partner === partner && each.period === period);
+  if (closed) return [billedPanel(closed), adjustmentsPanel(closed)];
+  return [closedPeriodsPanel(found.closed.filter((each) => each.is_in_period)), found.lines.length ? statementPanel(found, period, ifCompared) : null];
+}
+
 const duePanel = (found, query, ifCompared) => (found.owed.length ? amountsDue(found, query.partner, ifCompared) : null);
 
 /** The parts of the page if both carriers have records. */
 const COMPARISON = {
-  tools: (query, workbook, signal) => [
-    query.partner ? h("a", { href: viewUrl("settlement", { period: query.period }) }, "All partners") : null,
+  tools: (query, workbook, signal, onlyPartner) => [
+    query.partner && !onlyPartner ? h("a", { href: viewUrl("settlement", { period: query.period }) }, "All partners") : null,
     downloadButtons(`differences-${query.period}`, () => downloadRows(query, signal), workbook),
   ],
   totals: (found, query) => [tiles(found, query.period), leftOutNote(found), reasonsView(found, query), duePanel(found, query, include)],
@@ -170,19 +179,35 @@ function whoPaysText(partner, { owed_to_us: amount, currency }) {
   return amount.startsWith("-") ? ["you pay ", h("strong", null, money(amount.slice(1), currency))] : [`${partner} pays `, h("strong", null, money(amount, currency))];
 }
 
-function amountsDue({ owed: rows }, partner, ifCompared) {
+function amountsDue({ owed, closed }, partner, ifCompared) {
+  const rows = owed.map((row) => withClosedAmounts(row, closed));
   return h("section", { class: "panel owed", "aria-label": "Charges by month" }, h("h2", null, "Charges by month"),
     table("Charges by month and partner",
       [["Month"], ["Partner"], ["Per your records", "long"], ...ifCompared(["Per the partner's records", "long"]), ["You charge", "n"], ["They charge", "n"], ["Calls", "n"], ...ifCompared(["Differ", "n"])],
       rows.map((row) => [
         h("a", { href: viewUrl("settlement", { period: row.month, partner: row.partner }) }, monthName(row.month)),
         row.partner === partner ? row.partner : h("a", { href: viewUrl("settlement", { partner: row.partner, period: row.month }) }, row.partner),
-        row.currency ? whoPaysText(row.partner, row.ours) : muted("no prices"),
-        ...ifCompared(!row.currency ? "–" : row.unpriced ? `unknown: ${f.plural(row.unpriced, "unpriced call")}` : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("same") : whoPaysText(row.partner, row.theirs)),
+        [row.currency ? whoPaysText(row.partner, row.ours) : muted("no prices"), row.note ? h("span", { class: "second" }, row.note) : null].flat(),
+        ...ifCompared(!row.currency ? "–" : row.isClosed ? muted("agreed") : row.unpriced ? `unknown: ${f.plural(row.unpriced, "unpriced call")}` : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("same") : whoPaysText(row.partner, row.theirs)),
         money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), ...ifCompared(f.count(row.differing)),
       ]), { hidden: true }),
     h("p", { class: "note" }, "Covers answered calls that started in each month, in the account's time zone", ifCompared(", before disputes"),
-      ". Late calls and rate changes count in that month, even if a later statement bills them. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
+      ". A month with a statement of its own is shown as it was closed. In other months, late calls and rate changes are included even if a later statement bills them. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
+}
+
+const TOTALS = [["You charge", "we_charge"], ["They charge", "they_charge"], ["Owed to you", "owed_to_us"]];
+
+const destinationsPanel = (subtitle, rows, note) => h("section", { class: "panel owed", "aria-label": "Charges by destination" },
+  h("div", { class: "panel-head" }, h("h2", null, "Charges by destination"), muted(subtitle)),
+  table("By direction and destination", [["Direction"], ["Destination", "long"], ["Calls", "n"], ["Seconds", "n"], ["Amount", "n"]], rows, { hidden: true }), note);
+
+/** Return the calls of a closed period as its statement has them. */
+function billedPanel({ partner, period, lines, balances }) {
+  const rows = (lines ?? []).map((line) => [line.direction, line.destination || "–", f.count(line.calls), f.count(line.seconds), money(line.amount, line.currency)]);
+  const totals = balances.flatMap((balance) => TOTALS.map(([name, key]) => [h("strong", null, name), "", "", "", h("strong", null, money(balance[key], balance.currency))]));
+  return destinationsPanel(`${periodName(period)}, closed`, [...rows, ...totals],
+    h("p", { class: "note" }, "These are the calls as billed on the ", h("a", { href: `#/${statementPath(partner, period)}` }, "statement"), ", without adjustments, fees and notes.",
+      lines ? "" : " Its destinations are not available.", " Call lists and quality figures are based on the current records."));
 }
 
 /** Return what a partner and we charge each other for the period, by destination, with the sums. */
@@ -197,13 +222,9 @@ function statementPanel({ lines, balances }, period, ifCompared) {
   const theirUnpriced = lines.reduce((count, line) => count + (line.direction === "incoming" ? 0 : line.theirs.unpriced), 0);
   const sum = (balance, name, key) => [h("strong", null, name), "", "", "", h("strong", null, amounts({
     currency: balance.currency, ours: { amount: balance.ours[key] }, theirs: { amount: balance.theirs[key], unpriced: key === "we_charge" ? 0 : theirUnpriced } }))];
-  return h("section", { class: "panel owed", "aria-label": "Charges by destination" },
-    h("div", { class: "panel-head" }, h("h2", null, "Charges by destination"), muted(periodName(period))),
-    table("By direction and destination", [["Direction"], ["Destination", "long"], ["Calls", "n"], ["Seconds", "n"], ["Amount", "n"]], [
-      ...lines.map(row),
-      ...balances.filter((one) => one.currency).flatMap((one) => [sum(one, "You charge", "we_charge"), sum(one, "They charge", "they_charge"), sum(one, "Owed to you", "owed_to_us")]),
-    ], { hidden: true }),
-    h("p", { class: "note" }, "Figures are based on your records.", ifCompared(" Where the partner's records differ, their figure is shown after the slash."),
+  return destinationsPanel(periodName(period),
+    [...lines.map(row), ...balances.filter((one) => one.currency).flatMap((one) => TOTALS.map(([name, key]) => sum(one, name, key)))],
+    h("p", { class: "note" }, "Figures are based on your current records.", ifCompared(" Where the partner's records differ, their figure is shown after the slash."),
       lines.some((line) => line.ours.unpriced + line.theirs.unpriced) ? " Calls whose price is unknown are not included in the amounts." : ""));
 }
 

@@ -1,5 +1,7 @@
 """The lines by destination agree with a model and with each other, and a signed statement's PDF never changes."""
 
+import io
+import json
 import random
 import re
 import time
@@ -9,6 +11,7 @@ from decimal import ROUND_HALF_UP, Decimal
 from unittest.mock import patch
 
 import pytest
+from python_calamine import CalamineWorkbook
 
 from ledgerd.billing.statements import closed_charges
 from ledgerd.billing.statements.closed_charges import NOT_ITEMISED
@@ -116,8 +119,53 @@ def test_page_workbook_and_pdf_agree_line_by_line(tmp_path):
                 assert {row[2]: Decimal(str(row[7])) for row in sheet} == amounts
 
 
+def test_quality_counts_the_calls_of_the_billing_day(tmp_path):
+    """A day in Tokyo ends at 15:00 UTC."""
+    hours = {-10: 1, -8: 2, -1: 10, 3: 4, 14: 5, 16: 20, 23: 7}
+    calls = [
+        kit.Call(serial, MIDNIGHT_S + 3_600 * hour, 60, f"+4420790001{serial:02}") for hour, serial in hours.items()
+    ]
+    with virtual_carrier(tmp_path, kind=Bookkeeper) as alpha:
+        terms = {"first_day": str(DAY - timedelta(2)), "cycle": "day", "timezone": "Asia/Tokyo"}
+        alpha.request("POST", "/v1/partners", {"partner": "beta", "prices": kit.deck({"44": 6}), "terms": terms})
+        trunk = {"partner": "beta", "direction": "incoming", "address": [kit.ADDRESSES["beta"]]}
+        alpha.request("PUT", "/v1/declared-trunks/beta", trunk | {"number_format": "international"})
+        alpha.post_cdrs(call.cdr() | media(call) | {"dst_ip": ADDRESS} for call in calls)
+        alpha.wait_until_idle()
+        for day, count, poor in ((DAY - timedelta(1), 1, 0), (DAY, 4, 1), (NEXT_DAY, 2, 1)):
+            page = alpha.request("GET", f"/chains/beta-own/v1/settlement?partner=beta&period={day}")
+            assert page["outcomes"] == {"matched": count}
+            rows = [(row["calls"], row["poor"], [each["day"] for each in row["days"]]) for row in page["quality"]]
+            assert rows
+            assert rows == [(count, poor, [str(day)])] * len(rows)
+
+
 def read_pdf(service, day):
     return get(service, f"/statements/{service.partner}/{day}/pdf", chain_name=service.chain)
+
+
+def read_sheets(service, day):
+    file = get(service, f"/workbook?partner={service.partner}&period={day}", chain_name=service.chain)
+    with CalamineWorkbook.from_filelike(io.BytesIO(file)) as book:
+        return {name: book.get_sheet_by_name(name).to_python()[1:] for name in book.sheet_names}
+
+
+def read_closed(service, day):
+    """Return a closed period as the Calls page gets it."""
+    query = f"?partner={service.partner}&period={day}&closed=true"
+    page = json.loads(get(service, query, chain_name=service.chain))
+    (closed,) = (each for each in page["closed"] if each["is_in_period"])
+    return closed
+
+
+def check_agreed_amounts(service, owed, destinations):
+    """The workbook and the Calls page have the agreed amount, and the destinations of the PDF."""
+    sheets, closed = read_sheets(service, DAY), read_closed(service, DAY)
+    assert sheets["Amount to pay"][-1][7] == float(abs(owed))
+    assert sheets["Balance"][-1][2:] == ["owed to you", float(owed), "", "", "statement agreed by both carriers"]
+    assert {(row[1], row[2]): Decimal(str(row[7])) for row in sheets["Statement"]} == destinations
+    assert [Decimal(each["owed_to_us"]) for each in closed["balances"]] == [owed]
+    assert {(row["direction"], row["destination"]): Decimal(row["amount"]) for row in closed["lines"]} == destinations
 
 
 def deliver(services, calls, sender, start_s):
@@ -160,9 +208,9 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
         pdfs = [read_pdf(service, DAY) for service in two.both]
         number = f"{DAY:%Y%m%d}-{alpha.review(DAY)['digest'][:8]}"
         for text in map(text_of, pdfs):
-            head, by_alpha, by_beta = re.split("Calls charged by (?:alpha|beta)\n", text)
-            traffic.check(by_alpha, sold)
-            traffic.check(by_beta, bought)
+            head, by_alpha, by_beta = re.split("Calls charged by (?:Alpha SA|Beta Ltd)\n", text)
+            amounts = traffic.check(by_alpha, sold), traffic.check(by_beta, bought)
+            assert f"Approved the statement: Beta Ltd pays Alpha SA {owed} EUR" in head
             assert {f"Interconnect statement {number}", "IBAN FR11 Old Street", f"Total {owed}"} <= set(
                 head.splitlines()
             )
@@ -185,12 +233,20 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
         with patch.object(closed_charges, "iter_counted_calls", without_longest_call):
             second = Decimal(-until(lambda: two.settle(alpha, NEXT_DAY))) / 100
         assert [read_pdf(service, DAY) for service in two.both] == pdfs
+        for service, sign, ways in ((alpha, 1, ("incoming", "outgoing")), (beta, -1, ("outgoing", "incoming"))):
+            rows = {
+                (way, name): amount for way, part in zip(ways, amounts, strict=True) for name, amount in part.items()
+            }
+            check_agreed_amounts(service, sign * owed, rows)
+        adjustments = read_closed(alpha, DAY)["adjustments"]
+        assert {each["billed_in"] for each in adjustments} == {str(NEXT_DAY)}
+        assert sum(Decimal(each["owed_to_us"]) for each in adjustments) == second - traffic.total(next_calls * 2)
 
         doubled = 2 * (traffic.total(sold + late + next_calls) - traffic.total(bought))
         assert abs(owed + second - doubled) <= 4 * CENT
         missing = max(next_calls, key=lambda call: call[1])
         text = text_of(read_pdf(alpha, NEXT_DAY))
-        rows = re.findall(r"^(.*) (\d+\.\d\d)$", text.partition("Calls charged by alpha")[2], re.MULTILINE)
+        rows = re.findall(r"^(.*) (\d+\.\d\d)$", text.partition("Calls charged by Alpha SA")[2], re.MULTILINE)
         *amounts, total = (Decimal(amount) for _, amount in rows)
         assert sum(amounts) == total == traffic.total(next_calls * 2)
         assert rows[-2][0].startswith(f"{NOT_ITEMISED} 1 ")
@@ -212,3 +268,8 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
             earlier.splitlines()
         )
         assert "Calls charged by" not in earlier
+        sheets = read_sheets(alpha, DAY)
+        assert sheets["Balance"][-1][3] == float(owed)
+        assert {row[-1] for row in sheets["Statement"]} == {
+            "current records, which may differ from the signed statement"
+        }

@@ -71,6 +71,14 @@ class Bookkeeper(Carrier):
         total = task["total"] or task
         return Decimal(total["amount"]) * (1 if total["direction"] == "receivable" else -1)
 
+    def closed_calls(self, partner, day):
+        """Return the amount, the destinations' total and the adjustments on the Calls page of a closed period."""
+        page = self.request("GET", f"/chains/{partner}-own/v1/settlement?partner={partner}&period={day}&closed=true")
+        (closed,) = (each for each in page["closed"] if each["is_in_period"])
+        (balance,) = closed["balances"]
+        adjustments = [(each["billed_in"], Decimal(each["owed_to_us"])) for each in closed["adjustments"]]
+        return Decimal(balance["owed_to_us"]), sum(Decimal(line["amount"]) for line in closed["lines"]), adjustments
+
     def download(self, partner, path):
         return get(self, f"/{path}", partner=partner)
 
@@ -165,8 +173,13 @@ def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(
     }
     for partner, expected in totals.items():
         assert (alpha.listed_totals(partner), alpha.task_total(partner)) == (expected, expected[str(NEXT_DAY)])
+    assert alpha.closed_calls("beta", DAY) == (first["beta"], first["beta"], [("", amounts_of(late)["beta"])])
     alpha.close(NEXT_DAY)
     assert {partner: alpha.listed_totals(partner) for partner in totals} == totals
+    owed, listed, adjustments = alpha.closed_calls("gamma", DAY)
+    assert (owed, listed) == (-first["gamma"], first["gamma"])
+    changes = -amounts_of(late, cheaper)["gamma"], first["gamma"] - amounts_of(on_time, cheaper)["gamma"]
+    assert adjustments == [(str(NEXT_DAY), amount) for amount in changes]
 
     assert (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY)) == (pdf, sheets)
     assert [row[3] for row in sheets["Balance"]] == [float(first["beta"]), 0, 150 - 5, float(total)]

@@ -11,10 +11,12 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError
-from ledgerd.billing.accounts.views import Obstacle, Signature
-from ledgerd.billing.formats.balance import balance_document
+from ledgerd.billing.accounts.entries import Cause
+from ledgerd.billing.accounts.lines import make_lines
+from ledgerd.billing.accounts.views import Line, Obstacle, Payment, Signature
+from ledgerd.billing.formats.balance import balance_document, statement_entries
 from ledgerd.billing.statements.balance_pdf import PdfDetails, render_balance_pdf
-from ledgerd.billing.statements.booked_amounts import BookedStatement
+from ledgerd.billing.statements.booked_amounts import ENTRY, BookedStatement
 from ledgerd.billing.statements.closed_charges import Charge, ChargeKey
 from ledgerd.billing.statements.statement_rows import statement_signatures
 from ledgerd.runtime.fonts import Font, find_fonts
@@ -45,12 +47,35 @@ def test_the_pdf_has_the_amount_its_lines_the_gaps_and_the_signatures() -> None:
     pdf = render({"bravo": "Bravo Télécom SARL\nIBAN FR00"})
     assert pdf == render({"bravo": "Bravo Télécom SARL\nIBAN FR00"})
     assert {
-        *("Agreed by both carriers", "Bravo Télécom SARL", "IBAN FR00", "alfa pays bravo", "1.78 EUR"),
+        *(
+            "Agreed by both carriers",
+            "alfa Bravo Télécom SARL",
+            "IBAN FR00",
+            "alfa pays Bravo Télécom SARL",
+            "1.78 EUR",
+        ),
         *("Total 1.78", "Calls without a price, counted as zero: 3 calls, 100.0 minutes"),
-        *("2027-01-01 00:00:00 billing Approved the statement: alfa pays bravo 1.78 EUR", f"Digest {'ab' * 32}"),
+        *(
+            "2027-01-01 00:00:00 billing Approved the statement: alfa pays Bravo Télécom SARL 1.78 EUR",
+            f"Digest {'ab' * 32}",
+        ),
     } <= set(text_of(pdf).splitlines())
     assert re.findall(r" (-?\d+\.\d\d)$", text_of(pdf), re.MULTILINE) == ["-4.36", "6.64", "-0.50", "1.78"]
     assert "0.10 EUR" in text_of(pdf)
+
+
+def test_a_statement_with_only_a_fee_has_nothing_to_pay_for_calls() -> None:
+    review = replace(REVIEW, is_own_records=True, made_by="alfa", partner="bravo", lines=[], gaps=[])
+    review = replace(review, payments=[Payment("bravo", "alfa", "0.00", "EUR")])
+    fee = Line(review.period, [ENTRY], "1", "Rental", "alfa", "EUR", 0, 0, "150.00")
+    booked = BookedStatement(replace(review, lines=[fee], payments=[Payment("bravo", "alfa", "150.00", "EUR")]))
+    text = " ".join(text_of(render({}, review, details=PdfDetails(booked, "", [], []))).split())
+    assert "That check covers the calls alone, for which there is nothing to pay." in text
+
+
+def test_a_line_lists_three_causes_with_a_comma() -> None:
+    entry = replace(statement_entries(STATEMENT, None)[0], causes=Cause.LATE | Cause.CORRECTION | Cause.RATE)
+    assert make_lines([entry], ["alfa", "bravo"])[0].text.startswith("Late calls, corrections and rate changes for ")
 
 
 def test_draft_or_superseded_statement_is_marked_in_the_pdf() -> None:
