@@ -126,7 +126,7 @@ def test_quality_counts_the_calls_of_the_billing_day(tmp_path):
         kit.Call(serial, MIDNIGHT_S + 3_600 * hour, 60, f"+4420790001{serial:02}") for hour, serial in hours.items()
     ]
     with virtual_carrier(tmp_path, kind=Bookkeeper) as alpha:
-        terms = {"first_day": str(DAY - timedelta(2)), "cycle": "day", "timezone": "Asia/Tokyo"}
+        terms = {"first_day": str(DAY - timedelta(2)), "cycle": "day", "billing_timezone": "Asia/Tokyo"}
         alpha.request("POST", "/v1/partners", {"partner": "beta", "prices": kit.deck({"44": 6}), "terms": terms})
         trunk = {"partner": "beta", "direction": "incoming", "address": [kit.ADDRESSES["beta"]]}
         alpha.request("PUT", "/v1/declared-trunks/beta", trunk | {"number_format": "international"})
