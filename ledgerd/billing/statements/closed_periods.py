@@ -17,7 +17,7 @@ from ledgerd.billing.formats.balance import statement_lines
 from ledgerd.billing.statements.closed_charges import DestinationCharge
 from ledgerd.billing.statements.statement_history import StatementHistory
 from ledgerd.billing.sums.billing_totals import Balance
-from ledgerd.rating.periods import Days, format_day, format_period, overlaps
+from ledgerd.rating.periods import Days, format_day, format_period, overlaps, parse_period_days
 
 
 class ClosedBalance(Balance, frozen=True):
@@ -60,11 +60,11 @@ def list_closed_periods(
     in_force, spans = Books(0, statements=history.agreed).in_force, [period, *months]
     if not any(overlaps(each.days, span) for each in in_force for span in spans):
         return []
-    closed, adjustments = dict[Days, list[ClosedBalance]](), defaultdict[str, list[PeriodAdjustment]](list)
+    closed, adjustments = dict[Days, list[ClosedBalance]](), defaultdict[int, list[PeriodAdjustment]](list)
     for sent in filter(None, (history.find(each.digest) for each in in_force)):
         lines = statement_lines(sent.statement, sent.details)
         for line in filter(_is_adjustment, lines):
-            adjustments[line.period].append(_make_adjustment(line, partner, format_period(sent.days)))
+            adjustments[_first_day(line)].append(_make_adjustment(line, partner, format_period(sent.days)))
         if any(overlaps(sent.days, span) for span in spans):
             closed[sent.days] = _sum_calls([line for line in lines if line.causes == ["calls"]], partner)
     return [
@@ -75,7 +75,7 @@ def list_closed_periods(
             last_day=format_day(days[1]),
             is_in_period=overlaps(days, period),
             balances=closed[days],
-            adjustments=adjustments[format_period(days)],
+            adjustments=[each for day in range(days[0], days[1] + 1) for each in adjustments[day]],
         )
         for days in sorted(closed, reverse=True)
     ]
@@ -83,9 +83,14 @@ def list_closed_periods(
 
 def with_open_adjustments(closed: ClosedPeriod, open_lines: Iterable[Line]) -> ClosedPeriod:
     """Return a period with those of an account's open adjustments that concern it."""
-    lines = (line for line in open_lines if line.period == closed.period and _is_adjustment(line))
+    first, last = parse_period_days(closed.period)
+    lines = (line for line in open_lines if _is_adjustment(line) and first <= _first_day(line) <= last)
     unbilled = (_make_adjustment(line, closed.partner, "") for line in lines)
     return msgspec.structs.replace(closed, adjustments=[*closed.adjustments, *unbilled])
+
+
+def _first_day(line: Line) -> int:
+    return parse_period_days(line.period)[0]
 
 
 def _is_adjustment(line: Line) -> bool:

@@ -192,7 +192,7 @@ function amountsDue({ owed, closed }, partner, ifCompared) {
         money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), ...ifCompared(f.count(row.differing)),
       ]), { hidden: true }),
     h("p", { class: "note" }, "Covers answered calls that started in each month, in the account's time zone", ifCompared(", before disputes"),
-      ". A month with a statement of its own is shown as it was closed. In other months, late calls and rate changes are included even if a later statement bills them. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
+      ". A month with a statement of its own is shown as it was closed, and a positive adjustment is in your favour. In other months, late calls and rate changes are included even if a later statement bills them. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
 }
 
 const TOTALS = [["You charge", "we_charge"], ["They charge", "they_charge"], ["Owed to you", "owed_to_us"]];
