@@ -47,6 +47,7 @@ from ledgerd.billing.service.agent_trunks import assign_trunks, list_trunks
 from ledgerd.billing.service.cdr_export import export_cdrs, read_charged_calls
 from ledgerd.billing.service.proven_statement import write_proven_statement
 from ledgerd.billing.service.statement_files import render_statement_pdf, write_calls_csv
+from ledgerd.billing.statements.accepted_invoices import AcceptedInvoices
 from ledgerd.billing.statements.account_views import iter_posted_calls, read_account, review_statement
 from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
 from ledgerd.billing.statements.booked_amounts import with_total
@@ -208,7 +209,7 @@ class PageService:
                 settlement.member_id, read_own_partner(folder), step_names(filter(settlement.allows, Step))
             ),
             "accounts": lambda request: self._read_accounts(request.partner),
-            "review": lambda request: with_total(self._review(request), settlement.journal_of(request.partner)),
+            "review": self._read_review,
             "statements": lambda request: responses.FoundStatements(find_digests(settlement, request.subject)),
             "balances": lambda request: read_stated_balances(settlement, request.partner),
             "overview": self._read_overview,
@@ -284,13 +285,18 @@ class PageService:
                 problems.append(responses.AccountProblem(partner=name, text=account.what))
             else:
                 accounts.append(account)
-        return responses.Accounts(accounts=list(with_period_totals(accounts, self._settlement)), problems=problems)
+        invoices, complete = AcceptedInvoices(self._settlement), with_period_totals(accounts, self._settlement)
+        return responses.Accounts(accounts=list(map(invoices.add_to_account, complete)), problems=problems)
 
     def _read_alone(self, partner: str) -> Account | LedgerError:
         try:
             return read_account(self._settlement, self._tables, partner)
         except LedgerError as error:
             return error
+
+    def _read_review(self, request: WebPageRequest) -> StatementReview:
+        review = with_total(self._review(request), self._settlement.journal_of(request.partner))
+        return AcceptedInvoices(self._settlement).add_to_review(review)
 
     def _review(self, request: WebPageRequest) -> StatementReview:
         return review_statement(

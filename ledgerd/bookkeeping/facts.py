@@ -122,6 +122,11 @@ class AccountFacts(msgspec.Struct, frozen=True):
     cycle: Cycle = "month"
     """That of the present terms."""
 
+    @property
+    def has_adjustments(self) -> bool:
+        """Whether the next statement will bill changes to closed periods."""
+        return any(item.state == "adjustments" for item in self.open)
+
     def list_periods(self, *states: OpenState) -> list[Days]:
         """Return the periods that have open amounts in some states, the earliest first."""
         return sorted({parse_period_days(item.period) for item in self.open if item.state in states})

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from functools import cache
 from typing import Final
 
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from ledger.texts import Setting
 from ledgerd.bookkeeping.adjustments import accepted_invoices, charge_by, make_reversal
 from ledgerd.bookkeeping.balances import AccountKey
 from ledgerd.bookkeeping.books import CarrierBooks
+from ledgerd.bookkeeping.facts import AccountFacts
 from ledgerd.bookkeeping.records import Entry, FeeEnd, MonthlyFee, Record, Share
 from ledgerd.bookkeeping.requests import Author, MonthlyFeeRequest, choose_currency, parse_money, require_text
 from ledgerd.rating.periods import EPOCH, Days, format_period, parse_period, period_of
@@ -105,6 +107,20 @@ def due_fees(books: CarrierBooks, today: int) -> list[Entry]:
                 ):
                     entries.append(entry)
     return entries
+
+
+def find_upcoming_fees(books: CarrierBooks, accounts: Iterable[AccountFacts], today: int) -> Iterator[Entry]:
+    """Yield the monthly fees on the drafts of the current periods, which are booked once their month has ended.
+
+    accounts: those whose statements list fees. The partner's own fees are on a draft only if its period has calls.
+    """
+    fees_until = cache(lambda last_day: due_fees(books, last_day + 1))
+    for account in accounts:
+        with_calls = account.list_periods("running")
+        for fee in fees_until(period_of(today, account.cycle)[1]):
+            is_stated = fee.is_our_charge or any(first <= fee.day <= last for first, last in with_calls)
+            if fee.partner == account.partner and fee.day >= today and is_stated:
+                yield fee
 
 
 def _restored(books: CarrierBooks, fee: MonthlyFee) -> Iterator[Entry]:

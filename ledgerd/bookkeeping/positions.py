@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Final
 
@@ -40,6 +40,7 @@ _COLUMNS: Final = (
     "in_doubt",
     "balance",
     "unstated",
+    "upcoming_fees",
 )
 _COLUMN_OF: Final = {
     "received": "awaiting_you", "sent": "awaiting_partner", "running": "running", "due": "running",
@@ -49,10 +50,13 @@ Accounts = Mapping[str, Sequence[AccountFacts]]
 """The accounts on each chain."""
 
 
-def sum_positions(balances: Balances, accounts: Accounts) -> tuple[list[Position], list[Position]]:
+def sum_positions(
+    balances: Balances, accounts: Accounts, upcoming_fees: Iterable[Entry] = ()
+) -> tuple[list[Position], list[Position]]:
     """Return the totals by currency, and by partner and currency."""
     sums = defaultdict[AccountKey, Counter[tuple[str, Direction]]](Counter)
-    for account, column, amount in _column_amounts(balances, accounts):
+    fees = ((AccountKey(fee.partner, fee.currency), "upcoming_fees", fee.amount) for fee in upcoming_fees)
+    for account, column, amount in (*_column_amounts(balances, accounts), *fees):
         for key in (AccountKey("", account.currency), account):
             sums[key][column, _direction_of(amount)] += abs(amount)
     positions = [_make_position(key, sides) for key, sides in sorted(sums.items())]

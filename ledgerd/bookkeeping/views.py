@@ -22,7 +22,7 @@ class Owed(msgspec.Struct, frozen=True):
 
 
 class Position(msgspec.Struct, frozen=True):
-    """All open amounts in one currency. Each amount is in exactly one field, apart from the last two."""
+    """All open amounts in one currency. Each amount is in exactly one field, apart from ``balance`` and ``unstated``."""
 
     partner: str
     """Empty for the total of all partners."""
@@ -42,6 +42,8 @@ class Position(msgspec.Struct, frozen=True):
     """Overdue and unpaid amounts, offset for each partner: the closing balance of its statement of account."""
     unstated: Owed
     """The part of ``unpaid`` that is fees and notes for a statement that is not closed yet."""
+    upcoming_fees: Owed
+    """Monthly fees on the draft of the current period. They are booked once their month has ended."""
 
 
 class TaskTotal(msgspec.Struct, frozen=True):

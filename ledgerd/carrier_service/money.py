@@ -24,7 +24,7 @@ from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.facts import FINAL_PERIODS_FILE, AccountFacts, BilledPeriod, OpenAmount
 from ledgerd.bookkeeping.invoice_offsets import due_offsets, with_expected_offsets
-from ledgerd.bookkeeping.monthly_fees import due_fees
+from ledgerd.bookkeeping.monthly_fees import due_fees, find_upcoming_fees
 from ledgerd.bookkeeping.positions import find_tasks, sum_days, sum_positions
 from ledgerd.bookkeeping.views import MoneyOverview, MoneyProblem
 from ledgerd.carrier.directory import Chain
@@ -71,13 +71,17 @@ class MoneyKeeper:
 
     def balances(self, books: CarrierBooks, today: int) -> Balances:
         """Return what is due by some books."""
+        periods = {each.partner: each.list_periods("running", "due") for each in self._list_own_accounts()}
+        return compute_balances(books, today, periods)
+
+    def _list_own_accounts(self) -> list[AccountFacts]:
+        """Return the accounts whose statements list fees and notes. Those that have not been read yet are empty."""
         own = self._service.chains.get(self._service.carrier.own_chain.name)
         if own is None:
-            return compute_balances(books, today)
+            return []
         reading = self._readings.get(own.chain.name)
-        periods = {each.partner: each.list_periods("running", "due") for each in (reading.accounts if reading else ())}
-        partners = own.partners.difference(own.handovers)
-        return compute_balances(books, today, {partner: periods.get(partner, []) for partner in partners})
+        accounts = {each.partner: each for each in (reading.accounts if reading else ())}
+        return [accounts.get(partner, AccountFacts(partner)) for partner in own.partners.difference(own.handovers)]
 
     def _make_overview(self, problems: list[MoneyProblem], unread: AbstractSet[str] = frozenset()) -> MoneyOverview:
         books, today = self.books.read(), now_ms() // DAY_MS
@@ -89,13 +93,15 @@ class MoneyKeeper:
             removed = set() if runner is None else runner.listings.keys() - runner.partners
             for account in reading.accounts:
                 if account.partner not in removed:
-                    is_due = account.partner in with_fees or any(item.state == "due" for item in account.open)
+                    is_due = account.partner in with_fees or account.has_adjustments or account.list_periods("due")
                     facts = self._with_due_totals(name, account, books) if is_due else account
                     accounts[chain.name_for(account.partner)].append(with_expected_offsets(books, facts))
             for account in self._read_disputes(name, problems):
                 if account.partner not in removed:
                     accounts[chain.name_for(account.partner)].append(account)
-        totals, partners = sum_positions(balances, accounts)
+        totals, partners = sum_positions(
+            balances, accounts, find_upcoming_fees(books, self._list_own_accounts(), today)
+        )
         unsynced = {name for name, facts in accounts.items() if not all(each.is_synced for each in facts)}
         return MoneyOverview(
             today=format_day(today),

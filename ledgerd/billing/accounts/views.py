@@ -154,6 +154,27 @@ class Signature(msgspec.Struct, frozen=True):
     overrides: list[str] = []
 
 
+class AcceptedInvoice(msgspec.Struct, frozen=True):
+    """A supplier's invoice in the books. It is owed instead of what the statements have for its calls and fees."""
+
+    period: str
+    """It may cover several statements."""
+    reference: str
+    currency: str
+    total: str
+    accepted: str
+    """The total, less what was held back and has not been released."""
+
+
+class EarlierDraft(msgspec.Struct, frozen=True):
+    """An open period that a later draft treats as closed."""
+
+    period: str
+    digest: str
+    """Digest of the statement that was sent or received; empty if there is none."""
+    lines: list[Line]
+
+
 class StatementReview(msgspec.Struct, frozen=True):
     """A statement, with everything that a user needs to decide whether to sign it."""
 
@@ -184,6 +205,10 @@ class StatementReview(msgspec.Struct, frozen=True):
     """``payments`` with the period's fees and notes in the books, as on the PDF; empty if it has none."""
     entry_lines: list[Line] = []
     """Those fees and notes. Together with ``lines``, they add up to ``total``."""
+    earlier_drafts: list[EarlierDraft] = []
+    """With ``in_order``, the open periods before a draft, the earliest first. Its PDF's account includes them."""
+    invoices: list[AcceptedInvoice] = []
+    """The partner's accepted invoices that cover this period."""
 
 
 class AccountPeriod(msgspec.Struct, frozen=True):
@@ -203,6 +228,8 @@ class AccountPeriod(msgspec.Struct, frozen=True):
 
     Of several open periods, the earliest has the adjustments and the late fees.
     """
+    invoices: list[AcceptedInvoice] = []
+    """The partner's accepted invoices that cover this period."""
 
 
 class NoteView(msgspec.Struct, frozen=True):

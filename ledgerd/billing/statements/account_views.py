@@ -17,7 +17,7 @@ import msgspec
 from ledger.errors import ConfigError, StoreError
 from ledger.state.agreements import pair_of
 from ledgerd.billing.accounts.books import Basis, Books, CallGroup
-from ledgerd.billing.accounts.entries import Cause, Entry, Side, member_index, other_side
+from ledgerd.billing.accounts.entries import SIDES, Cause, Entry, Side, make_entry, member_index, other_side
 from ledgerd.billing.accounts.lines import UNREAD_GAP, make_gap, make_lines, make_payments
 from ledgerd.billing.accounts.obstacles import known_differences, tolerated_differences
 from ledgerd.billing.accounts.posting import Draft, draft_statement
@@ -25,6 +25,7 @@ from ledgerd.billing.accounts.views import (
     Account,
     AccountPeriod,
     BilledCalls,
+    EarlierDraft,
     Gap,
     Line,
     Obstacle,
@@ -164,7 +165,8 @@ def review_statement(
         draft = account.draft(days, Basis(account.own) if sent is None else sent.basis)
         compared = account.draft(days, Basis(account.own, is_one_sided=True)).entries
         obstacles = [*account.find_damage(), *account.find_obstacles(days, draft, sent)]
-        if sent is None and in_order and (order := _find_order_obstacle(account, days, draft)) is not None:
+        earlier = list(_list_earlier_drafts(account, days)) if sent is None and in_order else []
+        if earlier and (order := _find_order_obstacle(account, days, draft, earlier[0].period)) is not None:
             obstacles.append(order)
             draft, compared = draft._replace(entries=_of_period(draft.entries, days)), _of_period(compared, days)
         if sent is None:
@@ -183,6 +185,7 @@ def review_statement(
             tolerated=list(tolerated_differences(draft)),
             gaps=[*account.find_doubts(days), *_draft_gaps(account, draft), *left_out],
             obstacles=[each for each in obstacles if review.state != "sent" or not each.accept],
+            earlier_drafts=earlier,
         )
 
 
@@ -191,20 +194,33 @@ def _of_period(entries: Sequence[Entry], days: Days) -> list[Entry]:
     return [entry for entry in entries if entry.days == days and entry.causes != Cause.NOTE]
 
 
-def _find_order_obstacle(account: AccountState, days: Days, draft: Draft) -> Obstacle | None:
-    """Return the obstacle for a draft whose adjustments or late fees belong on an earlier open period."""
-    periods = [*(pending := _find_pending(account)), *_group_unbilled(account, pending)]
-    has_adjustments = _of_period(draft.entries, days) != draft.entries
+def _list_earlier_drafts(account: AccountState, days: Days) -> Iterator[EarlierDraft]:
+    """Yield the open periods before some days, with the lines that they will have if they are closed in order."""
+    unbilled = _group_unbilled(account, pending := _find_pending(account))
+    periods, latest = [*pending, *unbilled], account.history.latest_pending()
     # Damaged books are an obstacle of their own.
     with suppress(StoreError):
+        periods += account.list_fee_periods(periods)
+    for place, period in enumerate(sorted(each for each in periods if each[1] < days[0])):
+        if period in pending:
+            sent = latest[period]
+            yield EarlierDraft(format_period(period), sent.digest.hex(), statement_lines(sent.statement, sent.details))
+            continue
+        currencies = account.billing_on(period[1]).currencies
+        calls = _draft_calls(account.books, unbilled.get(period, []), period, Basis(account.own))
+        entries = [*(calls or (make_entry(period, Cause.CALLS, side, currencies[side]) for side in SIDES))]
+        entries += account.adjustments if place == 0 else ()
+        yield EarlierDraft(format_period(period), "", make_lines(entries, account.members, account.places_of))
+
+
+def _find_order_obstacle(account: AccountState, days: Days, draft: Draft, earliest: str) -> Obstacle | None:
+    """Return the obstacle for a draft whose adjustments or late fees belong on the earliest open period."""
+    has_adjustments = _of_period(draft.entries, days) != draft.entries
+    with suppress(StoreError):
         has_adjustments = has_adjustments or account.has_late_fees(days)
-        periods += account.list_fee_periods(periods) if has_adjustments else ()
-    earliest = min(periods, default=days)
-    if not has_adjustments or earliest[1] >= days[0]:
+    if not has_adjustments:
         return None
-    text = (
-        f"the adjustments to closed periods belong on the statement for {format_period(earliest)}, which is still open"
-    )
+    text = f"the adjustments to closed periods belong on the statement for {earliest}, which is still open"
     return Obstacle("order", text, "Settle that period first")
 
 

@@ -42,7 +42,7 @@ from ledgerd.bookkeeping.movements import REVERSAL_SUFFIX, Movement, format_peri
 from ledgerd.bookkeeping.records import Entry, PaymentTerm, Record
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.money import to_call_units
-from ledgerd.rating.periods import Days, format_day, overlaps, parse_period_days
+from ledgerd.rating.periods import Cycle, Days, format_day, overlaps, parse_period_days, period_of
 from ledgerd.runtime.clock import now_ms
 
 ENTRY: Final = "entry"
@@ -108,13 +108,12 @@ def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[Clo
     if review.state != "agreed":
         if any(each.partner == partner and overlaps(each.days, days) for each in present.periods_in_force):
             return BookedStatement(review)
+        present, closings = _close_earlier_drafts(review, present, closings)
         present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, partner)))
     digests = [closing.digest for closing in closings]
     place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
     books = books_at(present, closings, place, days[1])
     entries = find_stated_entries(books, closings, place, partner, days) if review.is_own_records else []
-    if follows_open_period(review):
-        entries = [each for each in entries if each.effective_day >= days[0]]
     movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
     entries, movements, previous = (
         _with_title(entries, title),
@@ -133,6 +132,26 @@ def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[Clo
         amounts_due={name: _amount_due(payment, partner, unpaid[name]) for name, payment in payments.items()},
         titles={partner: title} if title else {},
     )
+
+
+def _close_earlier_drafts(
+    review: StatementReview, books: CarrierBooks, closings: Sequence[ClosedAt]
+) -> tuple[CarrierBooks, Sequence[ClosedAt]]:
+    """Return the books and the closings as they would be if the periods before a draft were closed now, in order."""
+    if not review.earlier_drafts:
+        return books, closings
+    partner, periods, closings = review.partner, list(books.periods), list(closings)
+    books = with_due_fees(books, parse_period_days(review.earlier_drafts[-1].period)[1])
+    for draft in review.earlier_drafts:
+        days, digest = parse_period_days(draft.period), draft.digest or draft.period
+        entries = find_billed_entries(books, partner, days, closings) if review.is_own_records else []
+        entry_ids = tuple(entry.id for entry in list_fees_and_notes(books, entries))
+        periods += (
+            replace(each, digest=digest, entry_ids=entry_ids) for each in _periods_of(draft.lines, days, partner)
+        )
+        if all(closing.digest != digest for closing in closings):
+            closings.append(ClosedAt(digest, days, now_ms(), len(books.log), frozenset(entry_ids)))
+    return replace(books, periods=tuple(periods)), closings
 
 
 def follows_open_period(review: StatementReview) -> bool:
@@ -229,10 +248,10 @@ def after_drafts(review: StatementReview, earlier: Sequence[StatementReview], bo
     return replace(review, lines=lines, entry_lines=entry_lines, payments=payments, total=total)
 
 
-def find_fee_days(books: CarrierBooks, partner: str) -> set[int]:
-    """Return the days on which our fees and notes to a partner count, up to yesterday."""
-    yesterday = now_ms() // DAY_MS - 1
-    entries = find_billed_entries(with_due_fees(books, yesterday), partner, (0, yesterday), ())
+def find_fee_days(books: CarrierBooks, partner: str, cycle: Cycle) -> set[int]:
+    """Return the days on which our fees and notes to a partner count, up to the end of the current period."""
+    _, last_day = period_of(now_ms() // DAY_MS, cycle)
+    entries = find_billed_entries(with_due_fees(books, last_day), partner, (0, last_day), ())
     return {each.effective_day for each in entries if is_ours(each)}
 
 

@@ -100,8 +100,8 @@ class OwnAccountState(AccountState):
 
     def list_fee_periods(self, with_calls: Sequence[Days]) -> list[Days]:
         """Return the open periods that have fees but no calls. Raises StoreError."""
-        fee_days = find_fee_days(read_books_of(self._journal), self.partner)
         cycle = self.billing_on(self.calendar.day_of(now_ms())).cycle
+        fee_days = find_fee_days(read_books_of(self._journal), self.partner, cycle)
         return find_periods_of(fee_days, cycle, with_calls, [each.days for each in self.closed.in_force])
 
     def has_late_fees(self, days: Days) -> bool:

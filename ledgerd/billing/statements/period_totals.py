@@ -121,7 +121,8 @@ def _with_totals(account: Account, books: CarrierBooks, journal: OwnJournal, own
     part = _PartnerBooks(books, journal, own, partner)
     if not part.has_charges:
         return account
-    periods = [*account.periods, *find_further_periods(account, find_fee_days(part.books, partner))]
+    fee_days = find_fee_days(part.books, partner, cast("Cycle", account.cycle))
+    periods = [*account.periods, *find_further_periods(account, fee_days)]
     periods.sort(key=lambda each: (each.last_day, each.first_day), reverse=True)
     open_days = sorted(parse_period_days(each.period) for each in periods if not each.digest)
     periods = _move_adjustments(account, periods, own)
@@ -150,14 +151,17 @@ def _move_adjustments(account: Account, periods: list[AccountPeriod], own: str) 
 
 
 def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJournal, own: str) -> AccountFacts:
-    """Return an account whose ended periods have their entries in their totals, even without calls.
+    """Return an account whose ended periods have their entries and adjustments in their totals, even without calls.
 
     Raises StoreError.
     """
-    if account.problem or not (part := _PartnerBooks(books, journal, own, account.partner)).has_charges:
+    if account.problem:
+        return account
+    part = _PartnerBooks(books, journal, own, account.partner)
+    if not (part.has_charges or account.has_adjustments):
         return account
     with_calls = account.list_periods("running", "due")
-    periods = sorted([*account.list_periods("due"), *_find_ended_fee_periods(account, part, with_calls)])
+    periods = sorted([*account.list_periods("due"), *_find_periods_without_calls(account, part, with_calls)])
     items, amounts = account.open, Counter[tuple[str, str]]()
     if periods and periods[0] < min(with_calls, default=UNBILLED):
         # The earliest period bills the adjustments.
@@ -180,11 +184,13 @@ def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJour
     return replace(account, open=items)
 
 
-def _find_ended_fee_periods(account: AccountFacts, part: _PartnerBooks, with_calls: Sequence[Days]) -> list[Days]:
-    """Return the periods without calls that bill fees. Late fees need one only if no other period is open."""
+def _find_periods_without_calls(account: AccountFacts, part: _PartnerBooks, with_calls: Sequence[Days]) -> list[Days]:
+    """Return the ended periods that bill fees. Late fees and adjustments need one only if no other period is open."""
     today, closed = now_ms() // DAY_MS, [each.days for each in part.books.periods_in_force]
-    periods = find_periods_of(find_fee_days(part.books, account.partner), account.cycle, with_calls, closed)
-    if not (periods or with_calls) and any(map(part.books.awaits_statement, part.books.entries_in_force)):
+    fee_days = find_fee_days(part.books, account.partner, account.cycle)
+    periods = find_periods_of(fee_days, account.cycle, with_calls, closed)
+    has_late_items = account.has_adjustments or any(map(part.books.awaits_statement, part.books.entries_in_force))
+    if has_late_items and not (periods or with_calls):
         periods = find_periods_of([period_of(today, account.cycle)[0] - 1], account.cycle, [], closed)
     return [days for days in periods if days[1] < today]
 

@@ -32,9 +32,10 @@ function labelOf(field, direction, partner) {
 
 /** Return a position in which the fees and notes of open periods are running, like their calls. */
 function withRunningFees(position) {
-  const add = (/** @type {any} */ owed, /** @type {string} */ sign) => Object.fromEntries(["receivable", "payable"]
-    .map((direction) => [direction, sumAmounts([owed[direction], `${sign}${position.unstated[direction]}`])]));
-  return { ...position, unpaid: add(position.unpaid, "-"), running: add(position.running, "") };
+  const { unpaid, running, unstated, upcoming_fees: upcoming } = position;
+  const sum = (/** @type {(direction: string) => string[]} */ amounts) => Object.fromEntries(["receivable", "payable"]
+    .map((direction) => [direction, sumAmounts(amounts(direction))]));
+  return { ...position, unpaid: sum((side) => [unpaid[side], `-${unstated[side]}`]), running: sum((side) => [running[side], unstated[side], upcoming[side]]) };
 }
 
 /** Return the amounts of some positions in one column, each with who owes it. */

@@ -4,7 +4,7 @@ import { muted } from "../lib/components.js";
 import { h, link, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
-import { headlineMoney, isZero, money } from "./settlement_api.js";
+import { headlineMoney, isZero, money, periodName } from "./settlement_api.js";
 
 /** Return a panel with a heading, and optionally a link or note beside it. */
 export const section = (title, beside, ...content) => h("section", { class: "panel", "aria-label": title },
@@ -55,6 +55,15 @@ export const paymentsText = (payments, own) => payments.map((payment) => payment
 
 /** Return the amount to pay of a period or statement, with its adjustments, fees and notes. */
 export const totalOf = ({ total, payments }) => (total?.length ? total : payments);
+
+/** Return a sentence for each accepted invoice that is owed instead of the partner's charges on a statement. */
+export const invoiceTexts = ({ period: own, invoices = [] }) => invoices.map(({ period, reference, currency, total, accepted }) => {
+  const invoice = `invoice ${reference} of ${headlineMoney(total, currency)}${period === own ? "" : ` for ${periodName(period)}`}`;
+  const owed = accepted === total ? `The accepted ${invoice} is` : `The ${headlineMoney(accepted, currency)} that you accepted of ${invoice} is`;
+  return `${owed} what you owe, instead of the partner's calls and fees on this statement.`;
+});
+
+export const invoiceNotes = (period) => invoiceTexts(period).map((text) => h("span", { class: "second" }, text));
 
 export const statementPath = (partner, period) => `settlement/statement/${partner}/${period}`;
 

@@ -11,7 +11,7 @@ import { namesFor, readContacts, storeAddress, storedAddress } from "./addresses
 import { disputesTable } from "./disputes.js";
 import { readOnlyNote, runForm, signingForm, submitStep } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { amountText, capitalised, doubtBanners, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath, totalOf } from "./parts.js";
+import { amountText, capitalised, doubtBanners, invoiceTexts, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath, totalOf } from "./parts.js";
 import { operatorCommand, remedyLink } from "./reconciliation.js";
 import { gapList } from "./statements.js";
 
@@ -62,7 +62,7 @@ function reviewView(review, disputes, session, onSigned) {
     heading,
     h("p", { class: "lead" }, periodTag(state), ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
     isSignable ? null : review.obstacles.map((obstacle) => h("p", { class: "banner warn" }, explanation(obstacle))),
-    doubtBanners(review.gaps), amountsPanel(review, own),
+    doubtBanners(review.gaps), invoiceTexts(review).map((text) => h("p", { class: "banner" }, text)), amountsPanel(review, own),
     state === "agreed" && serviceUrl() ? h("p", { class: "lead" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due date and payments")) : null,
     linesPanel(withEntries(review), own), doubtsPanel(review),
     related.length ? section("Disputes", null, disputesTable(related)) : null,
@@ -221,7 +221,7 @@ function approvalForm(review, own, onSigned) {
 function filesPanel(review, { roles }) {
   const { partner, period, state, is_own_records: isAlone } = review;
   const nameField = (label, member) => field(label, h("textarea", { rows: 3, maxlength: 1000, oninput: ({ target }) => storeAddress(member, target.value.trim()) }, storedAddress(member)));
-  const version = { draft: state === "draft" ? "true" : "", in_order: followsOpenPeriod(review) ? "true" : "" };
+  const version = { draft: state === "draft" ? "true" : "", in_order: review.earlier_drafts.length ? "true" : "" };
   const button = (label, ending, path) => downloadButton(label, `statement-${partner}-${period}.${ending}`, async () => requestFile(await path()));
   const proofPath = async () => `/statements/${partner}/${period}/proof${queryString(namesFor(await readContacts(), partner))}`;
   const cdrButton = (label, direction) => downloadButton(label, `cdrs-${partner}-${period}-${direction}.csv`,

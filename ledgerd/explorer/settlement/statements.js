@@ -10,7 +10,7 @@ import { periodName, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
 import { showProblem, statusArea, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { CYCLES, amountText, asSentence, capitalised, doubtBanners, isDoubt, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath, totalOf } from "./parts.js";
+import { CYCLES, amountText, asSentence, capitalised, doubtBanners, invoiceNotes, isDoubt, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath, totalOf } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 
@@ -27,7 +27,7 @@ function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, g
     doubtBanners(gaps),
     listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
       link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
-      [asSentence(paymentsText(totalOf(row), own)), row.digest ? null : muted(" (draft)")],
+      [asSentence(paymentsText(totalOf(row), own)), row.digest ? null : muted(" (draft)"), invoiceNotes(row)],
       row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()]), "No calls yet."),
     serviceUrl() ? h("p", { class: "note" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due dates and payments")) : null,
     maySign ? datesForm(partner, periods.findLast((row) => ["due", "running"].includes(row.state))) : null,

@@ -8,7 +8,7 @@ import { moneyTask, totalTiles } from "../money/positions.js";
 import { errorText, headlineMoney, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
 import { settlementPage } from "./frame.js";
-import { CYCLES, asSentence, capitalised, doubtTag, isDoubt, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, totalOf, utcMinute } from "./parts.js";
+import { CYCLES, asSentence, capitalised, doubtTag, invoiceNotes, isDoubt, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, totalOf, utcMinute } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 /** A deadline is highlighted this long before it ends. */
@@ -182,7 +182,7 @@ function gapItems(accounts) {
 function accountsPanel(accounts, own) {
   const cell = (account, state) => {
     const row = account.periods.find((period) => period.state === state);
-    return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(totalOf(row), own), doubtTag(account, row))] : emptyCell();
+    return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(totalOf(row), own), doubtTag(account, row)), invoiceNotes(row)] : emptyCell();
   };
   return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Current period", "long"], ["Last agreed", "long"], ["Open adjustments", "n"]],
     accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${CYCLES[account.cycle]}, ${account.time_zone}`,

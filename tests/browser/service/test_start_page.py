@@ -8,7 +8,17 @@ from tests.browser.month_kit import Analyst
 from tests.integration.service.whole_way_kit import Service
 
 pytestmark = BROWSER
-FIELDS = ("overdue", "unpaid", "awaiting_you", "awaiting_partner", "running", "in_doubt", "balance", "unstated")
+FIELDS = (
+    "overdue",
+    "unpaid",
+    "awaiting_you",
+    "awaiting_partner",
+    "running",
+    "in_doubt",
+    "balance",
+    "unstated",
+    "upcoming_fees",
+)
 
 
 @pytest.fixture

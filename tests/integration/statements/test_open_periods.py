@@ -1,5 +1,6 @@
 """While several periods are open, each amount is in one column and on one draft, and each period has its task."""
 
+import re
 from datetime import timedelta
 from decimal import Decimal
 
@@ -23,11 +24,11 @@ class Analyst(Bookkeeper):
         (row,) = (
             each for each in self.request("GET", "/v1/overview")["money"]["partners"] if each["partner"] == partner
         )
-        sides = {name: row[name] for name in ("overdue", "unpaid", "running", "balance", "unstated")}
+        sides = {name: row[name] for name in ("overdue", "unpaid", "running", "balance", "unstated", "upcoming_fees")}
         owed = {name: Decimal(each["receivable"]) - Decimal(each["payable"]) for name, each in sides.items()}
         assert owed["balance"] == owed["overdue"] + owed["unpaid"]
         unstated = owed.pop("unstated")
-        owed |= {"unpaid": owed["unpaid"] - unstated, "running": owed["running"] + unstated}
+        owed |= {"unpaid": owed["unpaid"] - unstated, "running": owed["running"] + unstated + owed.pop("upcoming_fees")}
         return {name: amount for name, amount in owed.items() if amount}
 
     def tasks(self, partner):
@@ -44,6 +45,21 @@ class Analyst(Bookkeeper):
         assert f"Total {abs(total):.2f}" in self.pdf(partner, period, query)
         assert abs(self.sheets(partner, period, query.replace("?", "&"))["Balance"][-1][3]) == float(abs(total))
         return total
+
+    def figures(self, partner, period):
+        """Return the amounts on a statement's page, in its PDF and in its workbook."""
+        review, sheets = self.review(partner, period), self.sheets(partner, period, "&in_order=true")
+        lines = self.pdf(partner, period, IN_ORDER)
+        first = next(place for place, line in enumerate(lines) if "Balance brought forward" in line)
+        last = next(place for place, line in enumerate(lines) if re.search(r"\d Balance -?\d", line))
+        return {
+            "lines": [(line["text"], line["amount"]) for line in review["lines"] + review["entry_lines"]],
+            "page": (review["payments"], review["total"]),
+            "total": [line for line in lines if line.startswith("Total ")][:1],
+            "due": re.findall(r"No payment is due|(?:[\d.]+ EUR is )?due by [\d-]+", " ".join(lines)),
+            "account": [line[11:] for line in lines[first : last + 1]],
+            "workbook": ([row[7] for row in sheets["Amount to pay"]], sheets["Balance"][-1][3]),
+        }
 
     def closing(self, day, **more):
         report = self.request("POST", "/v1/books/closing", {"last_day": str(day), "partner": "beta", **more})
@@ -79,6 +95,12 @@ def test_monthly_fees_are_running_and_have_a_task_until_their_months_are_closed(
     assert (alpha.tasks("delta"), alpha.task_total("delta")) == ([("prepare", second, 1)], 150)
     alpha.close(second_end)
     assert (alpha.columns("delta"), alpha.tasks("delta")) == ({"unpaid": 300, "balance": 300}, [])
+
+    month = alpha.request("GET", "/v1/money")["today"][:7]
+    alpha.request("POST", "/v1/books/monthly-fees", rental | {"amount": "42.50", "first_month": month})
+    assert alpha.columns("delta") == {"unpaid": 300, "running": Decimal("42.50"), "balance": 300}
+    assert alpha.listed_totals("delta") == {first: 150, second: 150, month: Decimal("42.50")}
+    assert (alpha.drafted("delta", month), alpha.tasks("delta")) == (Decimal("42.50"), [])
 
 
 def test_a_suppliers_fee_is_due_with_its_calls_and_a_late_fee_of_ours_has_a_task(alpha):
@@ -121,6 +143,49 @@ def test_only_the_earliest_draft_has_the_late_calls_and_fees(alpha, has_calls):
         alpha.request("POST", "/chains/beta-own/v1/settlement/balances", step)
     assert alpha.drafted("beta", THIRD_DAY, "") == carried + 3
     assert {row["period"]: owed_by("beta", row["total"]) for row in alpha.closing(THIRD_DAY)} == expected
+
+
+def test_drafts_have_the_figures_of_the_statements_that_are_closed_in_order(alpha):
+    calls, days = make_calls(198), [DAY + timedelta(count) for count in range(1, 4)]
+    on_time, late, second, third = calls[:3], calls[3:9], calls[96:102], calls[192:]
+    alpha.deliver(on_time, "live")
+    alpha.close(DAY)
+    invoiced = amounts_of(calls[:6])["gamma"]
+    alpha.enter("invoice", "gamma", invoiced, "I-1")
+    (invoice,) = alpha.review("gamma", DAY)["invoices"]
+    assert (invoice["reference"], Decimal(invoice["total"]), Decimal(invoice["accepted"])) == (
+        "I-1",
+        invoiced,
+        invoiced,
+    )
+    alpha.deliver(late + second + third, "live")
+    for amount, day in zip((100, 20, 3, 40), (DAY, *days), strict=True):
+        alpha.enter("fee", "beta", amount, "Porting", day, creditor="us")
+    alpha.enter("credit_note", "beta", 5, "Outage", NEXT_DAY, creditor="us")
+    owed = amounts_of(on_time + late + second + third)
+    payment = {"partner": "beta", "date": str(NEXT_DAY), "reference": "Top-up", "direction": "received"}
+    alpha.request("POST", "/v1/payments", payment | {"amount": str(owed["beta"] + 100 + 20 + 3 - 5 + 15)})
+
+    statements = [*(("beta", day) for day in days), *(("gamma", day) for day in days[:2])]
+    drafts = {key: alpha.figures(*key) for key in statements}
+    assert [drafts["beta", day]["account"][-1] for day in days[1:]] == ["Balance -15.00", "Balance 25.00"]
+    assert drafts["beta", days[2]]["due"] == [f"25.00 EUR is due by {days[2] + timedelta(30)}"]
+    assert drafts["gamma", days[1]]["account"][-1] == f"Balance {-owed['gamma']:.2f}"
+    alpha.close(days[-1])
+    assert {key: alpha.figures(*key) for key in statements} == drafts
+
+
+def test_late_calls_alone_have_a_task(alpha):
+    calls = make_calls(6)
+    alpha.deliver(calls[:3], "live")
+    alpha.close(DAY)
+    alpha.deliver(calls[3:], "live")
+    ((kind, day, _),) = alpha.tasks("beta")
+    late = amounts_of(calls[3:])
+    assert (kind, alpha.task_total("beta"), alpha.drafted("beta", day)) == ("prepare", late["beta"], late["beta"])
+    assert (alpha.task_total("gamma"), alpha.columns("gamma")["running"]) == (-late["gamma"], -late["gamma"])
+    alpha.close(day)
+    assert "prepare" not in [kind for partner in late for kind, _, _ in alpha.tasks(partner)]
 
 
 def test_damaged_company_details_stop_a_closing_until_they_are_restored_or_entered_again(alpha):
