@@ -22,7 +22,7 @@ class Owed(msgspec.Struct, frozen=True):
 
 
 class Position(msgspec.Struct, frozen=True):
-    """All open amounts in one currency. Each amount is in exactly one field, apart from ``balance`` and ``unstated``."""
+    """All open amounts in one currency. Each is in exactly one field, apart from ``balance`` and ``unstated``."""
 
     partner: str
     """Empty for the total of all partners."""

@@ -52,10 +52,11 @@ from ledgerd.file_checks.web.messages import Outcome, Question, WritePackage
 from ledgerd.file_checks.web.open_checks import RUN_MINUTES_MAX, choose_file_name
 from ledgerd.file_checks.web.wording import page_error
 from ledgerd.http.errors import NotFound, ServiceDown
+from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.decks.deck_guesses import RATE_UNIT
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.money import format_total
-from ledgerd.rating.periods import format_day
+from ledgerd.rating.periods import EPOCH, format_day, format_period
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_secret
@@ -306,6 +307,8 @@ def _summarise(request: CheckSettings, result: worker.JobResult, digest: str, ac
     assert result.kind is not None
     assert result.days is not None
     is_provisional = bool(findings.questions) or not findings.has_package
+    first, last = ((day - EPOCH).days for day in result.days)
+    net_total = format_total(result.amount_theirs + result.other_charges, iso_places(result.currency))
     return CheckSummary(
         id=secrets.token_hex(8),
         partner=request.partner,
@@ -321,4 +324,6 @@ def _summarise(request: CheckSettings, result: worker.JobResult, digest: str, ac
         has_package=findings.has_package,
         checked_by=actor,
         checked_ms=now_ms(),
+        period=format_period((first, last)),
+        net_total=net_total if result.kind == "invoice" else "",
     )

@@ -57,6 +57,7 @@ class JobResult(msgspec.Struct, frozen=True):
     currency: str = ""
     amount_theirs: int = 0
     amount_ours: int = 0
+    other_charges: int = 0
     has_claim: bool = False
     span_ms: tuple[int, int] = (0, 0)
     """When the first day begins and the last one ends."""
@@ -145,6 +146,7 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
         currency=checked.currency,
         amount_theirs=checked.amount_theirs,
         amount_ours=checked.amount_ours,
+        other_charges=checked.other_charges,
         has_claim=checked.has_claim,
         has_more_traffic=any(map(_has_more_traffic, checked.lines)),
         span_ms=(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000),

@@ -34,7 +34,7 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
     const { periods, on_account: onAccount } = await fetchJson(`v1/payments${queryString({ partner })}`, { signal });
     const account = { partner, periods, currencies: statement.currencies.map((each) => each.currency) };
     const reverse = (line) => action("Reverse", () => reversalForm({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw));
-    setContent(editor, query.invoice && mayEdit && !message ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency }) : null);
+    setContent(editor, query.invoice && mayEdit && !message ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency, amount: query.amount }) : null);
     setContent(page, pageHeading("Statement of account", ` with ${displayName(partner)}`), missingBanners(statement.problems), doneBanner(message),
       mayEdit ? section("New entry", h("a", { href: viewUrl("payments", { partner }) }, "Due dates"),
         buttons(Object.entries(ACTIONS).map(([label, makeForm]) => action(label, () => makeForm(account, draw))))) : readOnlyNote(),

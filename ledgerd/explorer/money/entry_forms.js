@@ -57,7 +57,7 @@ export const writeOffForm = (account, done) => entryForm({
   remark: "Select the period of an underpayment, or money on account for an overpayment.",
 }, account, done);
 
-/** `given` may have the period and currency of an invoice that was checked. */
+/** `given` may have the period, currency and total of an invoice that was checked. */
 export function invoiceForm(account, done, given = {}) {
   const heldBack = textInput("hold_back", { inputmode: "decimal", required: true, disabled: true });
   const dispute = requiredSelect("dispute", [["none", "Accept in full"], ["difference", "Hold back the difference"], ["part", "Hold back an amount"]]);
@@ -65,7 +65,7 @@ export function invoiceForm(account, done, given = {}) {
   return entryForm({
     title: "Supplier's invoice",
     fixed: { kind: "invoice" },
-    fields: [periodField(account, "", given.period), amountField("Invoice total (without tax)"), currencyField(account, given.currency), field("Decision", dispute), field("Amount to hold back", heldBack)],
+    fields: [periodField(account, "", given.period), amountField("Invoice total (without tax)", { value: given.amount }), currencyField(account, given.currency), field("Decision", dispute), field("Amount to hold back", heldBack)],
     remark: "The accepted amount replaces your own figure for the period's calls and fees, so enter the supplier's fees first. What you hold back is in doubt until it is credited or you release it.",
   }, account, done);
 }

@@ -4,6 +4,7 @@ import { fetchFile, fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { field, pageHeading, save } from "../lib/components.js";
 import { h, setContent, table } from "../lib/dom.js";
 import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
+import { periodOf } from "./disputes.js";
 import { controlField, controlValue, runForm, select, signingForm, statusArea } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { amountText, listing, section, tag, utcMinute } from "./parts.js";
@@ -17,8 +18,9 @@ const STATES = {
 const stateTag = (check) => (check.is_booked ? tag("booked") : tag(...STATES[check.state]));
 const chainName = () => location.pathname.split("/").at(-2);
 const checksPath = () => `${serviceUrl()}v1/chains/${chainName()}/invoice-checks`;
+const periodOfCheck = (check) => check.period || periodOf(check);
 const daysOf = (check) => periodName(check.first_day === check.last_day ? check.first_day : `${check.first_day}..${check.last_day}`);
-const bookingUrl = ({ partner, currency, first_day: first, last_day: last }) => `${serviceUrl()}${viewUrl("account", { partner, currency, invoice: `${first}..${last}` })}`;
+const bookingUrl = (check) => serviceUrl() + viewUrl("account", { partner: check.partner, currency: check.currency, invoice: periodOfCheck(check), amount: check.net_total });
 const note = (text) => h("p", { class: "panel empty-note" }, text);
 
 export const showInvoices = settlementPage(TITLE, async (page, { query, session }, signal) => {

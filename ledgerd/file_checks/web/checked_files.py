@@ -18,6 +18,7 @@ from ledgerd.file_checks.calls.report import PAGE_ROWS, ComparisonReport
 from ledgerd.file_checks.invoices.explanation import Reason, round_amount, round_reasons
 from ledgerd.file_checks.invoices.invoice_check import InvoiceCheck, check_invoice
 from ledgerd.file_checks.invoices.line_check import CALL_REASONS
+from ledgerd.file_checks.invoices.line_kinds import INBOUND, MESSAGES, OTHER
 from ledgerd.file_checks.invoices.report import invoice_report
 from ledgerd.file_checks.verdict.assumptions import Assumption
 from ledgerd.file_checks.verdict.choices import Choices
@@ -79,6 +80,7 @@ class CheckedFiles:
         zone: the time zone of days and times.
         days: the first and last day of the period; None if there are no answered calls.
         lacks_period: the invoice states no period, so all calls are included.
+        other_charges: what the invoice charges besides ``amount_theirs``, without tax and earlier balances.
     """
 
     files: PricedFiles
@@ -95,6 +97,7 @@ class CheckedFiles:
     zone: tzinfo
     days: tuple[date, date] | None
     lacks_period: bool = False
+    other_charges: int = 0
 
     @property
     def has_rates(self) -> bool:
@@ -176,6 +179,7 @@ def _from_invoice(check: InvoiceCheck) -> CheckedFiles:
         zone=check.zone,
         days=check.period or check.days,
         lacks_period=check.period is None,
+        other_charges=sum(line.amount for line in check.others if line.kind in {INBOUND, MESSAGES, OTHER}),
     )
 
 

@@ -1,5 +1,7 @@
 """An analyst imports a year of calls, corrects their partner, and deals with rejected CDRs."""
 
+from datetime import date, timedelta
+
 import pytest
 from playwright.async_api import expect
 
@@ -122,9 +124,24 @@ async def test_first_steps_lead_from_unpriced_calls_to_a_booked_invoice(alpha, p
     await expect(page.get_by_role("table", name="Checked files")).to_contain_text("disputed")
     closing = {"last_day": str(day(35)), "partner": "beta", "is_preview": False}
     until(lambda: alpha.request("POST", "/v1/books/closing", closing)["periods"][0]["state"] == "closed")
-    entry = {"kind": "invoice", "partner": "beta", "period": month, "amount": "2.00", "reference": "B-1"}
-    alpha.request("POST", "/v1/books/entries", entry | {"currency": "EUR", "date": str(day(1))})
-    await page.reload()
+
+    checks, first = page.url, date.fromisoformat(f"{month}-01")
+    last = (first + timedelta(31)).replace(day=1) - timedelta(1)
+    invoice = invoice.replace(f"{day(70)} - {day(70)}", f"{first} - {last}")
+    invoice += "Trunk rental,,,20.00\nVAT 20%,,,4.40\nTotal,,,26.40\n"
+    await page.locator("input[type=file]").set_input_files(as_file(invoice))
+    await expect(page.get_by_role("table", name="Checked files")).to_contain_text(f"to {last.day} {last:%B %Y}")
+    await page.get_by_role("link", name="Accept the invoice").click()
+    await expect(page.get_by_label("Invoice total")).to_have_value("22.00")
+    await expect(page.locator("select[name=period] option")).to_have_text(["Choose…", f"{first:%B %Y}"])
+    await page.get_by_label("Decision").select_option("none")
+    await page.get_by_label("Reference").fill("B-1")
+    await page.get_by_role("button", name="Save the entry").click()
+    await expect(main).to_contain_text("You owe beta 22.00")
+    for view in ("", "/statements", f"/statement/beta/{month}"):
+        await page.goto(f"{url}/chains/beta-own/#/settlement{view}")
+        await expect(main).to_contain_text("The accepted invoice B-1 of 22.00 EUR is what you owe")
+    await page.goto(checks)
     await expect(page.get_by_role("table", name="Checked files")).to_contain_text("booked")
     await page.goto("about:blank")
 
