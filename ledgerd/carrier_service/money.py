@@ -18,7 +18,7 @@ import msgspec
 from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.billing.service.follower import AccountFollower
-from ledgerd.billing.statements.period_totals import with_due_totals
+from ledgerd.billing.statements.period_totals import with_due_adjustments, with_due_totals
 from ledgerd.bookkeeping.balances import Balances, compute_balances
 from ledgerd.bookkeeping.books import CarrierBooks
 from ledgerd.bookkeeping.books_file import BooksFile
@@ -116,11 +116,12 @@ class MoneyKeeper:
 
     def _with_due_totals(self, name: str, account: AccountFacts, books: CarrierBooks) -> AccountFacts:
         runner = self._service.chains.get(name)
-        if runner is not None and runner.accounts is not None:
-            # The next reading reports a damaged account.
-            with suppress(LedgerError):
-                journal = runner.accounts.of(account.partner).journal
-                return with_due_totals(account, books, journal, self._service.carrier.name)
+        if runner is None or runner.accounts is None:
+            return with_due_adjustments(account)
+        # The next reading reports a damaged account.
+        with suppress(LedgerError):
+            journal = runner.accounts.of(account.partner).journal
+            return with_due_totals(account, books, journal, self._service.carrier.name)
         return account
 
     def _read_disputes(self, name: str, problems: list[MoneyProblem]) -> list[AccountFacts]:

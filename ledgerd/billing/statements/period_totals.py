@@ -191,8 +191,26 @@ def _find_periods_without_calls(account: AccountFacts, part: _PartnerBooks, with
     periods = find_periods_of(fee_days, account.cycle, with_calls, closed)
     has_late_items = account.has_adjustments or any(map(part.books.awaits_statement, part.books.entries_in_force))
     if has_late_items and not (periods or with_calls):
-        periods = find_periods_of([period_of(today, account.cycle)[0] - 1], account.cycle, [], closed)
+        return _find_last_ended(account.cycle, closed)
     return [days for days in periods if days[1] < today]
+
+
+def _find_last_ended(cycle: Cycle, closed: Sequence[Days]) -> list[Days]:
+    """Return the last period that has ended, unless it is closed."""
+    return find_periods_of([period_of(now_ms() // DAY_MS, cycle)[0] - 1], cycle, [], closed)
+
+
+def with_due_adjustments(account: AccountFacts) -> AccountFacts:
+    """Return an account on a chain with a period for its adjustments, if no other is open to bill them."""
+    if account.problem or account.list_periods("running", "due", "sent", "received"):
+        return account
+    due = (
+        OpenAmount("due", item.currency, 0, format_period(days), additions=item.amount)
+        for days in _find_last_ended(account.cycle, [period.days for period in account.billed])
+        for item in account.open
+        if item.state == "adjustments"
+    )
+    return replace(account, open=[*account.open, *due])
 
 
 def _add_up(payments: Sequence[Payment], entries: Sequence[Movement], own: str, partner: str) -> list[Payment]:

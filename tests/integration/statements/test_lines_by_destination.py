@@ -116,8 +116,8 @@ def test_page_workbook_and_pdf_agree_line_by_line(tmp_path):
                 assert {row[2]: Decimal(str(row[7])) for row in sheet} == amounts
 
 
-def read_pdf(service, day):
-    return get(service, f"/statements/{service.partner}/{day}/pdf", chain_name=service.chain)
+def read_pdf(service, day, query=""):
+    return get(service, f"/statements/{service.partner}/{day}/pdf{query}", chain_name=service.chain)
 
 
 def deliver(services, calls, sender, start_s):
@@ -146,7 +146,7 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
             service.request("POST", "/v1/energy/country", {"country": "DE"})
             service.request("PUT", "/v1/contacts/alpha", {"postal_address": "Alpha SA\nIBAN FR11"})
             service.request("PUT", "/v1/contacts/beta", {"postal_address": "Beta Ltd\nOld Street"})
-        two.agree(traffic.deck(), first_day=str(DAY))
+        two.agree(traffic.deck(), first_day=str(DAY), cycle="day")
         deliver(two.both, sold, "beta", MIDNIGHT_S + 60)
         deliver(two.both, bought, "alpha", MIDNIGHT_S + 40_000)
         # The carrier that charges has a second more, which is within the tolerance, and counts on both PDFs.
@@ -179,9 +179,14 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
         for service in two.both:
             service.request("PUT", "/v1/contacts/beta", {"postal_address": "Beta Ltd\nNew Street"})
         deliver(two.both, late, "beta", MIDNIGHT_S + 70_000)
+        tasks = until(
+            lambda: [task for task in alpha.request("GET", "/v1/money")["tasks"] if task["kind"] == "prepare"]
+        )
+        assert [task["total"]["direction"] for task in tasks] == ["receivable"]
         deliver(two.both, next_calls, "beta", MIDNIGHT_S + 90_000)
-        two.agree(traffic.deck(factor=2), first_day=str(DAY))
+        two.agree(traffic.deck(factor=2), first_day=str(DAY), cycle="day")
         time.sleep(20)
+        later_draft = text_of(read_pdf(alpha, third_day := NEXT_DAY + timedelta(1), "?in_order=true"))
         with patch.object(closed_charges, "iter_counted_calls", without_longest_call):
             second = Decimal(-until(lambda: two.settle(alpha, NEXT_DAY))) / 100
         assert [read_pdf(service, DAY) for service in two.both] == pdfs
@@ -203,6 +208,8 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
             f"{NEXT_DAY} Fee to beta: Rental 150.00",
             f"{NEXT_DAY} Balance {owed + second - 1 + 150:.2f}",
         } <= set(text.splitlines())
+
+        assert f"{third_day} Balance brought forward {owed + second - 1 + 150:.2f}" in later_draft
 
         # Earlier releases stored nothing with a signature.
         for path in alpha.carrier.chain(alpha.chain).settlement.glob("particulars-*"):
