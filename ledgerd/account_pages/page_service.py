@@ -285,7 +285,7 @@ class PageService:
                 problems.append(responses.AccountProblem(partner=name, text=account.what))
             else:
                 accounts.append(account)
-        invoices, complete = AcceptedInvoices(self._settlement), with_period_totals(accounts, self._settlement)
+        invoices, complete = AcceptedInvoices(self._folder), with_period_totals(accounts, self._settlement)
         return responses.Accounts(accounts=list(map(invoices.add_to_account, complete)), problems=problems)
 
     def _read_alone(self, partner: str) -> Account | LedgerError:
@@ -296,7 +296,7 @@ class PageService:
 
     def _read_review(self, request: WebPageRequest) -> StatementReview:
         review = with_total(self._review(request), self._settlement.journal_of(request.partner))
-        return AcceptedInvoices(self._settlement).add_to_review(review)
+        return AcceptedInvoices(self._folder).add_to_review(review)
 
     def _review(self, request: WebPageRequest) -> StatementReview:
         return review_statement(

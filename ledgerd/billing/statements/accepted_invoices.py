@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import TypeVar
 
 from msgspec.structs import replace
 
 from ledger.errors import StoreError
 from ledgerd.billing.accounts.views import AcceptedInvoice, Account, AccountPeriod, StatementReview
-from ledgerd.billing.statements.account_log import AccountLog
 from ledgerd.billing.statements.shared_particulars import home_of_settlement
 from ledgerd.bookkeeping.books_file import BooksFile
 from ledgerd.bookkeeping.records import Entry
@@ -27,10 +27,11 @@ Statement = TypeVar("Statement", AccountPeriod, StatementReview)
 class AcceptedInvoices:
     """The accepted invoices in a carrier's books. There are none outside a carrier, or if the books are damaged."""
 
-    def __init__(self, log: AccountLog) -> None:
+    def __init__(self, folder: Path) -> None:
+        """folder: that of a chain's settlement service."""
         self._entries: Sequence[Entry] = ()
         with suppress(StoreError):
-            if (home := home_of_settlement(log.folder)) is not None:
+            if (home := home_of_settlement(folder)) is not None:
                 entries = BooksFile(home).read().entries_in_force
                 self._entries = [entry for entry in entries if entry.kind in {"invoice", "release"}]
 

@@ -41,8 +41,6 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
   return `Statement with ${displayName(partner)}, ${periodName(period)}`;
 });
 
-/** Return whether a draft leaves the adjustments to an earlier period that is still open. */
-const followsOpenPeriod = (review) => review.obstacles.some((obstacle) => obstacle.code === "order");
 const isBlocked = (review) => review.obstacles.some((obstacle) => !obstacle.accept);
 const explanation = ({ text, hint }) => [capitalised(text), hint].filter(Boolean).map((sentence) => sentence.replace(/\.?$/, ".")).join(" ");
 const negated = (amount) => (amount.startsWith("-") ? amount.slice(1) : `-${amount}`);
