@@ -140,8 +140,8 @@ def test_quality_counts_the_calls_of_the_billing_day(tmp_path):
             assert rows == [(count, poor, [str(day)])] * len(rows)
 
 
-def read_pdf(service, day):
-    return get(service, f"/statements/{service.partner}/{day}/pdf", chain_name=service.chain)
+def read_pdf(service, day, query=""):
+    return get(service, f"/statements/{service.partner}/{day}/pdf{query}", chain_name=service.chain)
 
 
 def read_sheets(service, day):
@@ -194,7 +194,7 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
             service.request("POST", "/v1/energy/country", {"country": "DE"})
             service.request("PUT", "/v1/contacts/alpha", {"postal_address": "Alpha SA\nIBAN FR11"})
             service.request("PUT", "/v1/contacts/beta", {"postal_address": "Beta Ltd\nOld Street"})
-        two.agree(traffic.deck(), first_day=str(DAY))
+        two.agree(traffic.deck(), first_day=str(DAY), cycle="day")
         deliver(two.both, sold, "beta", MIDNIGHT_S + 60)
         deliver(two.both, bought, "alpha", MIDNIGHT_S + 40_000)
         # The carrier that charges has a second more, which is within the tolerance, and counts on both PDFs.
@@ -227,9 +227,14 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
         for service in two.both:
             service.request("PUT", "/v1/contacts/beta", {"postal_address": "Beta Ltd\nNew Street"})
         deliver(two.both, late, "beta", MIDNIGHT_S + 70_000)
+        tasks = until(
+            lambda: [task for task in alpha.request("GET", "/v1/money")["tasks"] if task["kind"] == "prepare"]
+        )
+        assert [task["total"]["direction"] for task in tasks] == ["receivable"]
         deliver(two.both, next_calls, "beta", MIDNIGHT_S + 90_000)
-        two.agree(traffic.deck(factor=2), first_day=str(DAY))
+        two.agree(traffic.deck(factor=2), first_day=str(DAY), cycle="day")
         time.sleep(20)
+        later_draft = text_of(read_pdf(alpha, third_day := NEXT_DAY + timedelta(1), "?in_order=true"))
         with patch.object(closed_charges, "iter_counted_calls", without_longest_call):
             second = Decimal(-until(lambda: two.settle(alpha, NEXT_DAY))) / 100
         assert [read_pdf(service, DAY) for service in two.both] == pdfs
@@ -259,6 +264,8 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
             f"{NEXT_DAY} Fee to beta: Rental 150.00",
             f"{NEXT_DAY} Balance {owed + second - 1 + 150:.2f}",
         } <= set(text.splitlines())
+
+        assert f"{third_day} Balance brought forward {owed + second - 1 + 150:.2f}" in later_draft
 
         # Earlier releases stored nothing with a signature.
         for path in alpha.carrier.chain(alpha.chain).settlement.glob("particulars-*"):
