@@ -72,10 +72,18 @@ class DaskPool(Pool):
         self._remote_update: Any = None
         try:
             self.count = self._count_threads()
-            self._remote_genesis = self._client.scatter(encode(genesis), broadcast=True, hash=False)
+            self._remote_genesis = self._share(encode(genesis))
         except BaseException:
             self.close()
             raise
+
+    def _share(self, data: bytes) -> Any:
+        """Return a future of data that all tasks need.
+
+        It is a task, so that the scheduler can restore it. Dask keeps only one copy of scattered data that is not in
+        use, and cancels all further tasks if that copy's worker dies.
+        """
+        return self._client.submit(bytes, data, pure=False)
 
     def _count_threads(self) -> int:
         """Return the cluster's threads. Raises WorkInterrupted if it is 0, ConfigError if releases differ."""
@@ -128,7 +136,7 @@ class DaskPool(Pool):
         self._sent_update = ChainUpdate(
             list(keys.values()), [sets[set_id] for set_id in sorted(sets)[-VOTING_SETS_SENT_MAX:]], terms
         )
-        self._remote_update = self._client.scatter(encode(self._sent_update), broadcast=True, hash=False)
+        self._remote_update = self._share(encode(self._sent_update))
 
     def collect(self, *, wait: bool) -> None:
         """Set ``result`` of each batch that the cluster has checked. wait: wait for at least one."""
@@ -140,7 +148,8 @@ class DaskPool(Pool):
                 continue
             wait = False
             del self._futures[id(done.batch)]
-            if done.future.status != "finished":
+            # A result that was lost with its worker is computed again, and ``result`` waits for that.
+            if done.future.status in {"error", "cancelled"}:
                 raise self._lost_error(done.future)
             done.batch.result = decode_noncanonical(done.future.result(), PrecheckResult)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -80,6 +82,17 @@ def test_missing_scheduler_or_workers_gives_a_clear_error(parts: Parts, genesis_
     assert "Traceback" not in done.stderr
 
 
+def kill_holder_of_chain_data(pool: DaskPool, dask: DaskCluster) -> None:
+    """Kill the worker that has the last copy, once the idle cluster has dropped the others."""
+    client, shared = pool._client, pool._remote_update
+    while len(holders := client.who_has([shared]).get(shared.key, ())) != 1 or any(client.processing().values()):
+        time.sleep(0.1)
+    pid = client.run(os.getpid)[holders[0]]
+    (worker,) = (worker for worker in dask.workers if worker.pid == pid)
+    worker.kill()
+    worker.wait()
+
+
 def test_work_of_a_killed_worker_is_reassigned(parts: Parts, dask: DaskCluster) -> None:
     batches = [
         PrecheckBatch([block.sealed], [tx for tx in block.transactions if tx])
@@ -90,8 +103,7 @@ def test_work_of_a_killed_worker_is_reassigned(parts: Parts, dask: DaskCluster) 
         pool.start(2, [])
         for number, batch in enumerate(batches):
             if number == len(batches) // 2:
-                dask.workers[0].kill()
-                dask.workers[0].wait()
+                kill_holder_of_chain_data(pool, dask)
             while not pool.can_send:
                 pool.collect(wait=True)
             pool.send(batch)
