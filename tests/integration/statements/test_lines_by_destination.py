@@ -183,6 +183,28 @@ def without_longest_call(*arguments):
     return (sorted(batch, key=lambda row: row[0].seconds)[:-1] for batch in iter_counted_calls(*arguments))
 
 
+def check_unexplained_row(text, traffic, next_calls):
+    """The longest call is not listed, and its amount has a row of its own."""
+    missing = max(next_calls, key=lambda call: call[1])
+    rows = re.findall(r"^(.*) (\d+\.\d\d)$", text.partition("Calls charged by Alpha SA")[2], re.MULTILINE)
+    *amounts, total = (Decimal(amount) for _, amount in rows)
+    assert sum(amounts) == total == traffic.total(next_calls * 2)
+    assert rows[-2][0].startswith(f"{NOT_ITEMISED} 1 ")
+    assert abs(amounts[-1] - traffic.total([missing] * 2)) <= CENT
+
+
+def check_without_particulars(alpha, number, owed):
+    """Earlier releases stored nothing with a signature."""
+    for path in alpha.carrier.chain(alpha.chain).settlement.glob("particulars-*"):
+        path.unlink()
+    earlier = text_of(read_pdf(alpha, DAY))
+    assert {f"Interconnect statement {number}", f"Total {owed}", f"{DAY} Balance {owed}"} <= set(earlier.splitlines())
+    assert "Calls charged by" not in earlier
+    sheets = read_sheets(alpha, DAY)
+    assert sheets["Balance"][-1][3] == float(owed)
+    assert {row[-1] for row in sheets["Statement"]} == {"current records, which may differ from the signed statement"}
+
+
 @pytest.mark.usefixtures("virtual_machine")
 def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
     traffic = Traffic(3, 60)
@@ -249,13 +271,8 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
 
         doubled = 2 * (traffic.total(sold + late + next_calls) - traffic.total(bought))
         assert abs(owed + second - doubled) <= 4 * CENT
-        missing = max(next_calls, key=lambda call: call[1])
         text = text_of(read_pdf(alpha, NEXT_DAY))
-        rows = re.findall(r"^(.*) (\d+\.\d\d)$", text.partition("Calls charged by Alpha SA")[2], re.MULTILINE)
-        *amounts, total = (Decimal(amount) for _, amount in rows)
-        assert sum(amounts) == total == traffic.total(next_calls * 2)
-        assert rows[-2][0].startswith(f"{NOT_ITEMISED} 1 ")
-        assert abs(amounts[-1] - traffic.total([missing] * 2)) <= CENT
+        check_unexplained_row(text, traffic, next_calls)
         assert {
             "IBAN FR11 New Street",
             f"Total {second:.2f}",
@@ -267,16 +284,4 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
 
         assert f"{third_day} Balance brought forward {owed + second - 1 + 150:.2f}" in later_draft
 
-        # Earlier releases stored nothing with a signature.
-        for path in alpha.carrier.chain(alpha.chain).settlement.glob("particulars-*"):
-            path.unlink()
-        earlier = text_of(read_pdf(alpha, DAY))
-        assert {f"Interconnect statement {number}", f"Total {owed}", f"{DAY} Balance {owed}"} <= set(
-            earlier.splitlines()
-        )
-        assert "Calls charged by" not in earlier
-        sheets = read_sheets(alpha, DAY)
-        assert sheets["Balance"][-1][3] == float(owed)
-        assert {row[-1] for row in sheets["Statement"]} == {
-            "current records, which may differ from the signed statement"
-        }
+        check_without_particulars(alpha, number, owed)
