@@ -41,7 +41,7 @@ from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.erased_calls import find_erased
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
-from ledgerd.carrier_service.intake.parallel_questions import find_mirrored_calls
+from ledgerd.carrier_service.intake.review_questions import find_questioned_calls
 from ledgerd.carrier_service.intake.source_questions import (
     ESTIMATED,
     Question,
@@ -113,7 +113,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     doubts = [*find_moving(moves, missing, time_ms), *unfinished, *unjoined]
     doubts += await _review_calls(service, until_ms) if is_period else []
     doubts += await service.read_router(_find_recorded_copies)
-    doubts += await service.read_router(find_mirrored_calls)
+    doubts += await service.read_router(find_questioned_calls)
     # Calls that are too old to be recorded are no task, but still stop their own periods.
     first_ms = time_ms - KEEP_MS if scope.from_ms is None else from_ms
     doubts += await service.read_router(partial(_find_unheld, first_ms, until_ms))

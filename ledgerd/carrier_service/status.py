@@ -26,7 +26,7 @@ from ledgerd.carrier.reconciliation import Reconciliation, Size
 from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, ServiceTask, WaitingStatus
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.destinations import chain_of_each_partner, takes_other_calls
-from ledgerd.carrier_service.intake.parallel_questions import find_parallel_tasks
+from ledgerd.carrier_service.intake.review_questions import find_review_tasks
 from ledgerd.carrier_service.reconcile import reconcile
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
@@ -97,7 +97,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
             if name not in need_no_trunk and (not chain.is_shared or name in chain.agreements)
         ),
         problems=problems,
-        tasks=_service_tasks(service, time_ms) + await service.read_router(find_parallel_tasks),
+        tasks=_service_tasks(service, time_ms) + await service.read_router(find_review_tasks),
         has_country=bool(service.platform.energy),
         unassigned_left_ms=None if deadline_ms is None else deadline_ms - time_ms,
         disk=service.disk.usage if service.disk is not None else None,

@@ -16,11 +16,13 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.doubts.cut_calls import CutCalls
 from ledgerd.agent.routing.doubts.doubtful_cdrs import DoubtfulCdrs
 from ledgerd.agent.routing.doubts.parallel_sources import ParallelSources
 from ledgerd.agent.routing.doubts.recorded_calls import RecordedCalls
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopies
 from ledgerd.agent.routing.doubts.review_state import ReviewState
+from ledgerd.agent.routing.doubts.uncompared_sources import UncomparedSources
 from ledgerd.agent.routing.fingerprints import CALLER_BITS, FingerprintKeys
 from ledgerd.agent.routing.known_overlaps import KnownOverlaps
 from ledgerd.agent.routing.sightings import (
@@ -117,7 +119,7 @@ class DeliveredCalls:
 
     def __init__(self, vault: Vault) -> None:
         self._vault, self.overlaps = vault, KnownOverlaps(vault)
-        self.parallel = ParallelSources(vault)
+        self.parallel, self.uncompared, self.cuts = ParallelSources(vault), UncomparedSources(vault), CutCalls(vault)
         self.doubts, self.copies = DoubtfulCdrs(vault), RecordedCopies(vault, self.parallel)
         self.recorded, self.reviews = RecordedCalls(vault), ReviewState(vault)
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
@@ -277,7 +279,8 @@ class DeliveredCalls:
             db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))
             self.overlaps.prune(db, before_ms >> NUMBER_SLOT_BITS)
             self.reviews.prune(db, before_ms)
-            self.parallel.prune(db, before_ms)
+            for findings in (self.parallel, self.uncompared, self.cuts):
+                findings.prune(db, before_ms)
             self.doubts.prune(db, first_key_at(before_ms))
             self.copies.prune(db, first_key_at(before_ms))
 

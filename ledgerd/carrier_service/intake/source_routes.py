@@ -23,7 +23,7 @@ from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.importing import import_file
-from ledgerd.carrier_service.intake.parallel_questions import find_parallel_questions
+from ledgerd.carrier_service.intake.review_questions import find_review_questions
 from ledgerd.carrier_service.intake.running_imports import IMPORTS, RunningImports
 from ledgerd.carrier_service.intake.source_list import FileView, QuestionView, SourceList, SourceLister
 from ledgerd.carrier_service.intake.source_questions import Question, find_all
@@ -104,7 +104,7 @@ async def get_sources(request: web.Request) -> SourceList:
 
 
 async def _find_questions(service: CarrierService) -> list[Question]:
-    return await find_all(service) + await service.read_router(find_parallel_questions)
+    return await find_all(service) + await service.read_router(find_review_questions)
 
 
 async def _read_priced(service: CarrierService) -> list[OwnCalls]:

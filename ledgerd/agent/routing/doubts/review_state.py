@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX
 from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, first_key_at
 from ledgerd.cdr.identity.twin_evidence import PairCount, PairKind
 from ledgerd.vault.vault import Vault
@@ -19,6 +20,8 @@ SPAN_BITS: Final = 22
 """Calls are reviewed in spans of 70 minutes of their setup time."""
 SLOTS_PER_SPAN: Final = 1 << SPAN_BITS - NUMBER_SLOT_BITS
 KEYS_PER_SPAN: Final = first_key_at(1 << SPAN_BITS)
+REACH_SPANS: Final = (SHIFT_MS_MAX >> SPAN_BITS) + 2
+"""How far a wrong clock may move a copy from its call."""
 _SCHEMA: Final = (
     "CREATE TABLE IF NOT EXISTS unreviewed (span INTEGER PRIMARY KEY, changes INTEGER, is_unsearched INTEGER)",
     """CREATE TABLE IF NOT EXISTS twin_count (

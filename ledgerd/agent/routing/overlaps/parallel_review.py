@@ -5,21 +5,20 @@ Source: docs/operate/duplicates.md, "Sources that run in parallel".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from ledger.cdr import Leg
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
-from ledgerd.agent.routing.doubts.review_state import SPAN_BITS, keys_of_span
+from ledgerd.agent.routing.doubts.parallel_sources import SourcePair
+from ledgerd.agent.routing.doubts.review_state import REACH_SPANS, SLOTS_PER_SPAN, SPAN_BITS, keys_of_span
 from ledgerd.agent.routing.sightings import name_of
-from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX
 from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, first_key_at
 from ledgerd.cdr.identity.look_alikes import RecordedCall
 from ledgerd.cdr.identity.parallel_calls import UNNAMED_WRITERS, ParallelCalls, find_parallel_calls
 from ledgerd.cdr.identity.rhythm import LongCall, find_echoes, select_long_calls
 from ledgerd.vault.vault import Vault
 
-_REACH_SPANS: Final = (SHIFT_MS_MAX >> SPAN_BITS) + 2
 _EDGE_KEYS: Final = first_key_at(1 << NUMBER_SLOT_BITS)
 """A copy may have begun just outside the span of its call."""
 
@@ -27,10 +26,13 @@ _EDGE_KEYS: Final = first_key_at(1 << NUMBER_SLOT_BITS)
 class _Findings(NamedTuple):
     """What the calls of one span show."""
 
+    undecided: list[RecordedCall]
     parallel: list[ParallelCalls]
     long_calls: list[LongCall]
     has_accounted_calls: bool
     """If so, earlier findings may rest on calls that have since been matched or listed."""
+    compared: Collection[SourcePair] = ()
+    """The sources that have one of the calls in common."""
 
 
 class ParallelReview:
@@ -54,8 +56,10 @@ class ParallelReview:
                     self._state.clear(db, span)
                 self._state.mark_judged(db, span)
                 self._state.save_long_calls(db, span, own.long_calls)
+                self._delivered.uncompared.save(db, span, own.undecided)
+                self._delivered.uncompared.mark_compared(db, own.compared)
             self._state.save(db, [(span, each) for span, own in findings.items() for each in own.parallel])
-        around = {span + step for span in by_span for step in range(-_REACH_SPANS, _REACH_SPANS + 1)}
+        around = {span + step for span in by_span for step in range(-REACH_SPANS, REACH_SPANS + 1)}
         near = self._state.read_long_calls(around)
         if len({call.writer for call in near}) < 2:
             return
@@ -80,8 +84,9 @@ class ParallelReview:
     def _compare(self, span: int, calls: Sequence[RecordedCall]) -> _Findings:
         undecided = self._undecided(calls)
         long_calls, has_decided = select_long_calls(undecided), len(undecided) < len(calls)
-        if len({call.cdr.writer for call in calls}) < 2:
-            return _Findings([], long_calls, has_decided)
+        present = self._delivered.sources_between(span * SLOTS_PER_SPAN, (span + 1) * SLOTS_PER_SPAN - 1, None)
+        if len({writer for _, writer in present}) < 2:
+            return _Findings(undecided, [], long_calls, has_decided)
         own = keys_of_span(span)
         keys = range(own.start - _EDGE_KEYS, own.stop + _EDGE_KEYS)
         repeated, listed = self._delivered.recorded.repeated(keys), self._delivered.copies.originals_between(keys)
@@ -92,4 +97,6 @@ class ParallelReview:
             return is_repeated or any((partner, call.cdr.setup_ms) in listed for partner in call.partners)
 
         parallel = list(find_parallel_calls(undecided, is_known_to))
-        return _Findings(parallel, long_calls, has_accounted_calls=has_decided or bool(repeated or listed))
+        writers = {name_of(call.cdr): call.cdr.writer for call in calls}
+        compared = {SourcePair.of(writers[name], other) for name, other in repeated if name in writers}
+        return _Findings(undecided, parallel, long_calls, has_decided or bool(repeated or listed), compared)

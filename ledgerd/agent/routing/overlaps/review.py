@@ -16,10 +16,12 @@ from typing import Final
 from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
+from ledgerd.agent.routing.doubts.parallel_sources import SourcePair
 from ledgerd.agent.routing.doubts.recorded_copies import RecordedCopy
 from ledgerd.agent.routing.doubts.review_state import KEYS_PER_SPAN, SLOTS_PER_SPAN, SPAN_BITS, Unreviewed, keys_of_span
 from ledgerd.agent.routing.fingerprints import Digits, hash_numbers
 from ledgerd.agent.routing.known_overlaps import Alignment
+from ledgerd.agent.routing.overlaps.cut_review import CutReview
 from ledgerd.agent.routing.overlaps.hindsight import Hindsight
 from ledgerd.agent.routing.overlaps.parallel_review import ParallelReview
 from ledgerd.agent.routing.overlaps.recorded_numbers import PartyReader, RecordedNumbers
@@ -78,6 +80,7 @@ class Review:
         self._search, self._unsearched = SkippedSearch(delivered, self._numbers), list[Unreviewed]()
         """The spans for which only that search is left."""
         self._parallel = ParallelReview(vault, delivered, self._undecided)
+        self._cuts = CutReview(delivered, self._numbers)
 
     @property
     def has_work(self) -> bool:
@@ -132,6 +135,8 @@ class Review:
                 own = self._delivered.recorded.read(keys_of_span(each.span), leg)
                 self._review_twins(each.span, own, leg)
                 self._review_parts(each.span, leg)
+                if not self._cuts.review(each.span, own, leg):
+                    self._postponed.add(each.span)
                 by_span[each.span] = own
                 calls += own
         if self._unread_slots is not None and self._review_offsets(calls, spans, leg):
@@ -293,6 +298,7 @@ class Review:
             return False
         with self._vault.transaction() as db:
             self._delivered.overlaps.begin_look_back(db, writer, alignment, slot)
+            self._delivered.uncompared.mark_compared(db, [SourcePair.of(writer, other)])
         self._begun.add(name)
         return True
 

@@ -273,7 +273,8 @@ class FileRelease:
         db.execute("DELETE FROM source_slot WHERE source = ?", (self._file,))
         overlaps.forget(db, self._file)
         self._delivered.reviews.forget(db, self._file)
-        self._delivered.parallel.forget(db, self._file)
+        for findings in (self._delivered.parallel, self._delivered.uncompared, self._delivered.cuts):
+            findings.forget(db, self._file)
         for writer in {self._file, *writers}:
             for table in ("source_overlap", "look_back"):
                 delete = f"DELETE FROM {table} WHERE shift_ms != 0 AND (writer = ? OR other = ?)"  # noqa: S608 - constants

@@ -143,11 +143,53 @@ def test_two_switches_that_share_the_traffic_can_close_and_are_asked_about_once(
         assert question["stops_closing"]
 
 
-@pytest.mark.parametrize("overlap", [0, 40], ids=["exactly", "with overlap"])
-def test_an_export_that_fills_a_gap_is_no_question(tmp_path, overlap):
+@pytest.mark.parametrize("overlap", [1, 40])
+def test_an_export_that_fills_a_gap_and_repeats_some_calls_is_no_question(tmp_path, overlap):
     calls = [call._replace(setup_s=NOON_S + 20 * call.serial) for call in draw_calls(0, 200, 1)]
     with carrier(tmp_path) as alpha:
         alpha.deliver(calls[:80] + calls[120:], "live")
         alpha.deliver(calls[80 - overlap : 120 + overlap], "import")
         assert read_questions(alpha) == ([], [])
         assert alpha.close_day() == amounts_of(calls)
+
+
+@pytest.mark.parametrize("answer", ["confirm", "overlap", "undo"])
+def test_sources_without_a_common_call_can_close_and_are_asked_about_once(tmp_path, answer):
+    calls = [call._replace(setup_s=NOON_S + 20 * call.serial) for call in draw_calls(0, 200, 1)]
+    gap, later = calls[80:120], draw_calls(1, 5, 600, NOON_S + 3 * 3_600)
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(calls[:80] + calls[120:], "live")
+        file_id = alpha.import_file(export(gap), choices=UTC, name="gap.csv")["file_id"]
+        (question,), (task,) = read_questions(alpha)
+        assert (question["stops_closing"], question["size"]["calls"]) == (False, len(gap))
+        assert "exports like gap.csv and kamailio have calls with the same partners within a day" in task
+        if answer == "confirm":
+            alpha.request("POST", f"/v1/sources/questions/{question['id']}/confirmation", {})
+        if answer == "undo":
+            undo(alpha, file_id)
+            alpha.deliver(gap + later, "live")
+        else:
+            alpha.import_file(export(later + calls[-3:] * (answer == "overlap")), choices=UTC, name="later.csv")
+        alpha.restart()
+        assert read_questions(alpha) == ([], [])
+        assert alpha.close_day() == amounts_of(calls + later)
+
+
+@pytest.mark.parametrize("order", [("live", "import"), ("import", "live")])
+@pytest.mark.parametrize(("copies", "shift_s"), [(1, 3_600), (4, 9_000), (3, -10 * 3_600)])
+def test_a_few_disguised_copies_at_the_end_of_a_source_are_pointed_out(tmp_path, order, copies, shift_s):
+    calls = draw_calls(0, 40, 3_000)
+    written = {"live": calls[:20], "import": disguise(calls[20 - copies :], shift_s)}
+    with carrier(tmp_path) as alpha:
+        for source in order:
+            alpha.deliver(written[source], source)
+            questions, tasks = read_questions(alpha)
+        assert [(question["size"]["calls"], question["worth"]["currency"]) for question in questions] == [(20, "EUR")]
+        assert ["could not be checked for duplicates" in task for task in tasks] == [True]
+
+
+def test_sources_that_are_days_apart_are_no_question(tmp_path):
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(draw_calls(0, 20, 3_000), "live")
+        alpha.deliver(draw_calls(1, 20, 3_000, NOON_S - 30 * 3_600), "import")
+        assert [each for each in read_questions(alpha)[0] if each["kind"] == "parallel_sources"] == []

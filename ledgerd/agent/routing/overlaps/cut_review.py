@@ -1,0 +1,64 @@
+"""The part of the review that looks for the records which continue a cut call in the same source.
+
+Source: docs/operate/duplicates.md, "Unmarked parts".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Final
+
+from ledger.cdr import Leg
+from ledger.util.time_units import MINUTE_MS
+from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Wanted
+from ledgerd.agent.routing.doubts.review_state import SPAN_BITS
+from ledgerd.agent.routing.fingerprints import Digits, hash_numbers
+from ledgerd.agent.routing.overlaps.recorded_numbers import RecordedNumbers
+from ledgerd.agent.routing.sightings import name_of
+from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, Fingerprint
+from ledgerd.cdr.identity.look_alikes import RecordedCall
+from ledgerd.cdr.identity.parallel_calls import UNNAMED_WRITERS
+from ledgerd.cdr.identity.parts import RINGING_MS_MAX
+from ledgerd.cdr.identity.unmarked_parts import Cut, find_next_part, select_cut_calls, starts_of_next_part
+
+_PAUSE_MS_MAX: Final = RINGING_MS_MAX + 2 * MINUTE_MS
+"""No part begins further from the end of the one before it."""
+
+
+class CutReview:
+    """Methods block, and raise StoreError."""
+
+    def __init__(self, delivered: DeliveredCalls, numbers: RecordedNumbers) -> None:
+        self._delivered, self._numbers = delivered, numbers
+
+    def review(self, span: int, calls: Sequence[RecordedCall], leg: Leg) -> bool:
+        """Note what continues the cut calls that begin or end in a span; return False if that has to be repeated."""
+        by_writer = defaultdict[int, list[Fingerprint]](list)
+        for call in calls:
+            by_writer[call.cdr.writer].append(call.cdr)
+        cuts = self._read_earlier(span, leg)
+        for writer in by_writer.keys() - UNNAMED_WRITERS:
+            cuts.update(select_cut_calls(by_writer[writer]))
+        if not cuts:
+            return True
+        digits, is_final = self._numbers.find(cuts)
+        self._delivered.cuts.save([(cdr, cuts[cdr], self._find_part(cdr, own)) for cdr, own in digits.items()])
+        return is_final
+
+    def _read_earlier(self, span: int, leg: Leg) -> dict[Fingerprint, Cut]:
+        """Return the calls whose next part may have arrived in a span since they were reviewed."""
+        ends_ms = range((span << SPAN_BITS) - _PAUSE_MS_MAX, (span + 1 << SPAN_BITS) + _PAUSE_MS_MAX)
+        cuts = self._delivered.cuts.read_unfinished(ends_ms)
+        calls = (call for key, _ in cuts for call in self._delivered.recorded.read(range(key, key + 1), leg))
+        return {call.cdr: cuts[name_of(call.cdr)] for call in calls if name_of(call.cdr) in cuts}
+
+    def _find_part(self, cdr: Fingerprint, digits: Digits) -> Fingerprint | None:
+        starts_ms = starts_of_next_part(cdr)
+        slots = range(starts_ms[0] >> NUMBER_SLOT_BITS, (starts_ms[-1] >> NUMBER_SLOT_BITS) + 1)
+        hashes = dict(zip(slots, hash_numbers(self._delivered.keys, [(digits, slot) for slot in slots]), strict=True))
+        wanted = {slot: Wanted({called}, set(), set()) for slot, (called, _) in hashes.items()}
+        recorded = (sighting.cdr for sighting in self._delivered.find((), wanted).values() if sighting.passages)
+        return find_next_part(
+            cdr, (each for each in recorded if hashes.get(each.number_slot) == (each.called, each.caller))
+        )
