@@ -80,12 +80,14 @@ class _Period(msgspec.Struct, frozen=True):
 
 class _Share(msgspec.Struct, frozen=True):
     amount: int
+    days: Days | None = None
 
 
 class _Record(msgspec.Struct, frozen=True):
     type: str
     entry_id: str = ""
-    """Of a reversal."""
+    """Of a reversal, like ``day``."""
+    day: int = 0
 
 
 class Posting(msgspec.Struct, frozen=True):
@@ -98,6 +100,18 @@ class Posting(msgspec.Struct, frozen=True):
     day: int
     shares: list[_Share]
     face_amount: int
+    creditor: str | None = None
+    """Who issued the note, fee or invoice."""
+
+    @property
+    def period(self) -> Days | None:
+        """The earliest period that it belongs to."""
+        return min((share.days for share in self.shares if share.days is not None), default=None)
+
+    @property
+    def effective_day(self) -> int:
+        """When it changes the balance. A late note, fee or invoice does so at the end of its period."""
+        return min(self.day, self.period[1]) if self.period and self.creditor else self.day
 
     @property
     def amount(self) -> int:
@@ -112,14 +126,14 @@ class _EarlierPayment(msgspec.Struct, frozen=True):
     amount: int
     """Positive if it was received."""
     day: int
-    reversal: Any = None
+    reversal: dict[str, Any] | None = None
 
     def records(self) -> Iterator[dict[str, Any]]:
         """Yield it as the log has payments."""
         amounts = {"shares": [{"amount": -self.amount}], "face_amount": abs(self.amount)}
         yield msgspec.structs.asdict(self) | amounts | {"type": "entry", "kind": "payment"}
         if self.reversal is not None:
-            yield {"type": "reversal", "entry_id": self.id}
+            yield self.reversal | {"type": "reversal", "entry_id": self.id}
 
 
 class _EarlierBooks(msgspec.Struct, frozen=True):
@@ -318,7 +332,7 @@ class Balance(msgspec.Struct, frozen=True):
 
 
 def list_balances(books: Books, accounts: Mapping[str, Account], last_day: int) -> list[Balance]:
-    """Return the balances from the periods and entries up to a day, without those that were reversed."""
+    """Return the balances at the end of a day. Source: docs/settle/journal.md, "Balanced entries"."""
     billed = {
         key: period.revenue - period.cost
         for key, (_, period) in books.periods().items()
@@ -334,10 +348,13 @@ def list_balances(books: Books, accounts: Mapping[str, Account], last_day: int) 
     sums = defaultdict[tuple[str, str], Counter[str]](Counter)
     for (partner, _, currency), units in billed.items():
         sums[partner, currency]["statements"] += units
-    reversed_ids = {reversal.entry_id for _, reversal in books.reversals()}
+    reversal_days = {reversal.entry_id: reversal.day for _, reversal in books.reversals()}
     for _, posting in books.postings():
-        if posting.day <= last_day and posting.id not in reversed_ids:
-            column = "payments" if posting.kind == "payment" else "other_entries"
+        # A payment counts until it is reversed, because the bank may have returned it. Other entries were never right.
+        is_payment = posting.kind == "payment"
+        is_reversed = posting.id in reversal_days and (not is_payment or reversal_days[posting.id] <= last_day)
+        if posting.effective_day <= last_day and not is_reversed:
+            column = "payments" if is_payment else "other_entries"
             sums[posting.partner, posting.currency][column] += posting.amount
     return [
         Balance(

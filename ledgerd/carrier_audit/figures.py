@@ -11,7 +11,7 @@ import msgspec
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier_audit.accounts import Account
-from ledgerd.carrier_audit.books import Books
+from ledgerd.carrier_audit.books import Books, Posting
 from ledgerd.carrier_audit.pricing.rates import Upload
 from ledgerd.carrier_audit.scope import within_sql
 from ledgerd.carrier_audit.steps import Correction, CorrectionKind, Step, TimeShift
@@ -24,6 +24,7 @@ _VERBS: Final = {
     CorrectionKind.REASSIGN: "Reassigned",
     CorrectionKind.REDIRECT: "Corrected the route of",
 }
+_LISTED_ENTRIES: Final = {"credit_note": "credit note", "debit_note": "debit note", "write_off": "write-off"}
 _DIGIT_JOINER: Final = "\u2060"
 
 
@@ -152,13 +153,29 @@ def _describe_upload(upload: Upload, time_ms: int, period: Days) -> Iterator[tup
 
 
 def list_book_changes(books: Books, period: Days) -> Iterator[Change]:
-    """Yield the reversals of entries of some days, and the confirmed losses of steps."""
-    postings = {posting.id: posting for _, posting in books.postings()}
+    """Yield the notes, write-offs and reversals that affect some days, and the confirmed losses of steps."""
+    postings = dict[str, Posting]()
+    for entry, posting in books.postings():
+        postings[posting.id] = posting
+        if posting.kind in _LISTED_ENTRIES and _affects(posting, period):
+            amount = format_amount(posting.face_amount, posting.currency)
+            when = f"for {format_days(posting.period)}" if posting.period else f"dated {date_of(posting.day)}"
+            what = f"Entered the {_LISTED_ENTRIES[posting.kind]} of {amount} {when}"
+            yield Change(format_time(entry.time_ms), entry.actor, posting.partner, what)
     for entry, reversal in books.reversals():
-        if (posting := postings.get(reversal.entry_id)) and period[0] <= posting.day <= period[1]:
+        if reversal.entry_id not in postings:
+            continue
+        posting = postings[reversal.entry_id]
+        if _affects(posting, period) or (posting.kind == "payment" and period[0] <= reversal.day <= period[1]):
             amount, kind = format_amount(posting.face_amount, posting.currency), posting.kind.replace("_", " ")
             what = f"Reversed the {kind} of {amount} dated {date_of(posting.day)}"
             yield Change(format_time(entry.time_ms), entry.actor, posting.partner, what)
     for entry in books.of_kind("loss"):
         what = f"Confirmed the loss of the account's steps after step {entry.data}"
         yield Change(format_time(entry.time_ms), entry.actor, entry.partner, what)
+
+
+def _affects(posting: Posting, period: Days) -> bool:
+    """Return whether an entry changes the balance on one of some days, or changes what they are worth."""
+    is_for_them = posting.kind != "payment" and posting.period is not None and overlaps(posting.period, period)
+    return is_for_them or period[0] <= posting.effective_day <= period[1]

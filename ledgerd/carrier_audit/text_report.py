@@ -61,7 +61,7 @@ def _describe_figures(report: Report) -> Iterator[str]:
         for each in report.accounts
     ]
     heads = ["partner", "currency", "calls", "minutes", "revenue", "cost", "open calls", "unpriced"]
-    yield from _section("Answered calls", _table(heads, accounts))
+    yield from _section("Answered calls", _table(heads, accounts) if accounts else ["none"])
     yield from _section("Records", (line for each in report.records for line in _describe_records(each)))
     yield from _section("Chain IDs", (f"{each.name}: {each.chain_id}" for each in report.chains))
     balances = [
@@ -70,7 +70,8 @@ def _describe_figures(report: Report) -> Iterator[str]:
         for each in report.balances
     ]
     heads = ["partner", "currency", "statements", "other entries", "payments", "balance"]
-    yield from _section("Balances (positive if the partner owes)", _table(heads, balances))
+    when = f" at the end of {report.period.rpartition('..')[2]}" if report.period else ""
+    yield from _section(f"Balances{when} (positive if the partner owes)", _table(heads, balances))
     counts = {f"Rows by their fate on arrival: {fate.replace('_', ' ')}": rows for fate, rows in report.rows.items()}
     counts |= {"Statements of own accounts": report.statements, **report.counts}
     if report.anchoring is not None:
