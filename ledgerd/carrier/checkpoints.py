@@ -8,7 +8,7 @@ from __future__ import annotations
 import sqlite3
 import struct
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from hashlib import sha256
 from typing import Final
@@ -27,6 +27,7 @@ from ledgerd.remote import Client
 from ledgerd.remote.decisions import RuleChangeRequest, make_decision, submit_signature
 from ledgerd.remote.governance import POLL_S, TransactionSubmitter
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.keyfile import read_key
 
 NOT_ANCHORED: Final = AnchorEntry(NO_CHECKPOINT, NO_RANGE)
 ADOPTION_WAIT_S: Final = 120.0
@@ -58,15 +59,16 @@ def read_anchor(signer: TransactionSubmitter) -> AnchorEntry:
     return NOT_ANCHORED if encoded is None else decode(bytes.fromhex(encoded), AnchorEntry)
 
 
-def adopt_anchors(carrier: Carrier, governance_key: PrivateKey) -> CarrierCheckpoint:
+def adopt_anchors(carrier: Carrier, read_governance_key: Callable[[], PrivateKey]) -> CarrierCheckpoint:
     """Raise the version of the carrier's chain if necessary, and wait for a checkpoint. Raises LedgerError."""
     with closing(Client(carrier.own_chain.api_url, carrier.read_admin_token())) as client:
-        signer = TransactionSubmitter([client], governance_key)
-        if read_protocol_version(signer) < ANCHORS_SINCE:
+        reader = TransactionSubmitter([client], read_key(carrier.own_chain.submit_key, is_dev=False), role="submit")
+        if read_protocol_version(reader) < ANCHORS_SINCE:
+            signer = TransactionSubmitter([client], read_governance_key())
             request = RuleChangeRequest(ANCHORS_SINCE, "keep", (), after_ms=0, open_ms=DAY_MS)
             submit_signature(signer, make_decision(signer.get("/v1/decisions"), request))
         deadline_s = time.monotonic() + ADOPTION_WAIT_S
-        while not (latest := read_anchor(signer).latest).number:
+        while not (latest := read_anchor(reader).latest).number:
             if time.monotonic() > deadline_s:
                 hint = "It continues without this command. The start page shows what stops it"
                 raise LedgerError("the service has not recorded a checkpoint yet", hint=hint)

@@ -21,6 +21,7 @@ from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 
 if TYPE_CHECKING:
+    from ledger.crypto import PrivateKey
     from ledgerd.carrier.directory import Carrier
 
 books_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Enter notes and fees, and close the period.")
@@ -432,12 +433,16 @@ def anchor(
     if not carrier.own_chain.path.exists():
         print_line("There is nothing to anchor until you add a partner without ledgerd.")
         return
-    if key is None and not carrier.govern_key.exists():
-        hint = "Pass its file with --governance-key"
-        raise ConfigError(
-            "the governance key is not in the carrier's directory", where=str(carrier.govern_key), hint=hint
-        )
-    latest = adopt_anchors(carrier, read_key(key or carrier.govern_key, is_dev=False))
+
+    def read_governance_key() -> PrivateKey:
+        if key is None and not carrier.govern_key.exists():
+            hint = "Pass its file with --governance-key"
+            raise ConfigError(
+                "the governance key is not in the carrier's directory", where=str(carrier.govern_key), hint=hint
+            )
+        return read_key(key or carrier.govern_key, is_dev=False)
+
+    latest = adopt_anchors(carrier, read_governance_key)
     print_line(f"The books, rates and batches are anchored on {carrier.own_chain.name} (checkpoint {latest.number}).")
 
 

@@ -155,7 +155,7 @@ def test_an_earlier_chain_closes_periods_until_one_command_anchors_it(tmp_path, 
         alpha.add_partners()
         alpha.deliver(CALLS, "live")
         assert (alpha.close_day(), alpha.checkpoint(), alpha.tasks()) == (amounts_of(CALLS), None, ["anchor"])
-        for _ in range(2):
-            assert "anchored on alpha-own (checkpoint 1)" in alpha.run("books", "anchor", "--governance-key", key)
+        for options in ["--governance-key", key], ["--governance-key", key], []:
+            assert "anchored on alpha-own (checkpoint 1)" in alpha.run("books", "anchor", *options)
         assert (alpha.has_anchored_books(), alpha.tasks()) == (True, [])
         assert (alpha.checkpoint().batches.first, alpha.has_anchored_batches()) == (1, True)
