@@ -60,6 +60,7 @@ async def test_downloaded_page_verifies_the_downloaded_statement(page, faults, i
     await page.locator("#statement").set_input_files(tmp_path / "statement.zip")
     await expect(page.get_by_role("status")).to_contain_text("Valid: beta pays alpha 0.88 EUR")
     await expect(page.get_by_role("status")).to_contain_text("identity is not verified")
+    await expect(page.get_by_role("status")).to_contain_text("not verified, because the issuer could have rewritten")
 
 
 async def test_page_rejects_every_forgery(page, issued, tmp_path):
