@@ -18,7 +18,7 @@ from ledgerd.carrier_audit.findings import Findings
 from ledgerd.carrier_audit.manifests import check_rows, open_manifests
 from ledgerd.carrier_audit.own_accounts import OwnAccounts, OwnChainAudit, read_accounts
 from ledgerd.carrier_audit.shared.chain_audit import SharedChainAudit
-from ledgerd.carrier_audit.sources import ChainFiles, open_source
+from ledgerd.carrier_audit.sources import CarrierFiles, ChainFiles, open_source
 from ledgerd.carrier_audit.steps import Closing
 from ledgerd.carrier_audit.units import ALL_DAYS, Days, format_amount, format_days
 from ledgerd.carrier_audit.workspace import Workspace
@@ -53,19 +53,26 @@ def audit_carrier(
     """
     kept = Evidence(evidence, authorities)
     with open_source(source) as files:
-        report = Report(carrier=files.name, source=files.kind, period="" if period == ALL_DAYS else format_days(period))
-        context = AuditContext(
-            files=files,
-            period=period,
-            evidence=kept,
-            uses_vault=uses_vault,
-            jobs=jobs,
-            show=show,
-            findings=Findings(),
-            report=report,
-        )
-        _CarrierAudit(context).run()
-    _conclude(context.report, context.findings)
+        return audit_files(files, period, kept, uses_vault=uses_vault, jobs=jobs, show=show)
+
+
+def audit_files(
+    files: CarrierFiles, period: Days, evidence: Evidence, *, uses_vault: bool, jobs: int | None, show: ShowProgress
+) -> Report:
+    """Like ``audit_carrier``, for a source that is already open."""
+    report = Report(carrier=files.name, source=files.kind, period="" if period == ALL_DAYS else format_days(period))
+    context = AuditContext(
+        files=files,
+        period=period,
+        evidence=evidence,
+        uses_vault=uses_vault,
+        jobs=jobs,
+        show=show,
+        findings=Findings(),
+        report=report,
+    )
+    _CarrierAudit(context).run()
+    _conclude(report, context.findings)
     return report
 
 
@@ -114,7 +121,8 @@ class _CarrierAudit:
             with context.reporting_damage("books"):
                 self._check_books(self._books)
         if self._files.kind == "export":
-            check_export(self._files, context.submit_keys, self._findings)
+            signed = check_export(self._files, context.submit_keys, self._findings)
+            context.report.exporter_problems = signed.exporter_problems if signed else None
         statements = [statement for own in self._own for statement in own.statements]
         history = AuditedHistory(self._files, context.report.chains, self._checkpoints, self._books, statements)
         context.report.evidence = context.evidence.compare(history, self._findings)

@@ -264,7 +264,7 @@ def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_m
         latest = ranges[count - 1].range
         if db and db.execute(is_stored, [latest.last, latest.time_ms]).fetchone():
             break
-        findings.skip("The latest checkpoints of manifests, which the copy of the router's vault predates", 1)
+        findings.skip("The latest batches, because the router's vault is older or its manifests were deleted", 1)
         count -= 1
     if db is None:
         return

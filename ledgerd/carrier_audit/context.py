@@ -45,6 +45,7 @@ class Report(msgspec.Struct, kw_only=True):
     undecided: list[str] = []
     evidence: list[Confirmation] = []
     not_checked: list[Unchecked] = []
+    exporter_problems: int | None = None
     accounts: list[AccountFigures] = []
     records: list[RecordFigures] = []
     rows: dict[str, int] = {}

@@ -1,6 +1,7 @@
 """Writes what an audit needs to a new directory, without any key and without the vaults, and signs it.
 
 Only listed files and columns are copied, so that data which a later release adds does not leak into an export.
+The source is audited, because a changed destination or route can be found only with the vault.
 
 Source: docs/audit/carrier-audit.md, "Export for an auditor".
 """
@@ -19,18 +20,20 @@ import duckdb
 import msgspec
 
 from ledger.codec import encode
-from ledger.errors import ConfigError, StoreDamaged, StoreError
+from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError
 from ledger.genesis import chain_id_of
 from ledgerd.audit.chain.export import FrameType, export_block, export_finality, make_preamble
 from ledgerd.audit.frames import make_frame
 from ledgerd.backup.installation import SCHEDULE_FILE
 from ledgerd.carrier.own_chains import PARTNER_FILE
 from ledgerd.carrier_audit.accounts import Account
+from ledgerd.carrier_audit.audit import audit_files
 from ledgerd.carrier_audit.books import Books
+from ledgerd.carrier_audit.chains import ShowProgress
 from ledgerd.carrier_audit.checkpoints import find_unsealed_lines
-from ledgerd.carrier_audit.evidence import STAMPS_DIRECTORY
+from ledgerd.carrier_audit.evidence import STAMPS_DIRECTORY, Evidence
 from ledgerd.carrier_audit.export_signature import BOOKS_FILES, SIGNATURES_FILE, hash_files, sign_export
-from ledgerd.carrier_audit.findings import Findings
+from ledgerd.carrier_audit.findings import Check, Findings
 from ledgerd.carrier_audit.manifests import open_manifests
 from ledgerd.carrier_audit.references import LinkDays, References
 from ledgerd.carrier_audit.shared.chain_audit import FIRST_READABLE_FORMAT
@@ -45,6 +48,7 @@ from ledgerd.carrier_audit.sources import (
     open_source,
     read_sqlite,
 )
+from ledgerd.carrier_audit.units import ALL_DAYS
 from ledgerd.carrier_audit.workspace import MEMORY_LIMIT, sql_text
 
 _ACCOUNT_FILES: Final = (
@@ -74,10 +78,30 @@ _COLUMNS: Final = {
     "closed_day": "partner, day, sums",
     "dropped_day": "partner, day",
 }
+_CHECKS_OF_HISTORY: Final[frozenset[Check]] = frozenset({"rows", "statements", "billing", "books", "checkpoints"})
+"""Their problems may be permanent, so they do not stop an export. Any other can hide a difference from the vault."""
 
 
-def write_export(source: Path, target: Path) -> None:
-    """Export a carrier's directory or backup. The target is removed if that fails. Raises LedgerError, OSError."""
+def write_export(
+    source: Path,
+    target: Path,
+    *,
+    uses_vault: bool = True,
+    jobs: int | None = 1,
+    show: ShowProgress = lambda _stage, _done, _total: None,
+) -> ExportInfo:
+    """Export a carrier's directory or backup.
+
+    Args:
+        source: the directory or file.
+        target: a new directory, which is removed if the export fails.
+        uses_vault: audit the source, and refuse it unless its calls agree with the chains and vaults.
+        jobs: the processes that verify a chain; None for one on each core if it is long.
+        show: is called with the progress of that audit.
+
+    Raises:
+        LedgerError, OSError: nothing was exported.
+    """
     if target.exists():
         raise ConfigError("already exists", where=str(target), hint="Choose a new directory")
     with open_source(source) as files:
@@ -93,12 +117,29 @@ def write_export(source: Path, target: Path) -> None:
             with open_manifests(files) as db:
                 if db is not None:
                     _copy_manifests(db, target / EXPORTED_MANIFESTS)
-            info = ExportInfo(EXPORT_FORMAT, files.name, hash_files(target), _last_unsealed_line(files))
+            problems = _audit_source(files, jobs, show) if uses_vault else None
+            info = ExportInfo(EXPORT_FORMAT, files.name, hash_files(target), _last_unsealed_line(files), problems)
             (target / SIGNATURES_FILE).write_bytes(sign_export(files, data := msgspec.json.encode(info)))
             (target / EXPORT_FILE).write_bytes(data)
         except BaseException:
             shutil.rmtree(target, ignore_errors=True)
             raise
+    return info
+
+
+def _audit_source(files: CarrierFiles, jobs: int | None, show: ShowProgress) -> int:
+    """Return the number of problems that do not stop the export. Raises LedgerError if others do."""
+    report = audit_files(files, ALL_DAYS, Evidence((), ()), uses_vault=True, jobs=jobs, show=show)
+    if problem := next((each for each in report.problems if each.check not in _CHECKS_OF_HISTORY), None):
+        hint = (
+            "Run ledger-verify carrier to list all problems. To export the files as they are, use --no-vault. "
+            'For repairs, see docs/operate/carrier-chain.md, "Before a statement is signed"'
+        )
+        raise LedgerError(f"the audit of the {files.kind} failed: {problem}", hint=hint)
+    if report.undecided:
+        hint = "To export the files as they are, use --no-vault"
+        raise LedgerError(f"the audit of the {files.kind} has no verdict: {report.undecided[0]}", hint=hint)
+    return sum(report.problem_counts.values())
 
 
 def _last_unsealed_line(files: CarrierFiles) -> int:

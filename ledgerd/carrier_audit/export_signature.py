@@ -20,7 +20,14 @@ from ledgerd.backup.books_gap import BOOKS_GAP_FILE
 from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 from ledgerd.carrier_audit.books import EARLIER_BOOKS_FILE
 from ledgerd.carrier_audit.findings import Findings
-from ledgerd.carrier_audit.sources import EXPORT_FILE, EXPORTED_MANIFESTS, CarrierFiles, ChainFiles, read_export_info
+from ledgerd.carrier_audit.sources import (
+    EXPORT_FILE,
+    EXPORTED_MANIFESTS,
+    CarrierFiles,
+    ChainFiles,
+    ExportInfo,
+    read_export_info,
+)
 
 SIGNATURES_FILE: Final = "audit-export.sig"
 BOOKS_FILES: Final = BOOKS_LOG_FILE, BOOKS_HEAD_FILE, BOOKS_GAP_FILE, EARLIER_BOOKS_FILE
@@ -65,13 +72,18 @@ def sign_export(files: CarrierFiles, info: bytes) -> bytes:
     return msgspec.json.encode(signatures)
 
 
-def check_export(files: CarrierFiles, submit_keys: Mapping[str, Collection[bytes]], findings: Findings) -> None:
+def check_export(
+    files: CarrierFiles, submit_keys: Mapping[str, Collection[bytes]], findings: Findings
+) -> ExportInfo | None:
     """Report an invalid signature, and the files that differ from those that were signed.
 
     Args:
         files: an export.
         submit_keys: the carrier's public keys on each valid chain, by name.
         findings: gets the problems.
+
+    Returns:
+        What the carrier has signed; None if the signature is invalid.
     """
     digest = _signed_digest((files.root / EXPORT_FILE).read_bytes())
     try:
@@ -87,9 +99,11 @@ def check_export(files: CarrierFiles, submit_keys: Mapping[str, Collection[bytes
         # A chain that is invalid or has no blocks has been reported, and its keys are unknown.
         if all(chain.name in submit_keys for chain in _signing_chains(files)):
             findings.fail("export", EXPORT_FILE, "the export is not signed with an active submit key of the carrier")
-        return
-    signed, actual = read_export_info(files.root).files, hash_files(files.root)
+        return None
+    info = read_export_info(files.root)
+    signed, actual = info.files, hash_files(files.root)
     for name in sorted(signed.keys() | actual.keys()):
         if signed.get(name) != actual.get(name):
             change = "added" if name not in signed else "changed" if name in actual else "removed"
             findings.fail("export", name, f"the file was {change} after the export was signed")
+    return info

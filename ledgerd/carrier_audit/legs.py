@@ -198,7 +198,7 @@ _SKIPPED: Final = {
     "The destinations of erased calls whose digits were not kept": f"in_vault = '{ERASED}' AND NOT is_kept",
     "The destinations of calls that the vault lacks": f"in_vault = '{ABSENT}' AND has_leg",
     "The directions and products of calls that an earlier release recorded, or that were corrected": (
-        f"{_IS_BILLABLE} AND in_vault IS NOT NULL AND NOT is_route_proven"
+        f"{_IS_BILLABLE} AND in_vault IS NOT NULL AND NOT is_route_proven AND found IS NULL"
     ),
     "The prices of calls whose link keys were deleted": "is_frozen AND is_answered",
     "Records without a leg in an account that was lost and added again": (

@@ -39,12 +39,14 @@ class ExportInfo(msgspec.Struct, frozen=True):
     Attributes:
         files: the SHA-256 of each file, by path.
         last_unsealed_line: the last line of the books without a valid seal; 0 if there is none.
+        exporter_problems: how many the carrier's own audit found, with the vault; None if it made none.
     """
 
     format: int
     carrier: str
     files: dict[str, str] = {}
     last_unsealed_line: int = 0
+    exporter_problems: int | None = None
 
 
 @dataclass(frozen=True)

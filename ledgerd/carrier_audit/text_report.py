@@ -35,7 +35,10 @@ def _describe(report: Report) -> Iterator[str]:
         yield f"NO VERDICT on {subject}"
         yield from (f"  {reason}" for reason in report.undecided)
     else:
-        yield f"OK: the chains, calls, prices, statements and books in {subject} are consistent"
+        limit = ', as far as they were checked. See "Not checked" below' if report.not_checked else ""
+        yield f"OK: the chains, calls, prices, statements and books in {subject} are consistent{limit}"
+        if report.source == "export":
+            yield _describe_exporter_audit(report.exporter_problems)
         yield from _describe_figures(report)
     yield from _section("Not checked", map(_describe_unchecked, report.not_checked))
     if report.evidence:
@@ -44,6 +47,16 @@ def _describe(report: Report) -> Iterator[str]:
         yield "  A holder of the keys could have rewritten anything else."
     elif report.ok:
         yield from ("", NO_EVIDENCE)
+
+
+def _describe_exporter_audit(problems: int | None) -> str:
+    if problems is None:
+        return "The carrier did not compare the calls with its vault when it made this export."
+    result = f"{problems:,} problem{'s' * (problems != 1)}" if problems else "no problem"
+    return (
+        f"The carrier states that its own audit, with the vault, found {result} when it made this export. "
+        "For an independent check, audit a backup."
+    )
 
 
 def _describe_unchecked(item: Unchecked) -> str:

@@ -12,6 +12,7 @@ import typer
 
 from ledger.storage.durable_files import store_error_of
 from ledgerd.carrier.location import home_path
+from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
 
 
@@ -20,19 +21,27 @@ def audit_export(
     backup: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Export this backup, so that the service can keep running.")
     ] = None,
+    vault: Annotated[
+        bool, typer.Option("--vault/--no-vault", help="Use --no-vault to skip the audit. The export then says so.")
+    ] = True,
     home: Home = None,
 ) -> None:
     """Write the chains, calls, rates, statements and books for ledger-verify carrier.
 
-    The export has no keys and no telephone numbers, but it shows all rates, amounts and partners.
+    The export has no keys and no telephone numbers, but it shows all rates, amounts and partners. The source is
+    audited first, and is not exported if its calls differ from the chain or the vault.
 
     Example: ledgerctl audit-export for-auditor --backup carrier.backup
     """
     from ledgerd.carrier_audit.export import write_export
 
     try:
-        write_export(backup or home_path(home), directory)
+        with audit_progress() as show:
+            info = write_export(backup or home_path(home), directory, uses_vault=vault, jobs=None, show=show)
     except OSError as error:
         raise store_error_of(error, error.filename or directory) from error
+    if count := info.exporter_problems:
+        found = f"the audit of the source found {count:,} problem{'s' * (count != 1)}"
+        typer.echo(f"warning: {found}. For details, run ledger-verify carrier {backup or home_path(home)}", err=True)
     megabytes = sum(file.stat().st_size for file in directory.rglob("*") if file.is_file()) / 1e6
     typer.echo(f"{directory}: {megabytes:,.1f} MB. To audit it, run ledger-verify carrier {directory}")

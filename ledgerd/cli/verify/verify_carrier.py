@@ -5,19 +5,15 @@ Source: docs/audit/carrier-audit.md.
 
 from __future__ import annotations
 
-import sys
-import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.verify.subcommands import Jobs, JsonFile, print_verdict
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE
-from ledgerd.cli.verify.verify_audit import PROGRESS_INTERVAL_S, print_message
 from ledgerd.cli.verify.verify_statement import TimestampCa, read_certificates
 
 
@@ -55,7 +51,7 @@ def carrier(
         json_file.resolve().is_relative_to(Path(path).resolve()) for path in (source, *(evidence or ()))
     ):
         raise ConfigError("the report must not replace the evidence or be written to the source", where="--json")
-    with _progress() as show:
+    with audit_progress() as show:
         report = audit_carrier(
             Path(source),
             parse_period(period) if period else ALL_DAYS,
@@ -68,32 +64,3 @@ def carrier(
     status = {"consistent": OK, "failed": NOT_OK, "undecided": UNREADABLE}[report.verdict]
     text = "\n".join(describe_report(report))
     raise typer.Exit(print_verdict(status, text, msgspec.to_builtins(report), json_file))
-
-
-@contextmanager
-def _progress() -> Iterator[Callable[[str, int, int], None]]:
-    """Yield a function that shows a stage and its progress: as a bar on a terminal, else in plain lines."""
-    if not sys.stderr.isatty():
-        printed_s = time.monotonic()
-
-        def print_progress(stage: str, done: int, total: int) -> None:
-            nonlocal printed_s
-            if (now_s := time.monotonic()) - printed_s >= PROGRESS_INTERVAL_S:
-                printed_s = now_s
-                print_message(f"{stage}: {done:,} of {total:,}" if total else stage)
-
-        yield print_progress
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
-
-    columns = (
-        TextColumn("auditing {task.description}", markup=False),
-        BarColumn(),
-        TaskProgressColumn(),
-        TimeElapsedColumn(),
-    )
-    with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task("files", total=None)
-        # One more than the total, because a bar that is complete stops its clock.
-        yield lambda stage, done, total: bar.update(task, description=stage, completed=done, total=total + 1)

@@ -97,6 +97,7 @@ def test_an_honest_directory_passes_with_the_figures_of_the_model_and_stays_unch
     changes = sorted((change["what"].split()[0], change["actor"]) for change in report["changes"])
     assert changes == [(verb, "admin") for verb in "Applied Applied Corrected Reversed Shifted Withdrew".split()]  # noqa: SIM905
     assert "verified" not in output.lower()
+    assert output.splitlines()[0].endswith("are consistent")
 
 
 def test_a_period_has_only_its_own_calls_and_problems(alpha, home):
@@ -175,6 +176,63 @@ def test_an_export_does_not_vouch_for_a_payment_that_was_added_without_the_key(h
     write_export(home, tmp_path / "new")
     (problem,) = audit_carrier(tmp_path / "new").problems
     assert str(problem) == f"books.log, line {len(kit.read_books(home))}: the line was added or changed without the key"
+
+
+def export_with(home, target, *options):
+    result = CliRunner().invoke(ledgerctl.app, ["audit-export", str(target), "--home", str(home), *options])
+    return result.exit_code, result.output + str(result.exception or "")
+
+
+def hide_change_behind_pending_rates(home, _dice):
+    kit.change_destination_and_price(home, None)
+    kit.run_sql(home / kit.DATABASE, "DELETE FROM applied WHERE partner = 'gamma'")
+    return "has not applied the latest changes"
+
+
+def hide_change_by_deleting_the_vault(home, _dice):
+    kit.change_destination_without_vault(home)
+    return "the vault lacks the numbers"
+
+
+def hide_change_by_damaging_the_vault(home, _dice):
+    kit.change_destination_and_price(home, None)
+    (home / kit.VAULT / "vault.sqlite").write_bytes(b"damaged" * 1_000)
+    return "vault"
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        kit.change_destination_and_price,
+        kit.change_route_and_legs,
+        hide_change_behind_pending_rates,
+        hide_change_by_deleting_the_vault,
+        hide_change_by_damaging_the_vault,
+    ],
+)
+def test_calls_that_the_vault_does_not_confirm_are_not_exported(home, tmp_path, change):
+    place = change(home, None)
+    status, output = export_with(home, tmp_path / "new")
+    assert (status != 0, place in output, (tmp_path / "new").exists()) == (True, True, False), output
+
+
+def test_the_report_of_an_export_says_whether_the_carrier_has_compared_it_with_the_vault(home, export, tmp_path):
+    verdict, claim = audit(export)[1].splitlines()[:2]
+    assert verdict.endswith('as far as they were checked. See "Not checked" below')
+    assert claim.startswith("The carrier states that its own audit, with the vault, found no problem")
+    kit.change_destination_and_price(home, None)
+    assert export_with(home, tmp_path / "new", "--no-vault")[0] == 0
+    assert audit(tmp_path / "new")[1].splitlines()[1].startswith("The carrier did not compare the calls with its vault")
+
+
+def test_deleted_manifests_are_not_taken_for_an_older_copy(home):
+    kit.run_sql(home / "agent/vault/vault.sqlite", "DELETE FROM manifest")
+    assert "its manifests were deleted" in audit(home)[1]
+
+
+def test_a_changed_product_is_not_put_down_to_an_earlier_release(home):
+    CHANGES["leg product"](home, random.Random(1))
+    assert audit_carrier(home).not_checked == []
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from ledgerd.billing.accounts.entries import Cause
 from ledgerd.billing.accounts.posting import _Poster
 from ledgerd.carrier_audit.audit import audit_carrier
 from ledgerd.carrier_audit.export import write_export
+from ledgerd.carrier_audit.text_report import describe_report
 from tests.integration.carrier_audit.kit import run_sql
 from tests.integration.legs.kit import upload
 from tests.integration.service.billing_model import Agreement, Call
@@ -96,7 +97,8 @@ def test_a_changed_open_call_is_named(audited, tmp_path, change, what):
 def test_an_export_is_signed_without_a_chain_of_the_carriers_own_and_lists_unread_calls(audited, tmp_path):
     home, export = shutil.copytree(audited, tmp_path / "alpha"), tmp_path / "export"
     write_export(home, export)
-    assert audit_carrier(export).problems == []
+    assert (report := audit_carrier(export)).problems == []
+    assert "its own audit, with the vault, found 1 problem when" in list(describe_report(report))[1]
     emptied = "DELETE FROM settled", "DELETE FROM record", "DELETE FROM closed_day"
     run_sql(home / DATABASE, "UPDATE about SET height = 0", *emptied)
     assert [each.count for each in audit_carrier(home).not_checked if "yet to price" in each.what] == [6]
