@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.agent import call_counts
@@ -94,6 +94,8 @@ class Missing(NamedTuple):
     """The partner at their other side, whose account has them."""
     price: Quote | None = None
     """As in ``OpenSide``."""
+    wording: Literal["", "possible_duplicates", "thin_days"] = ""
+    """A case of its kind that has its own text."""
 
 
 @dataclass(slots=True)
@@ -142,7 +144,8 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
         if call.partner != flow.table.carrier:
             # A call whose time is unreadable ended within the record window before it arrived, and lasted up to a day.
             span = call.time_ms - (0 if call.has_time else flow.record_window_ms + DAY_MS), call.time_ms + 1
-            missing.append(Missing("dead_letters", call.partner, *span, call.size, spool=call.spool))
+            letter = Missing("dead_letters", call.partner, *span, call.size, spool=call.spool)
+            missing.append(letter._replace(wording="possible_duplicates") if call.may_be_duplicate else letter)
     remainders = defaultdict[int, Size](Size)
     for (day, partner), delivered in _delivered_calls(flow).items():
         missing += _explain(delivered, day, partner, flow.now_ms)

@@ -15,6 +15,7 @@ from ledgerd.agent.dead_letters.unbilled_calls import NOT_CALLS, answered_call_o
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.cdr.call_routes import decode_slip, talk_seconds
+from ledgerd.cdr.identity.same_call import DOUBT
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import Source
 
@@ -31,6 +32,7 @@ class DeadCall(NamedTuple):
     has_time: bool = True
     """Whether ``time_ms`` is its setup, rather than its arrival."""
     spool: str = ""
+    may_be_duplicate: bool = False
 
 
 class DeadCallFinder:
@@ -49,8 +51,11 @@ class DeadCallFinder:
         known, calls = self._found.get(spool, (None, []))
         if known != version:
             with closing(DeadLetterQueue(spool)) as letters:
-                found = (call for letter in letters for call in calls_in(letter, adapters, table))
-                calls = [call._replace(spool=str(spool)) for call in found]
+                calls = [
+                    call._replace(spool=str(spool), may_be_duplicate=letter.reason.startswith(DOUBT))
+                    for letter in letters
+                    for call in calls_in(letter, adapters, table)
+                ]
             self._found[spool] = version, calls
         return calls
 

@@ -87,6 +87,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "See their causes on the start page. Discard duplicates, and correct and retry or discard the others",
         "ledger-agent dead list --spool {spool}",
     ),
+    "possible_duplicates": (
+        "{size}{with_partner} that could not be recorded yet (held as possible duplicates)",
+        "Review them under “Rejected” on the start page. Discard duplicates, and record separate calls",
+        "ledger-agent dead list --spool {spool}",
+    ),
     "recorded_twice": (
         "{size}{with_partner} that may have been recorded twice",
         "Withdraw the duplicates with a correction, then dismiss them under “Rejected” on the start page",
@@ -135,6 +140,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "silent_days": (
         "an estimated {size} from {days} (UTC), at times for which a source sent none",
+        "Import the calls of these times" + _OR_CONFIRM,
+        "ledgerctl sources list",
+    ),
+    "thin_days": (
+        "an estimated {size} from {days} (UTC), at times for which a source sent far fewer than usual",
         "Import the calls of these times" + _OR_CONFIRM,
         "ledgerctl sources list",
     ),
@@ -189,18 +199,20 @@ def make_open_items(
     zones: Mapping[str, str],
     own_until_ms: Mapping[str, int] = MappingProxyType({}),
 ) -> list[OpenItem]:
-    """Return one item for each kind, partner and currency, the longest duration first.
+    """Return one item for each kind, wording, partner and currency, the longest duration first.
 
     priced: the calls to estimate from. zones: the billing time zone of each partner that has had an agreement.
     own_until_ms: until when each account that is based on our records alone takes calls.
     """
-    groups = defaultdict[tuple[ItemKind, str, bool, str, bool], list[Missing]](list)
+    groups = defaultdict[tuple[ItemKind, str, str, bool, str, bool], list[Missing]](list)
     for calls in missing:
         needs_rates = calls.kind == "no_agreement" and calls.from_ms < own_until_ms.get(calls.partner, 0)
         currency = calls.price.currency if calls.price else ""
-        groups[calls.kind, calls.partner, calls.size.calls < 0, currency, needs_rates].append(calls)
+        groups[
+            calls.kind, calls.wording or calls.kind, calls.partner, calls.size.calls < 0, currency, needs_rates
+        ].append(calls)
     items = []
-    for (kind, partner, is_surplus, currency, needs_rates), group in groups.items():
+    for (kind, case, partner, is_surplus, currency, needs_rates), group in groups.items():
         size = sum((calls.size for calls in group), Size())
         # The span of a dead letter ends with its call's setup or, if that is unreadable, with its arrival.
         first_ms = min(calls.until_ms - 1 if calls.spool else calls.from_ms or calls.until_ms for calls in group)
@@ -222,7 +234,7 @@ def make_open_items(
         }
         is_first = kind == "no_agreement" and (partner not in zones or partner in own_until_ms)
         wording = _WORDING[
-            "surplus" if is_surplus else "earlier_rates" if needs_rates else "first_agreement" if is_first else kind
+            "surplus" if is_surplus else "earlier_rates" if needs_rates else "first_agreement" if is_first else case
         ]
         text, remedy, command = (part.format(**values) for part in wording)
         worth = (

@@ -41,7 +41,9 @@ from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.erased_calls import find_erased
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
+from ledgerd.carrier_service.intake.gap_questions import GapQuestions
 from ledgerd.carrier_service.intake.parallel_questions import find_mirrored_calls
+from ledgerd.carrier_service.intake.source_facts import SourceFacts
 from ledgerd.carrier_service.intake.source_questions import (
     ESTIMATED,
     Question,
@@ -242,8 +244,11 @@ def _find_at_sources(
     if scope.partner and scope.from_ms is not None:
         span_ms = scope.from_ms, scope.until_ms or now_ms()
     settled_days = {calls.day for chain in chains for calls in chain.settled if calls.priced}
-    questions = unread + SourceQuestions(router).unrecorded(span_ms, settled_days, scope.partner)
-    missing = [calls for question in questions if span_ms or question.is_task for calls in question.missing]
+    facts = SourceFacts(router)
+    questions = unread + SourceQuestions(facts).unrecorded()
+    questions += GapQuestions(facts).find(span_ms, settled_days, scope.partner) if span_ms else []
+    questions = [question for question in questions if question.stops_closing and (span_ms or question.is_task)]
+    missing = [calls for question in questions for calls in question.missing]
     if scope.from_ms is None:
         # A file that failed long ago stops only the periods of its time.
         missing = [calls for calls in missing if calls.kind != "unread_files" or calls.until_ms > days[0] * DAY_MS]

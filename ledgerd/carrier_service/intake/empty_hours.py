@@ -8,6 +8,7 @@ Source: docs/connect/import.md, "Hours without calls".
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import date, timedelta
 from functools import cached_property
@@ -54,7 +55,7 @@ Hours = Mapping[int, HourCount]
 
 
 class EmptyHours(NamedTuple):
-    """Consecutive hours of one day, with their usual answered calls."""
+    """Consecutive hours of one day, with the answered calls that they seem to lack."""
 
     hours: range
     calls: int
@@ -98,11 +99,18 @@ class _Series:
 
     @cached_property
     def compared_days(self) -> set[int]:
-        """The days that make its pattern. A week without calls is another gap, and is left out."""
-        days = {self.active_days[-1]}
-        for day, following in pairwise(self.active_days):
-            days.update(range(day, following if following - day <= WEEK_DAYS else day + 1))
-        return days
+        """The days that make its pattern.
+
+        Other gaps are left out: a week without calls, and a working day that is the only empty one of its weekday.
+        """
+        empty = [
+            day
+            for last, following in pairwise(self.active_days)
+            if following - last <= WEEK_DAYS
+            for day in range(last + 1, following)
+        ]
+        weekdays = Counter(day % WEEK_DAYS for day in empty)
+        return {*self.active_days, *(day for day in empty if is_weekend(day) or weekdays[day % WEEK_DAYS] > 1)}
 
     def has_pattern(self, others: Iterable[_Series], *, may_be_one_off: bool) -> bool:
         """Return whether more calls can be expected of it. That is not so if it has only filled another's gap."""
@@ -205,7 +213,7 @@ class _Silence:
     def _may_rest(self, empty: EmptyHours) -> bool:
         """Return whether hours are in a weekend, and nothing shows yet that the source works then."""
         day = empty.hours.start // DAY_HOURS
-        if _date_of(day).weekday() < _SATURDAY or self._series.is_round_the_clock:
+        if not is_weekend(day) or self._series.is_round_the_clock:
             return False
         return not _of_weekday(self._samples(empty.hours), day)
 
@@ -286,11 +294,16 @@ def find_gaps(
 
 def _is_too_busy_for_days_off(days: Iterable[EmptyHours], level: float) -> bool:
     """A quiet day beside the gap lowers the calls to expect, but excuses nothing: a feed may fade before it stops."""
-    usual = [each.calls for each in days if each.calls >= BUSY_CALLS and not _is_holiday(each.hours.start // DAY_HOURS)]
+    usual = [each.calls for each in days if each.calls >= BUSY_CALLS and not is_holiday(each.hours.start // DAY_HOURS)]
     return sum(usual) * (level if level < HOLIDAY_SHARE else 1) >= DAY_OFF_CALLS
 
 
-def _is_holiday(day: int) -> bool:
+def is_weekend(day: int) -> bool:
+    """Return whether a day is a Saturday or a Sunday."""
+    return _date_of(day).weekday() >= _SATURDAY
+
+
+def is_holiday(day: int) -> bool:
     """Return whether a day is a public holiday in many countries."""
     own = _date_of(day)
     return (own.month, own.day) in _FIXED_HOLIDAYS or (own - _easter_sunday(own.year)).days in {-2, 1}

@@ -1,4 +1,4 @@
-"""Finds the calls that a source may have, but has not delivered. Each doubt stops a closing until a person decides.
+"""Finds the calls that a source may have, but has not delivered. Most doubts stop a closing until a person decides.
 
 Source: docs/connect/import.md, "What stops a closing".
 """
@@ -6,16 +6,16 @@ Source: docs/connect/import.md, "What stops a closing".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from functools import cached_property, partial
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
-from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
-from ledgerd.agent.call_counts import DELIVERED, RECEIVED, read_call_counts, read_received_by_day
+from ledger.util.time_units import QUARTER_HOUR_MS
+from ledgerd.agent.call_counts import DELIVERED, RECEIVED, read_call_counts
 from ledgerd.agent.intake.file_summary import DoubtSubject
 from ledgerd.agent.intake.watched_files import FolderSettings, FollowedFileSettings, parse_file_watch_settings
 from ledgerd.agent.routing.manifests import RowSource
@@ -23,13 +23,13 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.sources.dropped_copies import DroppedGroup
 from ledgerd.agent.routing.sources.file_log import FailedFile, ImportRun, SkippedRows, without_numbers
 from ledgerd.agent.routing.sources.kept_files import kept_directory
-from ledgerd.agent.routing.sources.source_counts import SLOT_MS, Coverage, HourCount, source_name
+from ledgerd.agent.routing.sources.source_counts import HourCount, source_name
 from ledgerd.carrier.reconciliation import ItemKind, Size
 from ledgerd.carrier_service.call_flow import Missing
-from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, FOREVER, Gap, Hours, find_gaps
-from ledgerd.carrier_service.intake.import_progress import format_file_id
-from ledgerd.carrier_service.intake.short_gaps import find_short_gaps, has_call
-from ledgerd.carrier_service.intake.switches import SPAN_HOURS_MIN, Switch, split_source
+from ledgerd.carrier_service.intake.empty_hours import (
+    COMPARED_DAYS,
+)
+from ledgerd.carrier_service.intake.source_facts import SourceFacts
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.carrier_service.source_checks.removed_files import find_removed_files
 from ledgerd.carrier_service.source_checks.unread_files import (
@@ -42,15 +42,12 @@ from ledgerd.carrier_service.source_checks.unread_files import (
     name_of_input,
 )
 from ledgerd.cdr.identity.export_ids import FILE_BITS
-from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.rating.periods import Days
-from ledgerd.runtime.clock import format_time, now_ms
+from ledgerd.runtime.clock import format_time
 from ledgerd.runtime.count_format import format_count
 
 ID_BYTES: Final = 4
 NAMED_FILES_MAX: Final = 3
-ALL_SOURCES: Final = "any source"
-"""Stands for the calls from before hours were counted, of which only the sum of each day is known."""
 ESTIMATED: Final = frozenset({"silent_days", "unread_files", "unfinished_import"})
 STOPPED: Final = "It was stopped, or its file was deleted by an erasure or a restore."
 _FILE_TEXTS: Final[dict[Problem, str]] = {
@@ -101,53 +98,30 @@ class Question(NamedTuple):
     stops_closing: bool = True
 
 
-def _id_of(*parts: object) -> str:
+def question_id(*parts: object) -> str:
+    """Return the ID of the question about something."""
     return sha256(ascii(parts).encode()).digest()[:ID_BYTES].hex()
 
 
-def _minute(time_ms: int) -> str:
+def format_minute(time_ms: int) -> str:
+    """Return a time in UTC, without its seconds and zone."""
     return format_time(time_ms)[:16].replace("T", " ")
 
 
 class SourceQuestions:
     """Finds the questions at one moment. Methods block, and raise StoreError."""
 
-    def __init__(self, router: Router) -> None:
-        self._router, self._sources, self._log, self._now_ms = router, router.sources, router.sources.files, now_ms()
-        self._files = self._log.files()
-
-    @cached_property
-    def _hours(self) -> Mapping[str, Hours]:
-        return self._sources.counts.read_hours(self._now_ms)
-
-    @cached_property
-    def _title_of(self) -> Callable[[str], str]:
-        return self._sources.read_titles()
-
-    @cached_property
-    def _partners(self) -> Mapping[str, set[str]]:
-        return self._sources.counts.read_partners()
-
-    @cached_property
-    def _quiet(self) -> Mapping[str, Sequence[range]]:
-        return self._log.quiet_hours()
-
-    @cached_property
-    def _totals(self) -> HourCount:
-        return _sum_of(count for hours in self._hours.values() for count in hours.values())
+    def __init__(self, facts: SourceFacts) -> None:
+        self._facts, self._router, self._sources = facts, facts.router, facts.router.sources
+        self._log, self._files, self._now_ms = self._sources.files, facts.files, facts.now_ms
 
     def _size_of_rows(self, rows: int) -> Size:
         """Return the answered calls that some unread rows probably have."""
-        totals = self._totals
+        totals = self._facts.totals
         if not totals.calls:
             return Size(rows)
         calls = max(rows * totals.calls // totals.rows, 1)
         return Size(calls, calls * totals.seconds // totals.calls)
-
-    def _name_of(self, file: int) -> str:
-        known = self._files.get(file)
-        name = (known and known.name) or "".join(each.name for each in self._log.watched(file))
-        return name or f"the file {format_file_id(file)}"
 
     def unread(
         self, watches: Sequence[FolderSettings | FollowedFileSettings], errors: Mapping[str, str]
@@ -159,19 +133,9 @@ class SourceQuestions:
             *self._about_files(watches, errors),
         ]
 
-    def unrecorded(
-        self, span_ms: tuple[int, int] | None, settled_days: Collection[int] = (), partner: str = ""
-    ) -> list[Question]:
-        """Return the questions about what the router has routed.
-
-        span_ms: where to look for hours without calls; None: nowhere. settled_days: the days on which accounts have
-        calls. Another machine may have recorded them. partner: leave out the gaps that do not concern it.
-        """
-        gaps = [] if span_ms is None else self._about_gaps(span_ms, settled_days)
-        if gaps and partner:
-            unrelated = self._sources.counts.read_unrelated(partner, self._router.table)
-            gaps = [gap for gap in gaps if gap.source not in unrelated]
-        return [*map(self._about_skipped, self._log.skipped()), *self._about_doubts(), *self._about_dropped(), *gaps]
+    def unrecorded(self) -> list[Question]:
+        """Return the questions about rows that were skipped, dropped or doubted."""
+        return [*map(self._about_skipped, self._log.skipped()), *self._about_doubts(), *self._about_dropped()]
 
     def _about_run(self, run: ImportRun) -> Question:
         stored = self._sources.counts.count_calls(run.file) if run.file else HourCount(0, 0, 0)
@@ -188,7 +152,7 @@ class SourceQuestions:
             else f"did not finish. {run.problem or STOPPED} Import the file again."
         )
         return Question(
-            id=_id_of("import", run.id),
+            id=question_id("import", run.id),
             source=self._files[run.file].source if run.file in self._files else "",
             text=text,
             missing=[Missing(kind, "", 0, run.began_ms, size)],
@@ -199,9 +163,11 @@ class SourceQuestions:
         for number, file in self._files.items():
             if file.undo is not None and file.is_undoing:
                 delay, size = self._log.delays.get(number, ""), Size(max(file.undo.calls, 1), file.undo.seconds)
-                text = f"Undoing the import of {self._name_of(number)} is delayed, and continues by itself. {delay}"
+                text = (
+                    f"Undoing the import of {self._facts.name_of(number)} is delayed, and continues by itself. {delay}"
+                )
                 missing = Missing("undoing" if delay else "waiting", "", 0, self._now_ms, size)
-                yield Question(_id_of("undo", number), file.source, text, [missing])
+                yield Question(question_id("undo", number), file.source, text, [missing])
 
     def _about_files(
         self, watches: Sequence[FolderSettings | FollowedFileSettings], errors: Mapping[str, str]
@@ -222,7 +188,7 @@ class SourceQuestions:
             kind: ItemKind = "waiting" if problem == "waiting" else "unread_files"
             inputs = sorted(map(name_of_input, files))
             yield Question(
-                id=_id_of("files", inputs),
+                id=question_id("files", inputs),
                 source="",
                 text=_describe_files(watch, problem, files),
                 missing=[Missing(kind, "", 0, f.modified_ms + 1, self._size_of_rows(estimate_rows(f))) for f in files],
@@ -232,12 +198,12 @@ class SourceQuestions:
             if not self._log.is_ignored(name := f"{watch}/{errors[watch]}".encode(errors="replace")):
                 text = f"The watch {watch} cannot read its files. The doctor and the service log show why."
                 missing = [Missing("unread_files", "", 0, self._now_ms, Size(1))]
-                yield Question(_id_of("watch", name), "", text, missing, partial(self._log.ignore, [name]))
+                yield Question(question_id("watch", name), "", text, missing, partial(self._log.ignore, [name]))
 
     def _about_removed(self, files: Sequence[FailedFile]) -> Question:
         keys = sorted(file.key for file in files)
         return Question(
-            id=_id_of("removed", keys),
+            id=question_id("removed", keys),
             source="",
             text=f"A watch could not read {list_names(file.name for file in files)}. Each file has since been removed "
             "from failed/. Send it again, or import it.",
@@ -248,7 +214,7 @@ class SourceQuestions:
     def _about_skipped(self, skipped: SkippedRows) -> Question:
         calls, place = (
             format_count(skipped.calls, "answered call"),
-            self._title_of(skipped.source) or self._name_of(skipped.file),
+            self._facts.title_of(skipped.source) or self._facts.name_of(skipped.file),
         )
         if skipped.reason == "too_old":
             text = f"{calls} of {place} could not be imported: calls must be less than a year old."
@@ -259,7 +225,7 @@ class SourceQuestions:
             )
         size = Size(skipped.calls, skipped.seconds)
         return Question(
-            id=_id_of("skipped", *skipped),
+            id=question_id("skipped", *skipped),
             source=self._files[skipped.file].source if skipped.file in self._files else skipped.source,
             text=text,
             missing=[Missing("skipped_rows", "", skipped.from_ms, skipped.until_ms, size)],
@@ -269,9 +235,9 @@ class SourceQuestions:
 
     def _about_doubts(self) -> Iterator[Question]:
         for (source, subject), doubts in self._sources.doubts.read().items():
-            kind, text = _DOUBT_KINDS[subject], _DOUBT_TEXTS[subject].format(source=self._title_of(source))
+            kind, text = _DOUBT_KINDS[subject], _DOUBT_TEXTS[subject].format(source=self._facts.title_of(source))
             yield Question(
-                id=_id_of("doubt", source, subject),
+                id=question_id("doubt", source, subject),
                 source=source,
                 text=f"{text} A confirmation also applies to later files.",
                 missing=[Missing(kind, "", d.from_ms, d.until_ms, Size(d.calls, d.seconds)) for d in doubts],
@@ -283,12 +249,14 @@ class SourceQuestions:
         for group in self._sources.dropped.read():
             by_file[group.file].append(group)
         for file, groups in by_file.items():
-            places = {self._name_of(each.source) if each.source >> FILE_BITS else "your platform" for each in groups}
+            places = {
+                self._facts.name_of(each.source) if each.source >> FILE_BITS else "your platform" for each in groups
+            }
+            start, end = format_minute(groups[0].slot_ms), format_minute(groups[-1].slot_ms + QUARTER_HOUR_MS)
             text = (
-                f"Undoing the import of {self._name_of(file)} has withdrawn calls whose CDRs from "
+                f"Undoing the import of {self._facts.name_of(file)} has withdrawn calls whose CDRs from "
                 f"{', '.join(sorted(places)[:NAMED_FILES_MAX])} were dropped as duplicates. Import the file again, or "
-                f"send the CDRs of {_minute(groups[0].slot_ms)} to {_minute(groups[-1].slot_ms + QUARTER_HOUR_MS)} UTC "
-                "again."
+                f"send the CDRs of {start} to {end} UTC again."
             )
             missing = [
                 Missing(
@@ -297,116 +265,14 @@ class SourceQuestions:
                 for each in groups
             ]
             source = source_name(RowSource(0, file)) if file >> FILE_BITS else ""
-            yield Question(_id_of("dropped", file), source, text, missing, partial(self._sources.dropped.dismiss, file))
-
-    def _about_gaps(self, span_ms: tuple[int, int], settled_days: Collection[int]) -> list[Question]:
-        span, hours = range(span_ms[0] // HOUR_MS, -(-span_ms[1] // HOUR_MS)), self._hours
-        parts = self._sources.counts.read_coverage(span.start - COMPARED_DAYS * DAY_HOURS, SPAN_HOURS_MIN)
-        find = partial(find_gaps, span=span, now_hour=self._now_ms // HOUR_MS, quiet=self._quiet)
-        imported = {file.source for file in self._files.values() if file.name}
-        gaps = find(hours, one_offs=set(filter(self._is_outlasted, imported & hours.keys())))
-        if span_ms[0] - COMPARED_DAYS * DAY_MS < (since_ms := self._sources.counts.hours_since_ms):
-            received = read_received_by_day(self._router.vault).items()
-            at_noon = {day * DAY_HOURS + DAY_HOURS // 2: HourCount(calls, calls, 0) for day, calls in received}
-            gaps += [gap for gap in find({ALL_SOURCES: at_noon}) if gap.hours.start * HOUR_MS < since_ms]
-
-        def is_recorded_elsewhere(empty: range) -> bool:
-            is_settled_day = len(empty) == DAY_HOURS and empty.start // DAY_HOURS in settled_days
-            return is_settled_day and all(own.keys().isdisjoint(empty) for own in hours.values())
-
-        questions = [self._about_gap(Switch(gap.source), gap, span, is_recorded_elsewhere) for gap in gaps]
-        wholes = {source: Coverage.sum_of(own.values()) for source, own in parts.items() if source in hours}
-        for source, whole in sorted(wholes.items()):
-            others = {name: own for name, own in wholes.items() if name != source}
-            questions += self._about_short_gaps(Switch(source), whole, [*others.values()], span)
-            if switches := split_source(source, parts[source]):
-                questions += self._about_switches(switches, whole, others, span)
-        return [question for question in questions if question.missing]
-
-    def _is_outlasted(self, source: str) -> bool:
-        """Return whether all partners of a source also have sources with later calls, or with far more hours."""
-        own = self._hours[source]
-        others = (name for name, hours in self._hours.items() if max(hours) > max(own) or len(hours) > 2 * len(own))
-        return self._partners[source] <= {partner for name in others for partner in self._partners[name]}
-
-    def _about_short_gaps(
-        self, switch: Switch, own: Coverage, others: Sequence[Coverage], span: range
-    ) -> Iterator[Question]:
-        confirmed = [hours for hours in self._quiet.get(switch.key, ()) if hours.stop != FOREVER]
-        for gap in find_short_gaps(*own, others, span):
-            if not all(any(hour in hours for hours in confirmed) for hour in gap.hours):
-                from_ms, until_ms, totals = (
-                    gap.slots.start * SLOT_MS,
-                    gap.slots.stop * SLOT_MS,
-                    _sum_of(own.hours.values()),
-                )
-                size = Size(gap.calls, gap.calls * totals.seconds // totals.calls)
-                yield Question(
-                    id=_id_of("short gap", switch.key, gap.slots.start),
-                    source=switch.source,
-                    text=self._describe_gap(switch, f"between {_minute(from_ms)} and {_minute(until_ms)}"),
-                    missing=[Missing("silent_days", "", from_ms, until_ms, size)],
-                    confirm=partial(self._log.accept_quiet_hours, switch.key, gap.hours),
-                    is_task=False,
-                )
-
-    def _about_switches(
-        self, switches: Mapping[Switch, Coverage], whole: Coverage, others: Mapping[str, Coverage], span: range
-    ) -> Iterator[Question]:
-        """Yield the questions about times at which a source has calls, but none from one of its switches."""
-        known = {switch.key: switch for switch in switches if switch.name or switch.lane}
-        everything = {**others, **{switch.key: own for switch, own in switches.items()}}
-        lanes = {key for key, switch in known.items() if switch.lane}
-        # Whichever file is missing, the last lane lacks it.
-        hours = {key: own.hours for key, own in everything.items() if key not in lanes or known[key].lane > 1}
-        for gap in find_gaps(hours, span, now_hour=self._now_ms // HOUR_MS, quiet=self._quiet, one_offs=lanes):
-            if gap.source in known:
-                # The times without any call are a question of their own.
-                yield self._about_gap(known[gap.source], gap, span, whole.hours.keys().isdisjoint)
-        for key, switch in known.items():
-            rest = [own for name, own in everything.items() if name != key]
-            for question in self._about_short_gaps(switch, switches[switch], rest, span):
-                slots = range(question.missing[0].from_ms // SLOT_MS, question.missing[0].until_ms // SLOT_MS)
-                if any(has_call(whole.slots, slot) for slot in slots):
-                    yield question
-
-    def _describe_gap(self, switch: Switch, when: str) -> str:
-        return (
-            f"No calls that began {when} UTC have arrived from {switch.describe(self._title_of(switch.source))}, "
-            "although that time is usually busy. Import the calls of that time, or send them again."
-        )
-
-    def _about_gap(self, switch: Switch, gap: Gap, span: range, is_recorded: Callable[[range], bool]) -> Question:
-        totals = _sum_of(self._hours[gap.source].values()) if gap.source in self._hours else self._totals
-        hours, missing = gap.hours, list[Missing]()
-        for empty, calls in (each for each in gap.days if each.calls and not is_recorded(each.hours)):
-            # A period may begin or end within a day in UTC.
-            if own := range(max(empty.start, span.start), min(empty.stop, span.stop)):
-                share = max(calls * len(own) // len(empty), 1)
-                size = Size(share, share * totals.seconds // max(totals.calls, 1))
-                missing.append(Missing("silent_days", "", own.start * HOUR_MS, own.stop * HOUR_MS, size))
-        start, end = _minute(hours.start * HOUR_MS), _minute(hours.stop * HOUR_MS)
-        is_running = gap.is_open and hours.stop == self._now_ms // HOUR_MS
-        accept = partial(self._log.accept_quiet_hours, gap.source)
-        when = f"after {start}" if is_running else f"between {start} and {end}"
-        return Question(
-            id=_id_of("gap", gap.source, hours.start),
-            source=switch.source,
-            text=self._describe_gap(switch, when),
-            missing=missing,
-            confirm=partial(accept, hours),
-            retire=partial(accept, range(hours.start, FOREVER)) if gap.is_open else None,
-            is_task=False,
-        )
+            yield Question(
+                question_id("dropped", file), source, text, missing, partial(self._sources.dropped.dismiss, file)
+            )
 
 
 def is_resumable(router: Router, run: ImportRun) -> bool:
     """Return whether an import is running, or will be once the service has started. Blocks."""
     return not run.problem and (kept_directory(router.directory) / run.id).exists()
-
-
-def _sum_of(counts: Iterable[HourCount]) -> HourCount:
-    return HourCount(*map(sum, zip(HourCount(0, 0, 0), *counts, strict=True)))
 
 
 def _describe_files(watch: str, problem: Problem, files: Sequence[UnreadFile]) -> str:
@@ -429,15 +295,7 @@ async def find_unread(service: CarrierService) -> list[Question]:
     watches = [parse_file_watch_settings(name, table) for name, table in tables if {"directory", "follow"} & set(table)]
     states = msgspec.json.decode(service.intake.api.health().body).get("watches", {}) if watches else {}
     errors = {name: state["error"] for name, state in states.items()}
-    return await service.read_router(lambda router: SourceQuestions(router).unread(watches, errors))
-
-
-async def find_all(service: CarrierService) -> list[Question]:
-    """Return the questions that a person can see, about calls of any age. Raises StoreError."""
-    questions = await find_unread(service)
-    questions += await service.read_router(lambda router: SourceQuestions(router).unrecorded((0, TIME_MS_MAX)))
-    title_of = await service.read_router(lambda router: router.sources.read_titles())
-    return [each._replace(source=title_of(each.source)) for each in questions if each.missing[0].kind != "waiting"]
+    return await service.read_router(lambda router: SourceQuestions(SourceFacts(router)).unread(watches, errors))
 
 
 def estimate_for(partner: str, days: Days, missing: Sequence[Missing], router: Router) -> list[Missing]:

@@ -22,11 +22,13 @@ from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier_service.intake.chain_counts import count_chain
+from ledgerd.carrier_service.intake.gap_questions import GapQuestions
 from ledgerd.carrier_service.intake.importing import import_file
 from ledgerd.carrier_service.intake.parallel_questions import find_parallel_questions
 from ledgerd.carrier_service.intake.running_imports import IMPORTS, RunningImports
+from ledgerd.carrier_service.intake.source_facts import SourceFacts
 from ledgerd.carrier_service.intake.source_list import FileView, QuestionView, SourceList, SourceLister
-from ledgerd.carrier_service.intake.source_questions import Question, find_all
+from ledgerd.carrier_service.intake.source_questions import Question, SourceQuestions, find_unread
 from ledgerd.carrier_service.intake.undoing import UNDOER, Undoer
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json, read_query
 from ledgerd.carrier_service.open_items import make_open_items
@@ -104,7 +106,19 @@ async def get_sources(request: web.Request) -> SourceList:
 
 
 async def _find_questions(service: CarrierService) -> list[Question]:
-    return await find_all(service) + await service.read_router(find_parallel_questions)
+    """Return the questions that a person can see, about calls of any age."""
+    unread = await find_unread(service)
+
+    def find(router: Router) -> list[Question]:
+        facts = SourceFacts(router)
+        questions = [*unread, *SourceQuestions(facts).unrecorded(), *GapQuestions(facts).find((0, TIME_MS_MAX))]
+        visible = (each for each in questions if each.missing[0].kind != "waiting")
+        return [
+            *(each._replace(source=facts.title_of(each.source)) for each in visible),
+            *find_parallel_questions(router),
+        ]
+
+    return await service.read_router(find)
 
 
 async def _read_priced(service: CarrierService) -> list[OwnCalls]:

@@ -68,6 +68,20 @@ def split_source(source: str, parts: Mapping[tuple[str, int], Coverage]) -> dict
 
 def deal_into_lanes(files: Iterable[Coverage]) -> tuple[list[Coverage], list[Coverage]]:
     """Return the coverage of each lane, and the files that are in none. The larger files get the first lanes."""
+    lanes, short, late = _deal(files)
+    return lanes, short + late
+
+
+def find_late_files(parts: Mapping[tuple[str, int], Coverage]) -> dict[int, Coverage]:
+    """Return the files that are taken for late calls, although each may be the only one of a further switch."""
+    if len({name for name, _ in parts} - {""}) > 1:
+        return {}
+    _, _, late = _deal(part for (_, file), part in parts.items() if file)
+    return {file: part for (_, file), part in parts.items() if any(part is own for own in late)}
+
+
+def _deal(files: Iterable[Coverage]) -> tuple[list[Coverage], list[Coverage], list[Coverage]]:
+    """Return the lanes, the files that are too short for one, and the files of late calls."""
     trimmed = [(coverage, _without_outliers(coverage)) for coverage in files]
     spanning = [file for _, file in trimmed if file is not None]
     lanes, filled = list[list[_File]](), list[set[int]]()
@@ -81,13 +95,13 @@ def deal_into_lanes(files: Iterable[Coverage]) -> tuple[list[Coverage], list[Cov
             filled.append(set())
         filled[free].update(inner)
         lanes[free].append(file)
-    others = [coverage for coverage, file in trimmed if file is None]
+    short, all_late = [coverage for coverage, file in trimmed if file is None], list[Coverage]()
     first_hour = min((file.first_hour for file in spanning), default=0)
     for lane in lanes[1:]:
         late = [file for file in lane if _has_late_calls(file, lane, first_hour)]
         lane[:] = [file for file in lane if file not in late]
-        others += (file.coverage for file in late)
-    return [Coverage.sum_of(file.coverage for file in lane) for lane in lanes if lane], others
+        all_late += (file.coverage for file in late)
+    return [Coverage.sum_of(file.coverage for file in lane) for lane in lanes if lane], short, all_late
 
 
 def _has_late_calls(file: _File, lane: Sequence[_File], first_hour: int) -> bool:

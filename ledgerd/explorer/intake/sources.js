@@ -62,7 +62,7 @@ function listView({ sources, files, questions }, view) {
     names.length ? null : h("p", { class: "panel empty-note" }, "No calls have arrived yet."),
     names.map((name) => {
       const [source, own] = [sources.find((each) => each.name === name), files.filter((file) => file.source === name)];
-      const gaps = questions.filter((question) => question.source === name && question.kind === "silent_days");
+      const gaps = questions.filter((question) => question.source === name && question.kind === "silent_days" && question.stops_closing);
       return h("section", { class: "panel", "aria-label": name || "New files" }, h("h3", null, name || "New files"),
         source ? [h("p", { class: "soft" }, totalsText(source)), calendar(source, gaps, view)] : null,
         own.length ? fileList(own, view) : null);
@@ -84,7 +84,7 @@ const DECISIONS = {
 
 function questionView(question, { mayEdit, refresh }) {
   const size = `About ${f.plural(question.size.calls, "call")}${question.worth ? `, worth about ${money(question.worth.amount, question.worth.currency)}` : ""}`;
-  const [title, effect] = DECISIONS[question.kind] ?? ["Calls may be missing", "Periods can then be closed without them."];
+  const [title, effect] = DECISIONS[question.kind] ?? ["Calls may be missing", question.stops_closing ? "Periods can then be closed without them." : "This notice is then removed."];
   const decide = async (/** @type {boolean} */ isRetired) => {
     const retirement = "Stop expecting calls from this source or switch until it sends another? Periods can then be closed without them.";
     if (!await ask(isRetired ? retirement : `Confirm that ${question.finding}? ${effect}`, "Confirm")) return;

@@ -264,7 +264,7 @@ def test_a_doubt_stops_the_closing_until_it_is_decided(tmp_path):
         alpha.wait_until_idle()
         import_calls(alpha, partners, Layout(frozenset(["Call-ID"])).write(in_whole_minutes))
         alpha.wait_until_idle()
-        with pytest.raises(RefusedError, match="could not be recorded"):
+        with pytest.raises(RefusedError, match="held as possible duplicates"):
             alpha.request("POST", *closing)
         assert discard_doubts(alpha) == sum(-call.talk_ms % 60_000 > 1_000 for call in calls)
         check_accounts(alpha, partners, Model(calls))

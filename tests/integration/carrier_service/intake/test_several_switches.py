@@ -45,7 +45,7 @@ def test_a_short_gap_at_one_switch_stops_the_closing_on_its_first_day(tmp_path):
         deliver(alpha, "live", sbc1=make_day(0, 5), sbc2=busy[:144] + busy[192:])
         with pytest.raises(RefusedError, match=r"an estimated \d+ calls"):
             alpha.close_day()
-        (question,) = list_sources(alpha)["questions"]
+        (question,) = [each for each in list_sources(alpha)["questions"] if each["stops_closing"]]
         assert f"11:00 and {DAY} 11:20 UTC have arrived from kamailio at sbc2" in question["text"]
         alpha.deliver(busy, "file")
         assert alpha.close_day() == amounts_of(make_day(0, 5) + busy)
@@ -105,3 +105,20 @@ def test_a_few_late_calls_keep_the_saved_time_zone_unless_they_name_another_swit
             "Yeti",
             "Europe/Vienna",
         )
+
+
+def test_the_only_file_of_a_further_switch_is_pointed_out_without_stopping_the_closing(tmp_path):
+    def notices():
+        return [each for each in list_sources(alpha)["questions"] if not each["stops_closing"]]
+
+    with carrier(tmp_path) as alpha:
+        alpha.deliver([call for back in range(9) for call in make_day(back)[::3]], "file")
+        assert notices() == []
+        alpha.import_file(export(make_day(2, 1)[::6]), "other.csv", choices={"timezone": "UTC"})
+        alpha.wait_until_idle()
+        (notice,) = notices()
+        assert notice["text"].startswith("The 12 answered calls in other.csv were taken for late calls")
+        assert (notice["size"]["calls"] > 20, bool(notice["worth"])) == (True, True)
+        assert alpha.close_day() == amounts_of(make_day(0)[::3])
+        alpha.command("sources", "confirm", notice["id"])
+        assert notices() == []

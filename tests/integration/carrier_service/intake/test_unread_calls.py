@@ -11,7 +11,7 @@ import pytest
 
 from ledgerd.agent.routing.known_overlaps import Budget
 from ledgerd.agent.routing.sources.kept_files import kept_directory
-from ledgerd.carrier_service.intake import importing
+from ledgerd.carrier_service.intake import importing, thin_days
 from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS
 from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources, undo
 from tests.integration.legs.kit import DAY, MIDNIGHT_S, Call, amounts_of, make_calls
@@ -137,6 +137,39 @@ def test_a_lost_quarter_of_an_hour_stops_the_closing_until_an_export_fills_it(tm
         assert f"between {DAY} 10:15 and {DAY} 10:30 UTC" in alpha.command("sources", "list")
         alpha.deliver(lost, "file")
         assert alpha.close_day() == amounts_of(days[0])
+
+
+@pytest.mark.parametrize("remedy", ["import", "confirm"])
+def test_a_day_with_a_fraction_of_the_usual_calls_stops_the_closing(tmp_path, monkeypatch, remedy):
+    # The test's days may be any.
+    for name in ("is_weekend", "is_holiday"):
+        monkeypatch.setattr(thin_days, name, lambda _day: False)
+    days = [sorted(make_day(back) + make_day(back, 1), key=lambda call: call.setup_s) for back in range(4)]
+    with carrier(tmp_path) as alpha:
+        alpha.deliver([*days[3], *days[2], *days[1], *days[0][::6]], "live")
+        with pytest.raises(RefusedError, match=r"an estimated 120 calls .* far fewer than usual, worth about"):
+            alpha.close_day()
+        (question,) = [each for each in list_sources(alpha)["questions"] if "only 24 answered calls" in each["text"]]
+        if remedy == "import":
+            alpha.deliver(days[0], "file")
+        else:
+            alpha.command("sources", "confirm", question["id"])
+        assert alpha.close_day() == amounts_of(days[0] if remedy == "import" else days[0][::6])
+
+
+@pytest.mark.parametrize(("calls", "is_noticed"), [(288, True), (30, False)])
+def test_a_feed_that_stops_in_its_first_hours_is_pointed_out_unless_it_was_a_trial(tmp_path, calls, is_noticed):
+    sent = make_busy_hour(0)[:calls]
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(sent, "live")
+        notices = list_sources(alpha)["questions"]
+        assert [(each["stops_closing"], "only just started" in each["text"]) for each in notices] == [
+            (False, True)
+        ] * is_noticed
+        assert alpha.close_day() == amounts_of(sent)
+        for notice in notices:
+            alpha.command("sources", "confirm", notice["id"])
+        assert list_sources(alpha)["questions"] == []
 
 
 def test_a_snapshot_of_the_disk_that_is_put_back_stops_the_closing(tmp_path):

@@ -15,6 +15,7 @@ from harness.reference_carrier.traffic import Traffic
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.routing.sources.source_counts import HourCount
 from ledgerd.carrier_service.intake.empty_hours import FOREVER, find_gaps
+from ledgerd.carrier_service.intake.thin_days import find_thin_days
 
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-3").partition("-")
 SEEDS = range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1)
@@ -67,6 +68,14 @@ def test_a_feed_that_fades_before_it_stops_is_questioned(stop, resumed):
     assert gaps_in(hours) == [(22 * 24 + 18, resumed)]
 
 
+def test_an_empty_day_excuses_neither_its_weekday_nor_a_holiday():
+    monday = 24 * (date(2026, 12, 21) - date(1970, 1, 1)).days
+    present = [*range(-48, 0), *range(24, 73), *range(96, 144)]
+    hours, span = {monday + hour: HourCount(25, 25, 0) for hour in present}, range(monday, monday + 216)
+    gaps = find_gaps({"switch": hours}, span, now_hour=span.stop, quiet={})
+    assert [[each.calls for each in gap.days] for gap in gaps] == [[600], [575], [600, 600, 600]]
+
+
 def test_a_stray_call_does_not_hide_a_dead_week():
     stray = 16 * 24 + 12
     hours = hours_of(office, range(14 * 24, 21 * 24)) | {MONDAY + stray: HourCount(1, 1, 0)}
@@ -97,6 +106,7 @@ def test_a_clean_month_of_the_reference_carrier_asks_nothing(seed):
         rows, calls = Counter(hour for hour, _ in sample), Counter(hour for hour, talk_ms in sample if talk_ms)
         hours = {hour: HourCount(rows[hour], calls[hour], 0) for hour in rows}
         assert find_gaps({"switch": hours}, span, now_hour=span.stop, quiet={}) == []
+        assert find_thin_days(hours, []) == []
     peak = max(range(span.start + 48, span.stop - 48), key=lambda hour: sum(calls[hour + step] for step in range(4)))
     damaged = {hour: count for hour, count in hours.items() if not peak <= hour < peak + 4}
     assert [gap.hours for gap in find_gaps({"switch": damaged}, span, now_hour=span.stop, quiet={})] == [

@@ -1,0 +1,70 @@
+"""A source that has only a fraction of its usual calls is questioned, unless it often varies that much."""
+
+from collections import Counter
+from datetime import date
+from random import Random
+
+import pytest
+
+from ledgerd.agent.routing.sources.source_counts import HourCount
+from ledgerd.carrier_service.intake.thin_days import find_thin_days
+from tests.ledgerd.carrier_service.intake.test_empty_hours import END, MONDAY, SEEDS, hours_of, office, steady
+
+
+def thinned(rate, lost, kept=10):
+    """Return a source that keeps only one call in ``kept`` during some hours."""
+    return hours_of(lambda day, hour: rate(day, hour) // (kept if 24 * day + hour in lost else 1))
+
+
+def runs_in(hours, *others):
+    return [
+        (run[0].hours.start - MONDAY, run[-1].hours.stop - MONDAY, sum(each.calls for each in run))
+        for run in find_thin_days(hours, others)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("rate", "lost", "runs"),
+    [
+        pytest.param(steady, range(240, 264), [(240, 264, 864)], id="a day"),
+        pytest.param(steady, range(72, 96), [(72, 96, 864)], id="a day of the first week"),
+        pytest.param(steady, range(END - 12, END), [(END - 12, END, 432)], id="the last half day"),
+        pytest.param(steady, range(240, END), [(240, END, 21_600)], id="for good"),
+        pytest.param(steady, [*range(240, 264), *range(408, 432)], [(240, 264, 864), (408, 432, 864)], id="twice"),
+        pytest.param(steady, range(240), [], id="a slow start"),
+        pytest.param(office, range(264, 360), [(272, 354, 720)], id="over a weekend"),
+        pytest.param(lambda day, _: 4 if day % 7 > 4 else 40, [], [], id="quiet weekends"),
+    ],
+)
+def test_thin_days(rate, lost, runs):
+    assert runs_in(thinned(rate, lost)) == runs
+
+
+def test_the_hours_at_either_end_of_a_gap_are_no_further_question():
+    edges = {MONDAY + hour: HourCount(1, 1, 0) for hour in (248, 256)}
+    assert runs_in(hours_of(office, range(248, 257)) | edges) == []
+
+
+def test_calls_that_another_source_has_are_not_missing():
+    hours = thinned(steady, range(240, 264))
+    assert runs_in(hours, hours_of(steady)) == [(240, 264, 864)]
+    assert runs_in(hours, hours_of(lambda day, _: 36 * (day == 10))) == []
+    assert runs_in({hour: count._replace(rows=40) for hour, count in hours.items()}) == []
+    assert runs_in(thinned(steady, range(240, END)), hours_of(lambda day, _: 36 * (day >= 10))) == []
+
+
+@pytest.mark.parametrize(("weekend_calls", "is_asked"), [(4, False), (40, True)])
+def test_a_holiday_is_compared_with_the_quietest_day_of_the_week(weekend_calls, is_asked):
+    shift = (date(2027, 6, 7) - date(2027, 3, 15)).days * 24
+    hours = hours_of(lambda day, _: 3 if day == 11 else weekend_calls if day % 7 > 4 else 40)
+    assert bool(find_thin_days({hour - shift: count for hour, count in hours.items()}, [])) == is_asked
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(("burst", "spread"), [(1, 0), (20, 0), (1, 0.3), (1, 0.8)])
+@pytest.mark.parametrize("calls_a_day", [50, 300, 2_000])
+def test_calls_that_vary_by_chance_ask_nothing(calls_a_day, burst, spread, seed):
+    draw = Random(seed)
+    weights = [weight for _ in range(END // 24) for weight in [draw.lognormvariate(0, spread)] * 24]
+    bursts = Counter(draw.choices(range(END), weights, k=calls_a_day * END // 24 // burst))
+    assert runs_in(hours_of(lambda day, hour: burst * bursts[24 * day + hour])) == []
