@@ -15,6 +15,8 @@ from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers"]
+NoteSubject = Literal["talk_time", "uncompared"]
+"""The durations were assumed to leave out ringing; some of the switch's own charges could not be compared."""
 
 
 class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,6 +60,7 @@ class FileSummary(msgspec.Struct, kw_only=True):
     """The rows that are neither stored nor dead letters."""
     doubts: list[CallDoubt] = []
     stated: StatedSample | None = None
+    is_talk_time_assumed: bool = False
     is_continued: bool = False
     """The counts are only those of the rows that were added since the last summary."""
 

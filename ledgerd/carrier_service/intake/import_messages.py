@@ -147,3 +147,5 @@ class Batch(msgspec.Struct, frozen=True, tag=True):
     """How much of the file has been read with it."""
     trunks: frozenset[str] = frozenset()
     """The trunks and switches that some of its calls name."""
+    switches: frozenset[str] = frozenset()
+    """Only the switches."""

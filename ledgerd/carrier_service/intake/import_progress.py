@@ -29,6 +29,7 @@ from ledgerd.agent.routing.sources.source_log import source_in
 from ledgerd.carrier_service.intake.import_messages import Batch, ImportJob, ImportReport, ReadDocument
 from ledgerd.carrier_service.rereading.imported_rows import skipped_as_reread
 from ledgerd.carrier_service.service import CarrierService
+from ledgerd.carrier_service.source_checks.charge_comparison import list_notes
 from ledgerd.carrier_service.uploads.job_process import Progress
 from ledgerd.cdr.identity.export_ids import FILE_BITS
 from ledgerd.cdr.platforms.base import FoundDocument
@@ -187,6 +188,8 @@ class ImportProgress:
             log.add_skipped(db, skipped)
             router.sources.doubts.forget(db, file.number)
             router.sources.doubts.add(db, file.number, file.source, report.doubts)
+            notes = list_notes(report.comparison, is_talk_time_assumed=report.source.is_talk_time_assumed)
+            router.sources.notes.save(db, file.number, file.source, notes, read_ms=now_ms())
         report.file_id = format_file_id(file.number)
 
     async def give_up(self, problem: str) -> None:

@@ -107,8 +107,8 @@ def _read_calls(
         if has_too_many_invalid(valid=valid, invalid=invalid):
             raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
         if batch.rows:
-            names = _trunk_names(calls)
-            yield replace(batch, layout=report.source.layout, begin_ms=report.begin_ms, percent=percent, trunks=names)
+            batch = _with_trunks(batch, calls)
+            yield replace(batch, layout=report.source.layout, begin_ms=report.begin_ms, percent=percent)
         yield Progress("Importing the calls" if is_storing else "Counting the calls", percent)
         if report.questions and report.sample:
             # The answers may change every figure.
@@ -126,11 +126,12 @@ def _sampler_for(file: OpenCallFile, job: ImportJob, platform: str) -> StatedSam
     return sampler_for(file.export.file, file.export.sides["ours"].rows, rows_max)
 
 
-def _trunk_names(calls: Sequence[SourceCall]) -> frozenset[str]:
-    """Return the trunks and switches of an even sample of calls."""
+def _with_trunks(batch: Batch, calls: Sequence[SourceCall]) -> Batch:
+    """Return a batch with the trunks and switches of an even sample of its calls."""
     sample = calls[:: len(calls) // TRUNK_SAMPLE_CALLS + 1]
     trunks = {f"{trunk.field}={trunk.value}" for call in sample for trunk in trunks_of_call(call)}
-    return frozenset(trunks | {find_switch_name(call.raw) for call in sample} - {""})
+    switches = frozenset(find_switch_name(call.raw) for call in sample) - {""}
+    return replace(batch, trunks=switches | trunks, switches=switches)
 
 
 def _digest_of(source: Source | str, adapter: Adapter) -> RowDigest | None:

@@ -6,7 +6,7 @@ Source: docs/connect/import.md, "Columns and profiles".
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -28,6 +28,7 @@ _VARYING: Final = re.compile(
     r"[\d*]{4,}(?:[-_.:t ]?[\d*]{2,})*|\(\d+\)|(?<![a-z])(?:jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?"
     r"|july?|aug(?:ust)?|sep(?:tember)?|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?)(?![a-z])|[\W_]"
 )
+_SWITCH_IN_NAME: Final = re.compile(r"(?:sbc|switch|node|gateway|gw|pbx|proxy|server)\d{1,3}")
 _REASON: Final = (
     "The saved time zone was not used, because files with these columns seem to come from several switches. "
     "Check that the earlier ones were read in the right zone too."
@@ -73,19 +74,28 @@ class SavedZones:
         return zones.pop() if len(zones) == 1 else ""
 
     def shows_other_switch(self, first: Batch, router: Router) -> bool:
-        """Return whether a file's first batch was read in a saved zone, and an earlier file has other calls then."""
+        """Return whether a file's first batch was read in a saved zone, although it seems to be another switch's."""
         saved = self.job.saved_profiles.get(first.layout)
         if saved is None or not saved.timezone or self.job.choices.timezone:
             return False
         uses = self._uses_of(first.layout)
-        covering = [use for use in uses if _covers(use, first.begin_ms)]
-        if not covering:
-            return False
-        # A few late calls also lie within an earlier file, but they are on its switch's trunks.
-        is_small = 100 * LATE_CALLS_RATIO * len(first.rows) <= first.percent * max(use.calls for use in covering)
-        if is_small and _hash_trunks(first.trunks, router) <= {trunk for use in uses for trunk in use.trunks}:
+        if not (_has_other_calls(first, uses, router) or self._names_other_switch(first, uses, router)):
             return False
         return not ImportedRows(router.vault).count_repeated(list(filter(None, first.rows)))
+
+    def _names_other_switch(self, first: Batch, uses: Sequence[ZoneUse], router: Router) -> bool:
+        """Return whether a file has only new switches, or a new name with a switch's number or only new trunks."""
+        known = {trunk for use in uses for trunk in use.trunks}
+
+        def are_new(names: Collection[str]) -> bool:
+            return bool(known and names) and known.isdisjoint(_hash_trunks(names, router))
+
+        if are_new(first.switches):
+            return True
+        if not uses or any(use.series == self._series for use in uses):
+            return False
+        numbered = {switch for use in uses for switch in _SWITCH_IN_NAME.findall(use.series)}
+        return not numbered.issuperset(_SWITCH_IN_NAME.findall(self._series)) or are_new(first.trunks)
 
     def finish(self, report: ImportReport, number: int, router: Router) -> None:
         """Remember the zone of a file that was imported, or explain why it is asked for again."""
@@ -108,6 +118,16 @@ class SavedZones:
                 Question(f"{each.text} {_REASON}", []) if each.text == ZONE_QUESTION else each
                 for each in report.questions
             ]
+
+
+def _has_other_calls(first: Batch, uses: Sequence[ZoneUse], router: Router) -> bool:
+    """Return whether a file begins at a time for which an earlier one has calls, and does not only add late ones."""
+    covering = [use for use in uses if _covers(use, first.begin_ms)]
+    if not covering:
+        return False
+    # A few late calls also lie within an earlier file, but they are on its switch's trunks.
+    is_small = 100 * LATE_CALLS_RATIO * len(first.rows) <= first.percent * max(use.calls for use in covering)
+    return not (is_small and _hash_trunks(first.trunks, router) <= {trunk for use in uses for trunk in use.trunks})
 
 
 def _hash_trunks(trunks: Iterable[str], router: Router) -> frozenset[bytes]:

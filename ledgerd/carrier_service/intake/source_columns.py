@@ -76,6 +76,7 @@ def describe_export(export: ExportFile, report: ImportReport) -> None:
     cells = {column.name: column.filled for column in file.sample.columns}
     source.layout, source.samples = _layout_of(cells, file.switch or file.offered_switch), _samples_of(cells)
     source.switch = file.switch.layout.title if file.switch else ""
+    source.is_talk_time_assumed = bool(export.assumed_talk_time)
     source.notes = [page_text(note) for note in _notes_on(export)]
     report.excluded, report.doubts = export.count_skipped(), export.doubts()
 
@@ -165,6 +166,8 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
     yield from (Text(guess.statement(), f", because {guess.evidence}") for guess in export.guesses() if guess.evidence)
     if export.ringing:
         yield f"any ringing is billed, because {export.ringing}"
+    if export.assumed_talk_time:
+        yield export.assumed_talk_time
     yield from export.details.notes
     if unclear := export.unclear_attempts:
         yield (

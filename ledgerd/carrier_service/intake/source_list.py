@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -18,6 +18,7 @@ from ledgerd.agent.routing.sources.source_counts import FileRows
 from ledgerd.carrier.reconciliation import ItemKind, Size, Worth
 from ledgerd.carrier_service.intake.empty_hours import DAY_HOURS, Hours
 from ledgerd.carrier_service.intake.import_progress import format_file_id
+from ledgerd.carrier_service.intake.source_notes import describe_notes
 from ledgerd.carrier_service.intake.source_questions import STOPPED, is_resumable
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
@@ -52,6 +53,8 @@ class SourceView(msgspec.Struct, frozen=True, kw_only=True):
     """When its last row was read."""
     hours: dict[str, list[int]]
     """For each day in UTC that has any, its calls by the hour of their setup."""
+    notes: list[str] = []
+    """What was assumed about its calls, or not checked. This stops no closing."""
 
 
 class FileView(msgspec.Struct, frozen=True, kw_only=True):
@@ -144,8 +147,13 @@ class SourceLister:
         for rows in self._rows:
             self._rows_by_file[rows.file].append(rows)
 
-    def sources(self, span_ms: tuple[int, int]) -> list[SourceView]:
-        """Return the sources with their hours in a span of time, the most recently active first."""
+    def sources(self, span_ms: tuple[int, int], options: Mapping[str, Any]) -> list[SourceView]:
+        """Return the sources with their hours in a span of time, the most recently active first.
+
+        options: the ``[sources]`` table of the configuration.
+        """
+        noted = {key: list(map(self._name_of, files)) for key, files in self._router.sources.notes.read().items()}
+        notes = describe_notes(noted, self._rows, options)
         hours, views = self._router.sources.counts.read_hours(now_ms()), []
         names = {rows.source for rows in self._rows} | {file.source for file in self._files.values()}
         for name in names | {file.source for file in self._watched}:
@@ -158,6 +166,7 @@ class SourceLister:
                 rows=_totals_of(rows, files, watched),
                 read_ms=max([*times_ms, *(file.changed_ms for file in files)]),
                 hours=_by_day(hours.get(name, {}), span_ms),
+                notes=notes.get(name, []),
             )
             views.append(view)
         return sorted(views, key=lambda view: (-view.read_ms, view.name))
@@ -190,7 +199,7 @@ class SourceLister:
         return FileView(
             id=format_file_id(number),
             source=self._title_of(file.source),
-            name=file.name or (watched.name if watched else ""),
+            name=self._name_of(number),
             state=state,
             problem=problem or self._refusals.get(number, ""),
             changed_ms=file.changed_ms or self._read_ms(number),
@@ -200,6 +209,10 @@ class SourceLister:
             withdrawn=undo.withdrawn if undo else 0,
             unfound=undo.unfound if undo else 0,
         )
+
+    def _name_of(self, number: int) -> str:
+        file, watched = self._files.get(number), self._exports.get(number)
+        return (file and file.name) or (watched.name if watched else "")
 
     def _read_ms(self, number: int) -> int:
         times_ms = [rows.read_ms for rows in self._rows_by_file[number]]

@@ -96,7 +96,7 @@ async def get_sources(request: web.Request) -> SourceList:
 
     def describe(router: Router) -> SourceList:
         lister = _lister(request, router)
-        return SourceList(lister.sources(span_ms), lister.files(span_ms), [])
+        return SourceList(lister.sources(span_ms, service.platform.sources), lister.files(span_ms), [])
 
     listed = await service.read_router(describe)
     if questions := await _find_questions(service):

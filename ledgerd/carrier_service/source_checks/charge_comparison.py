@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from ledger.partner_references import caller_prefix
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.intake.file_summary import CallDoubt
+from ledgerd.agent.intake.file_summary import CallDoubt, NoteSubject
 from ledgerd.agent.routing.quotes import QuotedCall
 from ledgerd.carrier_service.partner_rates import ChainHost, quote_calls, rates_of
 from ledgerd.carrier_service.source_checks.source_messages import (
@@ -84,6 +84,15 @@ def find_charge_doubts(stated: StatedCharges, comparison: ChargeComparison) -> l
     )
     seconds, times = calls * sum(c.talk_ms for c in compared) // (1000 * len(compared)), [c.answer_ms for c in compared]
     return [CallDoubt(subject="charges", calls=calls, seconds=seconds, from_ms=min(times), until_ms=max(times) + 1)]
+
+
+def list_notes(comparison: ChargeComparison | None, *, is_talk_time_assumed: bool) -> list[NoteSubject]:
+    """Return what is to be noted about a file that has been read."""
+    notes: dict[NoteSubject, bool] = {
+        "talk_time": is_talk_time_assumed,
+        "uncompared": comparison is not None and comparison.unpriced > 0,
+    }
+    return [subject for subject, applies in notes.items() if applies]
 
 
 def _compare_amounts(stated: Decimal, units: int) -> _Pair:

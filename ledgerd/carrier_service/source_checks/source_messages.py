@@ -22,6 +22,8 @@ class FileSource(msgspec.Struct, kw_only=True):
     """A profile is saved for this layout."""
     notes: list[str] = []
     """What was decided without a question."""
+    is_talk_time_assumed: bool = False
+    """Nothing shows whether the durations include ringing."""
     samples: dict[str, list[str]] = {}
     """Some values of each column."""
     profile: str = ""

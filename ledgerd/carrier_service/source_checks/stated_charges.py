@@ -26,7 +26,8 @@ def route_charges(sample: StatedSample, table: RoutingTable, region: str) -> Sta
         route = table.route(call, trunks_of_call(call), call.end_ms, (), ())
         read = ReadCall.of(call, route, numbers)
         sides = [(own, direction) for own, direction, called in read.sides() if called.number]
-        unrouted += not sides
+        is_side_stated = route.unknown_side and _FIELD_PREFIX[route.unknown_side] in prefixes
+        unrouted += bool(is_side_stated or not sides)
         # If a file has the columns of one side, they are those of a call's only partner.
         is_only_side = len(prefixes) == len(route.routes) == 1 and not route.unknown_side
         for own, direction in sides:

@@ -14,7 +14,7 @@ from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.sources.file_log import WatchedFile, without_numbers
 from ledgerd.agent.routing.sources.source_counts import source_name
 from ledgerd.carrier_service.partner_rates import ChainHost
-from ledgerd.carrier_service.source_checks.charge_comparison import compare_charges, find_charge_doubts
+from ledgerd.carrier_service.source_checks.charge_comparison import compare_charges, find_charge_doubts, list_notes
 from ledgerd.carrier_service.source_checks.removed_files import note_moved_files
 from ledgerd.carrier_service.source_checks.stated_charges import route_charges
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
@@ -32,15 +32,19 @@ class WatchObserver:
         sources, number, doubts = self._router.sources, summary.export, summary.doubts
         mapping = adapter.name.partition("@")[0] if adapter.kind is DocumentKind.MAPPED else ""
         source = source_name(RowSource(int(adapter.kind), number, mapping))
+        comparison = None
         if summary.stated is not None:
             charges = route_charges(summary.stated, self._router.table, self._region)
-            doubts = [*doubts, *find_charge_doubts(charges, compare_charges(self._accounts, charges))]
+            comparison = compare_charges(self._accounts, charges)
+            doubts = [*doubts, *find_charge_doubts(charges, comparison)]
+        notes = list_notes(comparison, is_talk_time_assumed=summary.is_talk_time_assumed)
         shown = without_numbers(name.encode(errors="replace").decode()) if number else ""
         with self._router.vault.transaction() as db:
             sources.files.add_watched(db, WatchedFile(number, source, shown, summary.skipped, now_ms()))
             if not summary.is_continued:
                 sources.doubts.forget(db, number)
             sources.doubts.add(db, number, source, doubts)
+            sources.notes.save(db, number, source, notes, read_ms=now_ms())
 
     def note_moved(self, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:
         """Account for files that have left a watched directory."""

@@ -62,6 +62,8 @@ def sample_export(
         profile = format_profile(Profile(settled_choices(file, export)))
         rows = list(deque(export.rows(name), SAMPLE_DOCUMENTS_MAX))
         notes = [export.file.reading().sentence(), *export.details.notes]
+        if export.ringing or export.assumed_talk_time:
+            notes.append(export.assumed_talk_time or f"any ringing is billed, because {export.ringing}")
         if prefixes := export.file.numbering.plan.prefixes:
             notes.append(f"the prefix {' or '.join(prefixes)} is removed from called numbers")
         if not export.file.is_zoned:

@@ -55,6 +55,9 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
         for each in listed["files"]
     ]
     print_rows(files, empty="no files have been imported yet")
+    for source in listed["sources"]:
+        for note in source["notes"]:
+            print_line(f"{source['name']}: {note}")
     for file in (each for each in listed["files"] if each["problem"]):
         print_line(f"{file['name'] or file['id']}: {file['problem']}")
     for question in listed["questions"]:
@@ -121,6 +124,10 @@ def import_file(
         hint = f"{problem or 'It has no calls.'} Pass --timezone or --choices, or use the Import page"
         raise ConfigError("the file was not imported", where=str(file), hint=hint)
     print_line(f"Imported {file.name} as {report['file_id']}: {format_count(report['calls'], 'call')}.")
+    for note in report["source"]["notes"]:
+        print_line(note)
+    if report["comparison"] and report["comparison"]["unpriced"]:
+        print_line("The switch's own charges were not compared for calls that have no trunk or rate yet.")
     skipped = report["reread"] + report["too_old"] + report["too_new"] + report["excluded"]
     if left_out := skipped + sum(report["unreadable"].values()):
         print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")

@@ -64,7 +64,7 @@ function listView({ sources, files, questions }, view) {
       const [source, own] = [sources.find((each) => each.name === name), files.filter((file) => file.source === name)];
       const gaps = questions.filter((question) => question.source === name && question.kind === "silent_days" && question.stops_closing);
       return h("section", { class: "panel", "aria-label": name || "New files" }, h("h3", null, name || "New files"),
-        source ? [h("p", { class: "soft" }, totalsText(source)), calendar(source, gaps, view)] : null,
+        source ? [h("p", { class: "soft" }, totalsText(source)), source.notes.map((note) => h("p", { class: "soft" }, note)), calendar(source, gaps, view)] : null,
         own.length ? fileList(own, view) : null);
     })];
 }

@@ -37,7 +37,7 @@ from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, find_side_column
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns, find_unclear_rows
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
-from ledgerd.file_checks.exports.ringing import explain_ringing
+from ledgerd.file_checks.exports.ringing import explain_ringing, is_talk_time_assumed
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.time_precision import time_step_ms
 from ledgerd.file_checks.verdict.choices import Choices
@@ -160,7 +160,15 @@ class ExportFile(PricedFiles):
     @cached_property
     def ringing(self) -> str:
         """Why the durations seem to include ringing; empty if they do not, or if the user has accepted that."""
-        return "" if self.choices.ringing else explain_ringing(self.sides["ours"])
+        return "" if self.choices.ringing else explain_ringing(self.db, self.sides["ours"])
+
+    @cached_property
+    def assumed_talk_time(self) -> str:
+        """A note if nothing shows whether the durations include ringing; otherwise empty."""
+        column = self.file.talk_sources[0].column
+        if column is None or self.choices.ringing or self.ringing or not is_talk_time_assumed(self.db, self.file):
+            return ""
+        return f"durations in {column.name} are taken for talk time. Nothing shows whether they include ringing"
 
     def _ringing_guesses(self) -> Iterator[Guess]:
         """Yield a doubt if the file may have a better column of durations. Otherwise ringing is one of ``doubts``."""

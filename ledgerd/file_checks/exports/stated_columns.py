@@ -25,10 +25,13 @@ PREVIEWED_ROWS_MAX: Final = 20_000
 CHECKED_ROWS_MAX: Final = 2_000
 """The same for a file that is stored."""
 STATED_FIELDS: Final = ("charge", "billed", "supplier_charge", "supplier_billed")
-_PRESET_COLUMNS: Final = {
+PRESET_COLUMNS: Final = {
     "a2billing": {"charge": "sessionbill", "supplier_charge": "buycost"},
     "astpp": {"charge": "debit", "supplier_charge": "provider_cost"},
+    "cgrates": {"charge": "cost"},
 }
+UNCOMPARED_PRESETS: Final = frozenset({"3cx", "avaya-ip-office", "kamailio-cdrs"})
+"""Their charges are a PBX's prices for its extensions, or have no fixed unit."""
 _SUPPLIER: Final = re.compile(r"\b(?:supplier|vendor|provider|carrier|trunk|egress|term\w*|out|buy\w*|agent\w*)\b")
 _CUSTOMER: Final = re.compile(r"\b(?:customer|client|ingress|orig\w*|in|sell\w*|sale|retail|revenue|price)\b")
 _CHARGE: Final = re.compile(r"(?:price|cost|charged?|amount|revenue|debit)\b")
@@ -77,6 +80,11 @@ def _read_seconds(column: Column, cell: str) -> int | None:
     return None if not formats or (ms := formats[0].read(cell)) is None else (ms + 999) // 1000
 
 
+def _is_other_charging_run(cells: Mapping[str, object]) -> bool:
+    """Return whether a row of CGRateS is not that of the default run, or was not rated."""
+    return cells.get("run_id") != "*default" or str(cells.get("cost")).startswith("-")
+
+
 class StatedSampler:
     """Collects an even sample of a file's calls with their stated charges.
 
@@ -96,6 +104,8 @@ class StatedSampler:
     def add(self, call: SourceCall) -> None:
         """Add a call. The row of a partial record may have the charge for either the part or the whole."""
         if not call.answer_ms or call.has_more_parts or call.has_earlier_parts or call.part_number > 1:
+            return
+        if not self._columns and '"run_id"' in call.raw and _is_other_charging_run(parse_cdr(call.raw)):
             return
         self._answered += 1
         if self._answered % self.sample.step:
@@ -120,5 +130,5 @@ def sampler_for(file: CallFile, rows: int, rows_max: int) -> StatedSampler | Non
 
 def sampler_for_preset(preset: str, rows: int, rows_max: int) -> StatedSampler | None:
     """Return a sampler for a platform's file with about some rows; None if that platform states no charges."""
-    names = _PRESET_COLUMNS.get(preset)
+    names = PRESET_COLUMNS.get(preset)
     return StatedSampler(names, rows // rows_max + 1, {}) if names else None

@@ -98,6 +98,7 @@ def _replies(job: _Job) -> Iterator[_Reply]:
                 yield f"the file is ambiguous (check: {', '.join(subjects)})"
                 return
             summary = FileSummary(export=export.number, skipped=export.count_skipped(), doubts=export.doubts())
+            summary.is_talk_time_assumed = bool(export.assumed_talk_time)
             sampler = sampler_for(export.file, export.sides["ours"].rows, CHECKED_ROWS_MAX)
             rows = export.rows(job.source)
             while batch := list(islice(rows, PIECE_DOCUMENTS)):

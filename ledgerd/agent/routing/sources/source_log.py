@@ -22,6 +22,7 @@ from ledgerd.agent.routing.sorter import SortedCalls
 from ledgerd.agent.routing.sources.doubts import DoubtLog
 from ledgerd.agent.routing.sources.dropped_copies import DroppedCopies
 from ledgerd.agent.routing.sources.file_log import FileLog
+from ledgerd.agent.routing.sources.file_notes import FileNotes
 from ledgerd.agent.routing.sources.source_counts import SourceCounts
 from ledgerd.agent.routing.sources.switch_names import SwitchNames
 from ledgerd.agent.routing.sources.unmarked_rows import NO_FILE, UnmarkedRows
@@ -64,6 +65,7 @@ class SourceLog:
         counts: the rows and hours of each source.
         files: the imports, and the decisions about sources.
         doubts: the calls that may have been read wrongly.
+        notes: what was assumed or left unchecked in each file.
         unmarked: the imported rows that do not name their file.
         dropped: the calls that have to be sent again after an undo.
         senders: those of the rows in the spool.
@@ -72,7 +74,7 @@ class SourceLog:
     def __init__(self, vault: Vault, delivered: DeliveredCalls, manifests: ManifestLog, now_ms: int) -> None:
         self._vault, self.counts, self.files = vault, SourceCounts(vault, manifests, now_ms), FileLog(vault)
         self.unmarked, self.dropped = UnmarkedRows(vault, delivered), DroppedCopies(vault, delivered.keys)
-        self.doubts = DoubtLog(vault)
+        self.doubts, self.notes = DoubtLog(vault), FileNotes(vault)
         self.senders, self._switches, self._pruned_day = Senders(), SwitchNames(), 0
         with vault.transaction() as db:
             db.execute(_SCHEMA)
@@ -181,6 +183,7 @@ class SourceLog:
         self.files.forget_skipped(db, file)
         self.files.reset_watched(db, file)
         self.doubts.forget(db, file)
+        self.notes.forget(db, file)
         db.execute(_REMOVE_LEGS, {"file": file})
         db.execute("DELETE FROM single_leg WHERE calls <= 0")
         db.execute("DELETE FROM file_leg WHERE file = ?", (file,))
@@ -192,6 +195,7 @@ class SourceLog:
         self.files.prune(now_ms - KEEP_MS)
         with self._vault.transaction() as db:
             self.counts.prune(db, now_ms - KEEP_MS)
+            self.notes.prune(db, now_ms - KEEP_MS)
             self.unmarked.prune(db, now_ms)
             db.execute("DELETE FROM file_leg WHERE day < ?", ((now_ms - KEEP_MS) // DAY_MS,))
         self._pruned_day = now_ms // DAY_MS

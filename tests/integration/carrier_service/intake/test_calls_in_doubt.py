@@ -139,6 +139,21 @@ def test_durations_that_include_ringing_stop_the_closing_once_for_a_source(tmp_p
         assert alpha.close_day() == amounts_of([call._replace(talk_s=call.talk_s + 5) for call in CALLS])
 
 
+@pytest.mark.parametrize("way", ["import", "watch"])
+def test_durations_that_may_include_ringing_are_noted_without_a_question(tmp_path, way):
+    inbox, config = watch_exports(tmp_path)
+    rows = (call.row().split(",") for call in CALLS)
+    text = "Start,Caller,Called,Duration (s),Orig IP,Term IP\n" + "".join(",".join(row[1:]) for row in rows)
+    with carrier(tmp_path, config) as alpha:
+        put((inbox if way == "watch" else tmp_path) / "calls.csv", text)
+        if way == "import":
+            output = alpha.command("sources", "import", tmp_path / "calls.csv", "--timezone", "UTC")
+            assert "Durations in Duration (s) are taken for talk time" in output
+        assert wait_for_rows(alpha, 20)["questions"] == []
+        until(lambda: "The durations in calls.csv were taken for talk time" in alpha.command("sources", "list"))
+        assert alpha.close_day() == amounts_of(CALLS)
+
+
 def with_prices(calls, factor):
     rows = (f"{call.row().strip()},{amounts_of([call])['beta'] * factor:.4f}\n" for call in calls)
     return f"{HEADER.strip()},Customer price\n{''.join(rows)}"
@@ -165,6 +180,57 @@ def test_charges_that_differ_from_the_switchs_stop_the_closing(tmp_path, way):
             alpha.close_day()
         confirm(alpha)
         assert alpha.close_day() == amounts_of(CALLS)
+
+
+@pytest.mark.parametrize("way", ["import", "watch"])
+def test_charges_that_could_not_be_compared_are_noted_until_the_file_is_imported_again(tmp_path, way):
+    inbox, config = watch_exports(tmp_path)
+    text = with_prices(CALLS, 2).replace(ADDRESSES["beta"], "192.0.2.9")
+    with carrier(tmp_path, config) as alpha:
+        alpha.wait_until_idle()
+        put((inbox if way == "watch" else tmp_path) / "calls.csv", text)
+        if way == "import":
+            assert "were not compared" in alpha.command(
+                "sources", "import", tmp_path / "calls.csv", "--timezone", "UTC"
+            )
+        until(lambda: "own charges in calls.csv were not compared" in alpha.command("sources", "list"))
+        trunk = {"partner": "beta", "direction": "incoming", "address": ["192.0.2.9"], "number_format": "international"}
+        alpha.request("PUT", "/v1/declared-trunks/new", trunk)
+        alpha.wait_until_idle()
+        alpha.import_file(text, choices=IN_UTC)
+        listed = wait_for_rows(alpha, 40)
+        assert ([each["notes"] for each in listed["sources"]], listed["questions"][0]["kind"]) == ([[]], "misread")
+
+
+def cgrates_table(calls, factor):
+    def row(call, run, cost):
+        setup, answer, *_ = call.row().split(",")
+        names = f"{call.serial:040x},{run},call-{call.serial},*voice,+33199000001,{call.called}"
+        return f"{names},{setup},{answer},{call.talk_s * 10**9},{cost},beta-1\n"
+
+    runs = ((call, ("*raw", -1), ("*default", factor * amounts_of([call])["beta"]), ("buy", 9)) for call in calls)
+    header = "cgrid,run_id,origin_id,tor,account,destination,setup_time,answer_time,usage,cost,ingress_trunk\n"
+    return header + "".join(row(call, *run) for call, *own in runs for run in own)
+
+
+@pytest.mark.parametrize("factor", [1, 2])
+def test_the_default_charging_run_of_cgrates_is_compared(tmp_path, factor):
+    with carrier(tmp_path) as alpha:
+        trunk = {"partner": "beta", "direction": "incoming", "fields": {"ingress_trunk": "beta-1"}}
+        alpha.request("PUT", "/v1/declared-trunks/named", trunk)
+        alpha.wait_until_idle()
+        report = alpha.import_file(cgrates_table(CALLS, factor), choices=IN_UTC)
+        (account,) = report["comparison"]["accounts"]
+        assert (report["platform"], account["total"]["calls"], account["differs"]) == ("cgrates", 20, factor != 1)
+
+
+def test_a_preset_whose_charges_are_not_compared_says_so(tmp_path):
+    (inbox := tmp_path / "cdr").mkdir()
+    config = f'[sources.mapped.rater]\npreset = "cgrates"\n[watch.rater]\nsource = "rater"\ndirectory = "{inbox}"\n'
+    with carrier(tmp_path, f"{config}settle_s = 0\n") as alpha:
+        put(inbox / "cdrs.csv", cgrates_table(CALLS, 2))
+        wait_for_rows(alpha, 20)
+        assert "rater: The switch's own charges are compared only in imported files" in alpha.command("sources", "list")
 
 
 def test_the_charges_in_a_presets_file_are_compared(tmp_path):

@@ -122,3 +122,27 @@ def test_the_only_file_of_a_further_switch_is_pointed_out_without_stopping_the_c
         assert alpha.close_day() == amounts_of(make_day(0)[::3])
         alpha.command("sources", "confirm", notice["id"])
         assert notices() == []
+
+
+@pytest.mark.parametrize(
+    ("name", "host", "network", "is_asked"),
+    [
+        pytest.param("calls.csv", "london", "198.51.100.", True, id="another host"),
+        pytest.param("sbc2.csv", "paris", "198.51.100.", True, id="a switch in the name"),
+        pytest.param("north.csv", "", "203.0.113.", True, id="another name and other trunks"),
+        pytest.param("part2.csv", "paris", "198.51.100.", False, id="only another name"),
+        pytest.param("calls.csv", "paris", "203.0.113.", False, id="only other trunks"),
+    ],
+)
+def test_a_switch_whose_files_begin_later_does_not_get_the_saved_time_zone(tmp_path, name, host, network, is_asked):
+    def table(days_back, host, network):
+        rows = "".join(f"{host},{call.row()}" for call in make_day(days_back)[::6])
+        return f"Hostname,{export([])}{rows}".replace("198.51.100.", network)
+
+    with carrier(tmp_path) as alpha:
+        alpha.import_file(table(3, "paris", "198.51.100."), "calls.csv", choices={"timezone": "Europe/Paris"})
+        report = alpha.import_file(table(1, host, network), name)
+        assert ["several switches" in each["text"] for each in report["questions"]] == [True] * is_asked
+        if is_asked:
+            alpha.import_file(table(1, host, network), name, choices={"timezone": "Europe/Paris"})
+            assert alpha.import_file(table(0, host, network), name)["is_imported"]

@@ -1,7 +1,8 @@
 """A dropped file is read without guessing, and its calls go to the partner that the user names."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -183,3 +184,40 @@ def test_ringing_is_a_doubt_even_if_the_column_is_named(tmp_path, columns, talk,
     assert report.is_imported
     assert [(doubt.subject, doubt.seconds) for doubt in report.doubts] == [("ringing", seconds)] * bool(seconds)
     assert any("ringing is billed" in note for note in report.source.notes) == bool(seconds)
+
+
+def talk_time(draw):
+    return 1 + int(draw.expovariate(1 / 120))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("columns", "duration", "finding"),
+    [
+        pytest.param("Start,Duration", lambda draw: talk_time(draw) + draw.randint(4, 25), "doubt", id="ringing"),
+        pytest.param("Setup Time,End,Duration", talk_time, "doubt", id="from a setup"),
+        pytest.param("Start,Duration", talk_time, "note", id="plain"),
+        pytest.param("Start,End,Duration", talk_time, "note", id="from a start"),
+        pytest.param("Start,Duration", lambda draw: draw.randint(20, 200), "note", id="a filter"),
+        pytest.param("Start,Duration", lambda draw: max(talk_time(draw), 30), "note", id="a minimum"),
+        pytest.param("Start,Duration", lambda draw: 6 * (talk_time(draw) // 6 + 1), "note", id="increments"),
+        pytest.param("Start,Billsec", lambda draw: talk_time(draw) + draw.randint(4, 25), "", id="named as talk time"),
+        pytest.param("Start,Duration", lambda draw: draw.randrange(2) * talk_time(draw), "", id="unanswered calls"),
+        pytest.param("Setup Time,Release,Duration", talk_time, "", id="shorter than the call"),
+        pytest.param("Start,Answer,Duration", talk_time, "", id="shorter than the ringing"),
+        pytest.param("Answer,Duration", talk_time, "", id="from the answer"),
+    ],
+)
+def test_ringing_in_a_file_without_answer_times_is_doubted_only_with_evidence(tmp_path, columns, duration, finding):
+    def row(serial):
+        seconds, start = duration(draw), datetime(2025, 3, 20, tzinfo=UTC) + timedelta(seconds=67 * serial)
+        offsets = {"Answer": 9, "End": seconds, "Release": 9 + seconds}
+        times = (f"{start + timedelta(seconds=offsets.get(name, 0)):%F %T}" for name in columns.split(",")[:-1])
+        return f"{','.join(times)},{seconds},+33199001234,+44207946{serial:04}\n"
+
+    draw = Random(1)
+    (file := tmp_path / "calls.csv").write_text(f"{columns},Caller,Called\n" + "".join(map(row, range(600))))
+    report, _, _ = read(file, Choices(timezone="UTC", duration_unit="seconds"), partner="beta")
+    assert report.is_imported
+    assert [doubt.subject for doubt in report.doubts] == ["ringing"] * (finding == "doubt")
+    assert any("taken for talk time" in note for note in report.source.notes) == (finding == "note")
