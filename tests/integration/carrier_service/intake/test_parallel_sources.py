@@ -35,7 +35,9 @@ def read_questions(alpha):
     alpha.wait_until_idle()
     alpha.request("GET", f"/chains/gamma-own/v1/settlement/statements/gamma/{DAY}")
     tasks = alpha.request("GET", "/v1/chains")["tasks"]
-    return list_sources(alpha)["questions"], [task["text"] for task in tasks if task["kind"] == "sources"]
+    # A feed that has only some hours of one day is pointed out by itself.
+    questions = [each for each in list_sources(alpha)["questions"] if "had only just started" not in each["text"]]
+    return questions, [task["text"] for task in tasks if task["kind"] == "sources"]
 
 
 def test_disguised_copies_in_dense_traffic_stop_the_closing_until_their_import_is_undone(tmp_path):
