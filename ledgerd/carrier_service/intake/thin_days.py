@@ -49,6 +49,11 @@ def _rows_in(source: Hours, times: Sequence[int], day: int) -> int:
     return sum(count.rows for time in times if (count := source.get(day * DAY_HOURS + time)))
 
 
+def _spread_of(samples: Sequence[int]) -> float:
+    """Return the standard deviation on a logarithmic scale."""
+    return stdev(log(calls + 1) for calls in samples)
+
+
 class _Comparison:
     """Compares the days of one source in order.
 
@@ -100,7 +105,7 @@ class _Comparison:
             calls <= THIN_SHARE * least
             and least - calls >= max(DAY_OFF_CALLS, DEVIATIONS_MIN * sqrt(least + calls))
             and thin_hours >= THIN_HOURS_MIN
-            and self._is_outside_variation(times, day, (least + 1) / (calls + 1))
+            and self._is_outside_variation(times, day, calls, least)
             and not self._are_accounted_for(times, day, usual_days, usual - calls)
         )
         midnight = day * DAY_HOURS
@@ -115,21 +120,26 @@ class _Comparison:
         weekdays = (range(day - step, first_day - 1, -WEEK_DAYS) for step in range(1, WEEK_DAYS + 1))
         return min(self._usual(times, days) for days in weekdays if days)
 
-    def _is_outside_variation(self, times: Sequence[int], day: int, ratio: float) -> bool:
-        """Return whether a source's other working days, or weekends, differ by far less than a ratio."""
+    def _is_outside_variation(self, times: Sequence[int], day: int, calls: int, usual: int) -> bool:
+        """Return whether a source's other working days, or weekends, differ by far less than some calls do."""
         days = self._days_within(day, range(-2 * COMPARED_DAYS, 0))[-COMPARED_DAYS:]
         if len(days) < PATTERN_DAYS_MIN:
             days += self._days_within(day, range(1, WEEK_DAYS + 1))
         alike = [other for other in days if is_weekend(other) == is_weekend(day)]
-        days = alike if len(alike) >= PATTERN_DAYS_MIN else days
-        samples = sorted(_calls_in(self._hours, times, other) for other in days)
-        # The lowest tenth may have gaps.
-        samples = samples[len(samples) // 10 :]
+        samples = self._samples(times, alike if len(alike) >= PATTERN_DAYS_MIN else days)
         if len(samples) < PATTERN_DAYS_MIN:
             return False
-        # A few days often vary less than their source does.
+        spread = _spread_of(samples)
+        # A few days often vary less than their source does. There are more working days to show that.
+        working = self._samples(times, [other for other in days if not is_weekend(other)])
+        spread = max(spread, _spread_of(working)) if len(working) >= PATTERN_DAYS_MIN else spread
         margin = DEVIATIONS_MIN * (1 + PATTERN_DAYS_MIN / len(samples))
-        return log(ratio) >= margin * stdev(log(calls + 1) for calls in samples)
+        # The few days of one weekday may have been busy by chance.
+        return log((min(usual, median_low(samples)) + 1) / (calls + 1)) >= margin * spread
+
+    def _samples(self, times: Sequence[int], days: Sequence[int]) -> list[int]:
+        """Return the calls at some times of some days, without the lowest tenth, which may have gaps."""
+        return sorted(_calls_in(self._hours, times, day) for day in days)[len(days) // 10 :]
 
     def _are_accounted_for(self, times: Sequence[int], day: int, usual_days: Sequence[int], missing: int) -> bool:
         """Return whether the source has its usual rows, or other sources have enough additional calls."""

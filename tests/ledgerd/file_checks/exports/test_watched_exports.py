@@ -72,6 +72,13 @@ async def test_a_question_is_asked_once_and_its_answer_applies_to_later_files(tm
     assert sorted(path.name for path in (inbox / "failed").iterdir()) == ["c.csv", "c.csv.reason"]
 
 
+@pytest.mark.parametrize("has_unanswered", [False, True])
+def test_connect_says_if_durations_are_only_assumed_to_be_talk_time(tmp_path, has_unanswered):
+    (file := tmp_path / "calls.csv").write_text(HEADER + row(70) + row(95) + row(0, status="BUSY") * has_unanswered)
+    result = connect(file, "--duration-unit", "seconds")
+    assert (result.exit_code, "taken for talk time" in result.output) == (0, not has_unanswered)
+
+
 async def test_a_followed_export_yields_each_recent_call_once(tmp_path):
     file, text = tmp_path / "calls.csv", HEADER + row(90, ago=60) + row(100) + row(100)
     file.write_text(text)
