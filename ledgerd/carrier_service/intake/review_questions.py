@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from hashlib import sha256
 from typing import Final
 
 from ledger.util.time_units import MINUTE_MS
@@ -19,13 +18,12 @@ from ledgerd.agent.routing.sources.source_counts import source_name
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier.service_status import ServiceTask
 from ledgerd.carrier_service.call_flow import Missing
-from ledgerd.carrier_service.intake.source_questions import ID_BYTES, Question, list_names
+from ledgerd.carrier_service.intake.source_questions import Question, format_minute, list_names, question_id
 from ledgerd.cdr.identity.fingerprint import PRESETS
 from ledgerd.cdr.identity.parallel_calls import ParallelCalls
 from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS
 from ledgerd.cdr.identity.unmarked_parts import CutCall
 from ledgerd.rating.periods import format_time_offset
-from ledgerd.runtime.clock import format_time
 
 _IN_PARALLEL: Final = "have calls with the same partners at the same times, which do not match"
 _UNCOMPARED: Final = "have calls with the same partners within a day of each other, but no call in common"
@@ -77,7 +75,7 @@ def _ask_about_parallel(router: Router, pair: SourcePair, found: Sequence[Parall
         finding = f"{sources} {_IN_PARALLEL}. They are separate calls if two switches share the traffic"
     missing = [_as_missing(calls) for calls in found]
     return Question(
-        id=_id_of(*pair, is_mirrored),
+        id=question_id(*pair, is_mirrored),
         source=_title_of(router, pair.layout),
         text=f"{_between(missing)}, {finding}. All are billed. If they are copies, {_advise(router, found)}.",
         missing=missing,
@@ -89,7 +87,7 @@ def _ask_about_parallel(router: Router, pair: SourcePair, found: Sequence[Parall
 def _ask_about_uncompared(router: Router, pair: SourcePair, found: Sequence[ParallelCalls]) -> Question:
     missing = [_as_missing(calls) for calls in found]
     return Question(
-        id=_id_of(*pair, "uncompared"),
+        id=question_id(*pair, "uncompared"),
         source=_title_of(router, pair.layout),
         text=(
             f"{_between(missing)}, {_name_sources(router, pair)} {_UNCOMPARED}. All are billed, which is correct if "
@@ -107,7 +105,7 @@ def _ask_about_parts(router: Router, layout: int, continued: Sequence[CutCall]) 
     timers_ms = {call.cut.timer_ms for call in continued}
     cut = f"after {max(timers_ms) // MINUTE_MS} minutes" if any(timers_ms) else "at the same time of day"
     return Question(
-        id=_id_of(layout, "parts"),
+        id=question_id(layout, "parts"),
         source=source,
         text=(
             f"{_between(missing)}, calls from {source or 'one source'} end {cut}, and a record with the same numbers "
@@ -120,13 +118,9 @@ def _ask_about_parts(router: Router, layout: int, continued: Sequence[CutCall]) 
     )
 
 
-def _id_of(*parts: object) -> str:
-    return sha256(ascii(parts).encode()).digest()[:ID_BYTES].hex()
-
-
 def _between(missing: Sequence[Missing]) -> str:
     times_ms = min(calls.from_ms for calls in missing), max(calls.until_ms for calls in missing) - 1
-    first, last = (format_time(time_ms)[:16].replace("T", " ") for time_ms in times_ms)
+    first, last = map(format_minute, times_ms)
     return f"Between {first} and {last} UTC"
 
 
