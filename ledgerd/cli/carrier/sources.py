@@ -5,6 +5,7 @@ Source: docs/connect/import.md, "Sources".
 
 from __future__ import annotations
 
+import shlex
 import time
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -89,7 +90,7 @@ def import_file(
     file: Annotated[Path, typer.Argument(help="A CDR file or a call export.")],
     timezone: Annotated[str, typer.Option(help="The time zone of its times, e.g. Europe/London.")] = "",
     choices: Annotated[
-        str, typer.Option(metavar="JSON", help='Further settings as in the API, e.g. {"region": "GB"}.')
+        str, typer.Option(metavar="JSON", help='Further settings as in the API, e.g. {"country": "GB"}.')
     ] = "{}",
     customer: Annotated[str, typer.Option(help="Who sent all its calls, if the file names no trunks.")] = "",
     supplier: Annotated[str, typer.Option(help="Who received all its calls, if the file names no trunks.")] = "",
@@ -120,8 +121,11 @@ def import_file(
         time.sleep(POLL_S)
     report = state["result"]
     if state["error"] or not report["is_imported"]:
-        problem = state["error"] or report["refusal"] or " ".join(each["text"] for each in report["questions"])
+        problem = state["error"] or report["refusal"]
         hint = f"{problem or 'It has no calls.'} Pass --timezone or --choices, or use the Import page"
+        for question in () if problem else report["questions"]:
+            _print_question(question, settings)
+            hint = "Answer with --timezone, --customer, --supplier or --choices, or use the Import page"
         raise ConfigError("the file was not imported", where=str(file), hint=hint)
     print_line(f"Imported {file.name} as {report['file_id']}: {format_count(report['calls'], 'call')}.")
     for note in report["source"]["notes"]:
@@ -160,3 +164,11 @@ def undo(
         print_line(f"{format_count(file['unfound'], 'record')} of answered calls could not be found in any account.")
     for question in (each for each in listed["questions"] if each["kind"] == "dropped_copies"):
         print_line(question["text"])
+
+
+def _print_question(question: dict[str, Any], settings: dict[str, Any]) -> None:
+    """Print an assumption about a file, and the option that gives each answer."""
+    print_line(question["text"])
+    for answer in question["answers"]:
+        choices = msgspec.json.encode(settings | answer["choices"]).decode()
+        print_line(f"  {answer['label']}: --choices {shlex.quote(choices)}")
