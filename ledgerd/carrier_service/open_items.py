@@ -169,7 +169,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "ledgerctl sources list",
     ),
     "unclear_attempts": (
-        "{size} that were not answered, and may be failovers rather than redials",
+        "{size} without an answer, which may be failovers rather than redials",
         "Import them with Call-IDs or the last attempt, or confirm on the Import page that they count as calls",
         "ledgerctl sources list",
     ),

@@ -5,7 +5,7 @@ Source: docs/operate/duplicates.md, "Sources that run in parallel" and "Unmarked
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
@@ -22,8 +22,9 @@ from ledgerd.carrier_service.intake.source_questions import Question, format_min
 from ledgerd.cdr.identity.fingerprint import PRESETS
 from ledgerd.cdr.identity.parallel_calls import ParallelCalls
 from ledgerd.cdr.identity.same_call import START_TOLERANCE_MS
-from ledgerd.cdr.identity.unmarked_parts import CutCall
+from ledgerd.cdr.identity.unmarked_parts import Cut, CutCall
 from ledgerd.rating.periods import format_time_offset
+from ledgerd.runtime.count_format import format_count
 
 _IN_PARALLEL: Final = "have calls with the same partners at the same times, which do not match"
 _UNCOMPARED: Final = "have calls with the same partners within a day of each other, but no call in common"
@@ -102,13 +103,12 @@ def _ask_about_uncompared(router: Router, pair: SourcePair, found: Sequence[Para
 
 def _ask_about_parts(router: Router, layout: int, continued: Sequence[CutCall]) -> Question:
     missing, source = [_part_as_missing(call) for call in continued], _title_of(router, layout)
-    timers_ms = {call.cut.timer_ms for call in continued}
-    cut = f"after {max(timers_ms) // MINUTE_MS} minutes" if any(timers_ms) else "at the same time of day"
+    cut = _describe_cuts({call.cut for call in continued})
     return Question(
         id=question_id(layout, "parts"),
         source=source,
         text=(
-            f"{_between(missing)}, calls from {source or 'one source'} end {cut}, and a record with the same numbers "
+            f"{_between(missing)}, calls from {source or 'one source'} end{cut}, and a record with the same numbers "
             "follows without ringing. These are probably parts of long calls, but each is billed as a call, with any "
             "minimum duration and connection fee. Have the switch mark its partial records, and then undo the imports "
             "and import the calls again, or settle the difference with a note."
@@ -116,6 +116,15 @@ def _ask_about_parts(router: Router, layout: int, continued: Sequence[CutCall]) 
         missing=missing,
         confirm=partial(router.earlier.delivered.cuts.confirm, layout),
     )
+
+
+def _describe_cuts(cuts: Collection[Cut]) -> str:
+    timers_ms = {cut.timer_ms for cut in cuts}
+    if len(timers_ms) > 1:
+        return ""
+    minutes, rest_ms = divmod(timer_ms := timers_ms.pop(), MINUTE_MS)
+    timer = format_count(timer_ms // 1000, "second") if rest_ms else format_count(minutes, "minute")
+    return f" after {timer}" if timer_ms else " at the same time of day"
 
 
 def _between(missing: Sequence[Missing]) -> str:

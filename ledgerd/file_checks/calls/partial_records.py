@@ -14,6 +14,7 @@ from ledger.util.time_units import MINUTE_MS
 from ledgerd.cdr.identity.parts import (
     AMBIGUOUS_DURATIONS,
     AMBIGUOUS_REPEAT,
+    TIMER_STEP_MS,
     TOLERANCE_MS,
     Part,
     PartsReading,
@@ -58,9 +59,9 @@ class PartialRecords:
         open_rows_sql: a query for the ``row`` and ``place`` of those that may be part of a call in another file.
     """
 
-    def __init__(self, db: DuckDBPyConnection, side: CallTable) -> None:
-        """Find the records."""
-        self._db, self._file, self._columns = db, side.file, side.parts
+    def __init__(self, db: DuckDBPyConnection, side: CallTable, *, has_equal_parts: bool = False) -> None:
+        """Find the records. has_equal_parts: look for them too, because equal rows would be dropped, not listed."""
+        self._db, self._file, self._columns, self._has_equal_parts = db, side.file, side.parts, has_equal_parts
         self._view = f"{side.file.name}_marked"
         self._tolerance_ms = MINUTE_MS if side.file.is_by_minute else TOLERANCE_MS
         self._create_view(side.file.name, has_number=side.parts.has_number)
@@ -160,20 +161,36 @@ class PartialRecords:
         return parts if self._has_flag else [p._replace(has_more=p.has_more or p.number < last) for p in parts]
 
     def _unmarked_calls(self) -> Iterator[LongCall]:
-        """Yield the rows that have one Call-ID and answer time, but different durations."""
+        """Yield the rows that have one Call-ID and answer time, unless they merely repeat each other."""
         name, same = self._file.name, "call_key, number, caller, trunks, start_ms, answer_ms"
         if "call_id" not in self._file.columns:
             return
         # Nearly every row has its own Call-ID, so that few rows have to be compared in full.
-        calls = self._db.execute(f"""
+        self._db.execute(f"""CREATE OR REPLACE TEMP TABLE {name}_alike AS
             WITH shared AS (SELECT call_key FROM {name} WHERE talk_ms > 0 GROUP BY 1 HAVING count(*) > 1),
                 likely AS MATERIALIZED (FROM {name} SEMI JOIN shared USING (call_key) WHERE talk_ms > 0)
-            SELECT list((row, answer_ms, talk_ms) ORDER BY talk_ms, row) FROM likely GROUP BY {same}
-            HAVING max(talk_ms) >= {UNMARKED_TALK_MS_MIN} AND max(talk_ms) - min(talk_ms) > {TOLERANCE_MS}
-            ORDER BY min(row)""").fetchall()
-        for (rows,) in calls:
+            SELECT list((row, answer_ms, talk_ms) ORDER BY talk_ms, row) AS members, min(row) AS first_row,
+                min(talk_ms) AS least_ms, max(talk_ms) AS most_ms, most_ms - least_ms <= {TOLERANCE_MS} AS are_equal
+            FROM likely GROUP BY {same} HAVING count(*) > 1""")
+        are_parts = f"NOT are_equal OR {self._are_equal_parts_sql() if self._has_equal_parts else 'FALSE'}"
+        calls = self._db.execute(f"""SELECT members, are_equal FROM {name}_alike
+            WHERE most_ms >= {UNMARKED_TALK_MS_MIN} AND ({are_parts}) ORDER BY first_row""").fetchall()
+        for rows, are_equal in calls:
             last = rows[0] if self._file.own.part_durations == INCREMENTAL else rows[-1]
-            yield LongCall([row[0] for row in rows], [Part(row[1], row[2], has_more=row is not last) for row in rows])
+            # A repeated last part shows that equal earlier ones may be repeats too.
+            lasts = [last] if are_equal else [row for row in rows if row[2] == last[2]]
+            parts = [Part(row[1], row[2], has_more=row not in lasts) for row in rows]
+            yield LongCall([row[0] for row in rows], parts)
+
+    def _are_equal_parts_sql(self) -> str:
+        """Return the SQL condition that equal rows last as long as a timer, and outnumber the file's repeated rows."""
+        name = self._file.name
+        is_timer = f"(least_ms + {TOLERANCE_MS}) % {TIMER_STEP_MS} <= {2 * TOLERANCE_MS}"
+        # Parts with their own durations are the longest rows. A last cumulative one is longer than the one before.
+        is_longest = f"most_ms + {TOLERANCE_MS} >= (SELECT max(talk_ms) FROM {name})"
+        may_be_cut = f"{is_timer} AND ({is_longest} OR most_ms > least_ms)"
+        repeats = f"SELECT coalesce(max(len(members)), 1) FROM {name}_alike WHERE are_equal AND NOT ({may_be_cut})"
+        return f"{may_be_cut} AND len(members) > ({repeats})"
 
     def _choose_durations(self) -> None:
         """Take the kind of durations that the calls show; add a guess if any call depends on it."""

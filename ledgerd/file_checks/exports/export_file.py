@@ -118,7 +118,7 @@ class ExportFile(PricedFiles):
 
     def _prepare_calls(self) -> None:
         """Keep every row: the router decides which are the same call, and joins partial records."""
-        self.parts = PartialRecords(self.db, self.sides["ours"])
+        self.parts = PartialRecords(self.db, self.sides["ours"], has_equal_parts=True)
 
     def _price(self) -> None:
         """Leave pricing to the accounts."""

@@ -19,14 +19,14 @@ _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS cut_call (
         end_ms INTEGER, key INTEGER, content INTEGER, writer INTEGER, layout INTEGER,
         timer_ms INTEGER, time_of_day_ms INTEGER,
-        part_writer INTEGER, part_ms INTEGER, part_talk_ms INTEGER,  -- 0 if nothing continues it
+        part_writer INTEGER, part_ms INTEGER, part_talk_ms INTEGER, keeps_call_id INTEGER,  -- 0 if nothing continues it
         PRIMARY KEY (end_ms, key, content)
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS uncut_source (layout INTEGER PRIMARY KEY)",
 )
-_READ: Final = """SELECT layout, timer_ms, time_of_day_ms, end_ms, part_ms, part_talk_ms FROM cut_call
+_READ: Final = """SELECT layout, timer_ms, time_of_day_ms, end_ms, part_ms, part_talk_ms, keeps_call_id FROM cut_call
     WHERE (layout, timer_ms, time_of_day_ms) IN (SELECT layout, timer_ms, time_of_day_ms FROM cut_call WHERE part_ms)"""
-_SAVE: Final = """INSERT OR REPLACE INTO cut_call SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10
+_SAVE: Final = """INSERT OR REPLACE INTO cut_call SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11
     WHERE ?5 NOT IN uncut_source"""
 
 
@@ -43,8 +43,8 @@ class CutCalls:
         """Return, by layout, the calls that unmarked parts seem to continue."""
         by_layout = defaultdict[int, list[CutCall]](list)
         with self._vault.read_connection() as db:
-            for layout, timer_ms, time_of_day_ms, *times_ms in db.execute(_READ):
-                by_layout[layout].append(CutCall(Cut(timer_ms, time_of_day_ms), *times_ms))
+            for layout, timer_ms, time_of_day_ms, *rest in db.execute(_READ):
+                by_layout[layout].append(CutCall(Cut(timer_ms, time_of_day_ms), *rest))
         return {layout: calls for layout, own in sorted(by_layout.items()) if (calls := [*find_continued_calls(own)])}
 
     def read_unfinished(self, ends_ms: range) -> dict[CdrName, Cut]:
@@ -65,7 +65,7 @@ class CutCalls:
     def save(self, calls: Iterable[tuple[Fingerprint, Cut, Fingerprint | None]]) -> None:
         """Add or replace calls, each with the CDR that continues it, unless their source has been confirmed."""
         rows = [
-            (end_of(cdr), *name_of(cdr), cdr.writer, layout_of(cdr.writer), *cut, *_columns_of(part))
+            (end_of(cdr), *name_of(cdr), cdr.writer, layout_of(cdr.writer), *cut, *_columns_of(part, cdr))
             for cdr, cut, part in calls
         ]
         with self._vault.transaction() as db:
@@ -82,5 +82,5 @@ class CutCalls:
         db.execute("DELETE FROM cut_call WHERE end_ms < ?", (before_ms,))
 
 
-def _columns_of(part: Fingerprint | None) -> tuple[int, int, int]:
-    return (part.writer, part.setup_ms, part.talk_ms) if part else (0, 0, 0)
+def _columns_of(part: Fingerprint | None, cdr: Fingerprint) -> tuple[int, int, int, bool]:
+    return (part.writer, part.setup_ms, part.talk_ms, part.call_id == cdr.call_id) if part else (0, 0, 0, False)

@@ -10,10 +10,12 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from itertools import combinations
 from typing import Final
 
 from ledgerd.agent.routing.doubts.parallel_sources import SourcePair
 from ledgerd.agent.routing.doubts.review_state import REACH_SPANS, SPAN_BITS
+from ledgerd.agent.routing.known_overlaps import MATCHING
 from ledgerd.cdr.identity.fingerprint import layout_of
 from ledgerd.cdr.identity.look_alikes import RecordedCall
 from ledgerd.cdr.identity.parallel_calls import UNNAMED_WRITERS, ParallelCalls
@@ -36,6 +38,7 @@ _SHARING_PARTNERS: Final = """SELECT own.layout, other.layout FROM layout_partne
     EXCEPT SELECT layout, other FROM compared_sources EXCEPT SELECT layout, other FROM separate_sources"""
 _COMPARED: Final = "SELECT writer, other FROM source_overlap UNION SELECT writer, other FROM parallel_calls"
 """The sources that were found to overlap on arrival, or are asked about for a stronger reason."""
+_MATCHING: Final = f"SELECT writer, other FROM source_overlap WHERE likeness = {MATCHING}"  # noqa: S608 - a constant
 _NEAR: Final = """SELECT writer, ?2, calls, seconds, first_ms, last_ms FROM span_calls AS own WHERE layout = ?1
     AND EXISTS (SELECT 1 FROM span_calls WHERE layout = ?2 AND span BETWEEN own.span - ?3 AND own.span + ?3)"""
 
@@ -53,7 +56,7 @@ class UncomparedSources:
         """Return the most calls that each pair may have twice: of its source with fewer, those near the other's."""
         with self._vault.read_connection() as db:
             pairs = sorted(map(SourcePair._make, db.execute(_SHARING_PARTNERS)))
-            compared = {SourcePair.of(*writers) for writers in db.execute(_COMPARED)} if pairs else set()
+            compared = _read_compared(db) if pairs else set()
             return {pair: calls for pair in pairs if pair not in compared and (calls := _read_fewer(db, pair))}
 
     def confirm(self, pair: SourcePair) -> None:
@@ -91,6 +94,16 @@ class UncomparedSources:
         """Forget old calls."""
         db.execute("DELETE FROM span_calls WHERE span < ?", (before_ms >> SPAN_BITS,))
         _forget_unused_layouts(db)
+
+
+def _read_compared(db: sqlite3.Connection) -> set[SourcePair]:
+    """Return the pairs that need no question. Two sources that match the same third one have the same clock."""
+    matching = defaultdict[int, set[int]](set)
+    for pair in {SourcePair.of(*writers) for writers in db.execute(_MATCHING)}:
+        matching[pair.layout].add(pair.other)
+        matching[pair.other].add(pair.layout)
+    through_third = (pair for layouts in matching.values() for pair in combinations(layouts, 2))
+    return {SourcePair.of(*writers) for writers in (*db.execute(_COMPARED), *through_third)}
 
 
 def _read_fewer(db: sqlite3.Connection, pair: SourcePair) -> list[ParallelCalls]:

@@ -11,16 +11,16 @@ from typing import Final
 
 from ledger.cdr import Leg
 from ledger.util.time_units import MINUTE_MS
-from ledgerd.agent.routing.delivered_calls import DeliveredCalls, Wanted
+from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.doubts.review_state import SPAN_BITS
 from ledgerd.agent.routing.fingerprints import Digits, hash_numbers
 from ledgerd.agent.routing.overlaps.recorded_numbers import RecordedNumbers
 from ledgerd.agent.routing.sightings import name_of
-from ledgerd.cdr.identity.fingerprint import NUMBER_SLOT_BITS, Fingerprint
+from ledgerd.cdr.identity.fingerprint import KEY_SLOT_BITS, Fingerprint, first_key_at
 from ledgerd.cdr.identity.look_alikes import RecordedCall
 from ledgerd.cdr.identity.parallel_calls import UNNAMED_WRITERS
 from ledgerd.cdr.identity.parts import RINGING_MS_MAX
-from ledgerd.cdr.identity.unmarked_parts import Cut, find_next_part, select_cut_calls, starts_of_next_part
+from ledgerd.cdr.identity.unmarked_parts import Cut, end_of, may_continue, select_cut_calls, starts_of_next_part
 
 _PAUSE_MS_MAX: Final = RINGING_MS_MAX + 2 * MINUTE_MS
 """No part begins further from the end of the one before it."""
@@ -42,8 +42,12 @@ class CutReview:
             cuts.update(select_cut_calls(by_writer[writer]))
         if not cuts:
             return True
-        digits, is_final = self._numbers.find(cuts)
-        self._delivered.cuts.save([(cdr, cuts[cdr], self._find_part(cdr, own)) for cdr, own in digits.items()])
+        following = {cdr: own for cdr, cut in cuts.items() if (own := self._read_following(cdr, cut, leg))}
+        digits, is_final = self._numbers.find(following)
+        parts = {cdr: self._select_part(cdr, own, following[cdr]) for cdr, own in digits.items()}
+        # A call whose numbers are unknown shows nothing either way.
+        decided = cuts.keys() - (following.keys() - digits.keys())
+        self._delivered.cuts.save([(cdr, cuts[cdr], parts.get(cdr)) for cdr in decided])
         return is_final
 
     def _read_earlier(self, span: int, leg: Leg) -> dict[Fingerprint, Cut]:
@@ -53,12 +57,13 @@ class CutReview:
         calls = (call for key, _ in cuts for call in self._delivered.recorded.read(range(key, key + 1), leg))
         return {call.cdr: cuts[name_of(call.cdr)] for call in calls if name_of(call.cdr) in cuts}
 
-    def _find_part(self, cdr: Fingerprint, digits: Digits) -> Fingerprint | None:
-        starts_ms = starts_of_next_part(cdr)
-        slots = range(starts_ms[0] >> NUMBER_SLOT_BITS, (starts_ms[-1] >> NUMBER_SLOT_BITS) + 1)
-        hashes = dict(zip(slots, hash_numbers(self._delivered.keys, [(digits, slot) for slot in slots]), strict=True))
-        wanted = {slot: Wanted({called}, set(), set()) for slot, (called, _) in hashes.items()}
-        recorded = (sighting.cdr for sighting in self._delivered.find((), wanted).values() if sighting.passages)
-        return find_next_part(
-            cdr, (each for each in recorded if hashes.get(each.number_slot) == (each.called, each.caller))
-        )
+    def _read_following(self, cdr: Fingerprint, cut: Cut, leg: Leg) -> list[Fingerprint]:
+        """Return the CDRs that would continue a call if they had its numbers."""
+        starts_ms = starts_of_next_part(cdr, cut)
+        keys = range(first_key_at(starts_ms.start), first_key_at(starts_ms.stop + (1 << KEY_SLOT_BITS)))
+        return [call.cdr for call in self._delivered.recorded.read(keys, leg) if may_continue(call.cdr, cdr, cut)]
+
+    def _select_part(self, cdr: Fingerprint, digits: Digits, following: Sequence[Fingerprint]) -> Fingerprint | None:
+        hashes = hash_numbers(self._delivered.keys, [(digits, each.number_slot) for each in following])
+        alike = (each for each, own in zip(following, hashes, strict=True) if own == (each.called, each.caller))
+        return min(alike, key=lambda part: abs(part.setup_ms - end_of(cdr)), default=None)

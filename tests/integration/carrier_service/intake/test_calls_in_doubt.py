@@ -103,7 +103,7 @@ def test_rows_that_may_be_a_failover_or_a_redial_stop_the_closing_once(tmp_path)
         notes = alpha.import_file(export(first) + "".join(failures), choices=IN_UTC)["source"]["notes"]
         assert sum(note.startswith("3 unanswered rows may be a failover or a redial") for note in notes) == 1
         alpha.wait_until_idle()
-        with pytest.raises(RefusedError, match="answer ratio of this period may count 3 calls that were not answered"):
+        with pytest.raises(RefusedError, match="answer ratio of this period may count 3 calls without an answer"):
             alpha.close_day()
         confirm(alpha)
         alpha.import_file(export(second) + failure(second[0], 4), choices=IN_UTC)

@@ -197,6 +197,16 @@ def test_a_few_disguised_copies_at_the_end_of_a_source_are_pointed_out(tmp_path,
         assert ["could not be checked for duplicates" in task for task in tasks] == [True]
 
 
+def test_sources_that_both_match_a_third_are_no_question(tmp_path):
+    calls = draw_calls(0, 60, 3_000)
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(calls[:20], "live")
+        alpha.deliver(calls[15:45], "import")
+        alpha.import_file(export(calls[40:]).replace("Billsec", "Talk Time"), choices=UTC)
+        assert read_questions(alpha) == ([], [])
+        assert alpha.close_day() == amounts_of(calls)
+
+
 def test_sources_that_are_days_apart_are_no_question(tmp_path):
     with carrier(tmp_path) as alpha:
         alpha.deliver(draw_calls(0, 20, 3_000), "live")

@@ -83,6 +83,7 @@ def send(alpha, rows, way):
     [
         ("live", lambda answer_s: answer_s + 1_800, "after 30 minutes"),
         ("export", lambda answer_s: answer_s + 600, "after 10 minutes"),
+        ("export", lambda answer_s: answer_s + 1_190, "after 1,190 seconds"),
         ("setup times", lambda answer_s: answer_s + 900, "after 15 minutes"),
         ("export", lambda answer_s: (answer_s // 3_600 + 1) * 3_600, "at the same time of day"),
     ],
@@ -116,6 +117,16 @@ def test_one_call_whose_parts_are_in_two_files_is_enough_until_one_is_undone(tmp
         assert question["size"] == {"calls": 1, "seconds": 77}
         undo(alpha, file_id)
         assert read_doubts(alpha) == []
+
+
+@pytest.mark.parametrize("first_s", [47, 1_790])
+def test_one_call_that_goes_on_under_its_call_id_is_enough_at_any_length(tmp_path, first_s):
+    first, other = Row(1, DAY_S + 4_007, 9, first_s), Row(2, DAY_S + 4_100, 9, 1_000)
+    rows = [first, other, Row(1, first.end_s, 0, 33)]
+    text = "".join(f"call-{row.serial}@example.com,{row.text(has_answer=True)}" for row in rows)
+    with carrier(tmp_path) as alpha:
+        alpha.import_file(f"Call-ID,{HEADER}{text}", choices={"timezone": "UTC"})
+        assert [question["size"] for question in read_doubts(alpha)] == [{"calls": 1, "seconds": 33}]
 
 
 @pytest.mark.parametrize("way", ["export", "setup times"])

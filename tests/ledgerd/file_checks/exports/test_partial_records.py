@@ -40,7 +40,7 @@ def rows_of(serial, seconds, marks="numbered and flagged", *, is_cumulative=Fals
     """Return the records of a call, cut every 30 minutes."""
     own = [min(INTERVAL_S, seconds - begun) for begun in range(0, seconds, INTERVAL_S)]
     return [
-        row(serial, seconds=written, after=n * INTERVAL_S * is_consecutive, **MARKS[marks](n, len(own) - 1), **cells)
+        row(serial, seconds=written, after=n * INTERVAL_S * is_consecutive, **MARKS[marks](n, len(own) - 1) | cells)
         for n, written in enumerate(accumulate(own) if is_cumulative else own)
     ]
 
@@ -158,6 +158,32 @@ def test_durations_that_can_be_read_in_two_ways_are_asked_about(tmp_path, is_mar
         assert questions(path, part_durations=durations) == []
         assert Joiner().add(calls_of(path, part_durations=durations)).seconds == [expected]
         assert check(path, part_durations=durations) == ([expected], [])
+
+
+@pytest.mark.parametrize("is_cumulative", [False, True])
+def test_unmarked_parts_with_one_answer_time_make_the_whole_call_whatever_its_length(tmp_path, is_cumulative):
+    durations = "cumulative" if is_cumulative else "incremental"
+    for talks in ([5400], [3600, 90], [1801], [1799, 1800, 1801, 1802, 1803, 3599, 3600, 3601, 4000, 7200]):
+        marks = {"Sequence": None, "Record": None, "is_cumulative": is_cumulative}
+        rows = [each for serial, talk in enumerate(talks) for each in rows_of(serial, talk, **marks)]
+        path = write(tmp_path / "calls.csv", rows)
+        assert len(questions(path)) == 1
+        joiner = Joiner().add(calls_of(path, part_durations=durations)).wait()
+        assert (joiner.seconds, joiner.rejected) == (sorted(talks), [])
+
+
+@pytest.mark.parametrize("seconds", [[1800, 77], [590], [600, 700]], ids=["with others", "no timer", "not the longest"])
+def test_repeated_rows_are_no_parts(tmp_path, seconds):
+    rows = [row(serial, seconds=talk) for serial, talk in enumerate(seconds)]
+    path = write(tmp_path / "calls.csv", rows + rows[: 1 + (77 in seconds)])
+    assert questions(path) == []
+    assert not any(call.has_more_parts for call in calls_of(path, part_durations="incremental"))
+
+
+def test_unmarked_parts_that_a_file_has_twice_are_not_added_up(tmp_path):
+    path = write(tmp_path / "calls.csv", 2 * rows_of(0, 4000, Sequence=None, Record=None))
+    joiner = Joiner().add(calls_of(path, part_durations="incremental")).wait()
+    assert (joiner.seconds, set(joiner.rejected)) == ([], {AMBIGUOUS_REPEAT})
 
 
 def test_setup_long_before_the_answer_shows_that_the_first_part_is_missing(tmp_path):
