@@ -1,9 +1,9 @@
 """Decides which single legs of opposite directions are of one call. No I/O.
 
 Two legs of a call end together, or begin together if one has its duration in billed increments. The clocks of their
-sources may differ, but then by the same amount for other calls. One call's legs may differ in a number or in length. If
-they differ in more, a trunk has caused that, and does so for other calls too. Without such evidence, legs that merely
-resemble each other stay unpaired. So do two whose platform says that they are of different calls, unless it says so of
+sources may differ, but then by the same amount for other calls. One call's legs may differ in a number or in length,
+but so do two lost legs that merely resemble each other. Unless their platform says that they are of one call, other
+calls must therefore show each of their differences. If it says that they are of different calls, it must say so of
 other pairs too, as when a call passes two switches.
 
 Source: docs/operate/trunks.md, "Calls with only one side".
@@ -19,14 +19,20 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from ledgerd.cdr.identity.clock_shifts import SHIFT_MS_MAX
-from ledgerd.cdr.identity.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS, ZONE_STEP_MS
+from ledgerd.cdr.identity.same_call import (
+    EXPORT_DURATION_TOLERANCE_MS,
+    INCREMENTS_MS,
+    NEAR_MS,
+    START_TOLERANCE_MS,
+    ZONE_STEP_MS,
+)
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 
 UNKNOWN: Final = 0
 """In place of the hash of a number."""
 DURATION_TOLERANCE_S: Final = EXPORT_DURATION_TOLERANCE_MS // 1000
 WITNESSES_MIN: Final = 2
-"""How many calls must show a clock's offset, or each of several differences between two legs."""
+"""How many calls must show a clock's offset, or a difference between two legs."""
 _SAMPLED_LEGS: Final = 64
 _SURROUNDINGS_MS: Final = 60_000
 """The votes within this time of an offset show how many it gets by chance."""
@@ -80,6 +86,17 @@ class _Pair(NamedTuple):
         return len({leg.bridge for leg in self} - {UNKNOWN}) > 1
 
     @property
+    def has_one_bridge(self) -> bool:
+        """Whether the platform connected the legs to each other."""
+        return UNKNOWN != self.incoming.bridge == self.outgoing.bridge
+
+    @property
+    def differs_by_increment(self) -> bool:
+        """Whether the duration of one leg is that of the other, as it is billed."""
+        shorter_ms, longer_ms = sorted(1000 * leg.seconds for leg in self)
+        return any(longer_ms % step_ms == 0 and longer_ms - shorter_ms <= step_ms for step_ms in INCREMENTS_MS)
+
+    @property
     def overlaps(self) -> bool:
         """Whether both legs were in progress at one moment, unlike a call and its redial."""
         return max(leg.setup_ms for leg in self) < min(leg.end_ms for leg in self)
@@ -108,9 +125,13 @@ _BRIDGE: Final[_Group] = attrgetter("bridge")
 _PARTIES: Final[_Group] = attrgetter("called", "caller")
 
 
-def find_unpaired(legs: Sequence[SingleLeg]) -> list[SingleLeg]:
-    """Return the legs that have no counterpart. legs: with distinct rows, in the order of their ends."""
-    pool, offsets_ms = _Pool(legs), [0]
+def find_unpaired(legs: Sequence[SingleLeg], usual: set[str]) -> list[SingleLeg]:
+    """Return the legs that have no counterpart.
+
+    legs: with distinct rows, in the order of their ends.
+    usual: the differences that other legs have shown. Those that these legs show are added.
+    """
+    pool, offsets_ms = _Pool(legs, usual), [0]
     if any(leg.bridge for leg in legs):
         pool.take(pair for pair in pool.match(_END, NEAR_MS, _BRIDGE) if pair.incoming.bridge)
     while len(offsets_ms) <= _OFFSETS_MAX and (offset_ms := pool.find_offset()) is not None:
@@ -121,24 +142,30 @@ def find_unpaired(legs: Sequence[SingleLeg]) -> list[SingleLeg]:
     for group in (_PARTIES, _CALLED, _CALLER):
         for value, offset_ms in pool.rank_alignments(offsets_ms, group):
             pool.take_if_witnessed(pool.match(value, START_TOLERANCE_MS, group, offset_ms), value)
-    pool.take(pair for pair in pool.match(_END, NEAR_MS, _PARTIES) if pair.incoming.called and pair.overlaps)
-    equally_long = pool.match(_SECONDS, DURATION_TOLERANCE_S, _CALLED if has_wrong_clock else _PARTIES)
-    # With a wrong clock, a leg may have been paired on arrival with that of another call, at any distance.
-    pool.take(pair for pair in equally_long if has_wrong_clock or (pair.incoming.called and pair.differs_by_zone))
+    apart = [pair for pair in pool.match(_END, NEAR_MS, _PARTIES) if pair.incoming.called and pair.overlaps]
+    pool.take(apart, has_unknown_offset=not has_wrong_clock)
+    if has_wrong_clock:
+        # A leg may have been paired on arrival with that of another call, at any distance.
+        pool.take(pool.match(_SECONDS, DURATION_TOLERANCE_S, _CALLED))
+    else:
+        equally_long = pool.match(_SECONDS, DURATION_TOLERANCE_S, _PARTIES)
+        apart = [pair for pair in equally_long if pair.incoming.called and pair.differs_by_zone]
+        pool.take(apart, has_unknown_offset=True)
     for value, offset_ms in pool.rank_alignments(offsets_ms, _together):
         pool.take_if_witnessed(pool.match(value, _WIDER_TOLERANCE_MS, _together, offset_ms), value)
-    unwitnessed = pool.with_two_bridges if len(pool.with_two_bridges) < WITNESSES_MIN else ()
-    return sorted([*pool.incoming, *pool.outgoing, *(leg for pair in unwitnessed for leg in pair)])
+    usual.update(pool.usual_differences())
+    return sorted([*pool.incoming, *pool.outgoing, *(leg for pair in pool.find_unwitnessed() for leg in pair)])
 
 
 class _Pool:
     """The legs that are still unpaired."""
 
-    def __init__(self, legs: Sequence[SingleLeg]) -> None:
+    def __init__(self, legs: Sequence[SingleLeg], usual: Iterable[str]) -> None:
         self.incoming = [leg for leg in legs if leg.direction == INCOMING]
         self.outgoing = [leg for leg in legs if leg.direction != INCOMING]
-        self._witnesses = Counter[str]()
-        self.with_two_bridges: list[_Pair] = []
+        self._witnesses = Counter(dict.fromkeys(usual, WITNESSES_MIN))
+        self._unconfirmed: list[tuple[_Pair, list[str]]] = []
+        """The pairs that differ, and that no platform has connected, each with its differences."""
 
     def find_offset(self) -> int | None:
         """Return by how much most outgoing legs end later than equally long incoming ones; None without witnesses."""
@@ -181,14 +208,21 @@ class _Pool:
                 groups[group(leg)][side].append(leg)
         return [pair for own in groups.values() for pair in _match_sorted(*own, value, tolerance, offset)]
 
-    def take(self, pairs: Iterable[_Pair], value: _Value = _END) -> None:
-        """Remove the legs of some pairs. value: the time in which they agree."""
+    def take(self, pairs: Iterable[_Pair], value: _Value = _END, *, has_unknown_offset: bool = False) -> None:
+        """Remove the legs of some pairs.
+
+        value: the time in which they agree. has_unknown_offset: it may differ, although no clock is known to be wrong.
+        """
         rows = set[int]()
         for pair in pairs:
             rows.update((pair.incoming.row, pair.outgoing.row))
-            self._witnesses.update(pair.differences(begin_together=value is _SETUP))
-            if pair.has_two_bridges:
-                self.with_two_bridges.append(pair)
+            names = pair.differences(begin_together=value is _SETUP) + ["bridge"] * pair.has_two_bridges
+            if has_unknown_offset and abs(value(pair.incoming) - value(pair.outgoing)) > _WIDER_TOLERANCE_MS:
+                names.append("clock")
+            self._witnesses.update(names)
+            is_rounded = names == ["end"] and pair.differs_by_increment
+            if names and not (is_rounded or pair.has_one_bridge):
+                self._unconfirmed.append((pair, names))
         self.incoming = [leg for leg in self.incoming if leg.row not in rows]
         self.outgoing = [leg for leg in self.outgoing if leg.row not in rows]
 
@@ -198,6 +232,15 @@ class _Pool:
         witnesses = self._witnesses + Counter(name for names in differences.values() for name in names)
         usual = {name for name, count in witnesses.items() if count >= WITNESSES_MIN}
         self.take((pair for pair, names in differences.items() if len(names) == 1 or usual.issuperset(names)), value)
+
+    def usual_differences(self) -> set[str]:
+        """Return the differences that enough of the pairs so far have."""
+        return {name for name, count in self._witnesses.items() if count >= WITNESSES_MIN}
+
+    def find_unwitnessed(self) -> list[_Pair]:
+        """Return the pairs that were taken, but differ in a way that no other pair does."""
+        usual = self.usual_differences()
+        return [pair for pair, names in self._unconfirmed if not usual.issuperset(names)]
 
 
 def _find_peak(votes: Sequence[_Vote]) -> int | None:

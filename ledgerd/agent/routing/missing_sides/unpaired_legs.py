@@ -1,6 +1,6 @@
 """Keeps the single legs that have no counterpart yet, because lost legs of both directions cancel out in the counts.
 
-A leg is paired on arrival only with one that has its end, duration and called number. The rest are compared more
+A leg is paired on arrival only with one that agrees with it in all that both CDRs have. The rest are compared more
 loosely when a period is closed. Doing that on arrival would let a leg take the counterpart of the next call, and that
 one the next.
 
@@ -32,6 +32,8 @@ _PAIR: Final = f"""DELETE FROM unpaired_leg WHERE rowid = (
     WHERE end_ms BETWEEN :end_ms - {START_TOLERANCE_MS} AND :end_ms + {START_TOLERANCE_MS}
         AND direction != :direction AND abs(seconds - :seconds) <= {DURATION_TOLERANCE_S}
         AND (called = :called OR {UNKNOWN} IN (called, :called))
+        AND (caller = :caller OR {UNKNOWN} IN (caller, :caller))
+        AND (bridge = :bridge OR {UNKNOWN} IN (bridge, :bridge))
     LIMIT 1)"""  # noqa: S608 - constants
 _INSERT: Final = """INSERT INTO unpaired_leg
     VALUES (:end_ms, :direction, :setup_ms, :seconds, :partner, :called, :caller, :bridge)"""
@@ -79,20 +81,23 @@ def count_unpaired(vault: Vault, from_ms: int, until_ms: int) -> list[LegCount]:
 
     Too many legs are compared in parts, whose pairs are deleted. If a part has none, all remaining legs are returned.
     """
+    usual, is_in_parts = set[str](), False
     while True:
         with vault.read_connection() as db:
             legs = list(map(SingleLeg._make, db.execute(_SELECT, (from_ms, until_ms, LEGS_MAX))))
-        unpaired = find_unpaired(legs)
+        unpaired = find_unpaired(legs, usual)
+        # The last part is deleted too, because it may be too small to show its differences by itself.
+        if is_in_parts := is_in_parts or len(legs) == LEGS_MAX:
+            paired = {leg.row for leg in legs}.difference(leg.row for leg in unpaired)
+            # The router may have paired a leg meanwhile, and given its number to another.
+            names = [(leg.row, leg.end_ms, leg.direction) for leg in legs if leg.row in paired]
+            with vault.transaction() as db:
+                db.executemany("DELETE FROM unpaired_leg WHERE (rowid, end_ms, direction) = (?, ?, ?)", names)
         if len(legs) < LEGS_MAX:
             return [_count_of(leg) for leg in unpaired]
         if len(unpaired) == len(legs):
             with vault.read_connection() as db:
                 return list(map(LegCount._make, db.execute(_SUM, (from_ms, until_ms))))
-        paired = {leg.row for leg in legs}.difference(leg.row for leg in unpaired)
-        # The router may have paired a leg meanwhile, and given its number to another.
-        names = [(leg.row, leg.end_ms, leg.direction) for leg in legs if leg.row in paired]
-        with vault.transaction() as db:
-            db.executemany("DELETE FROM unpaired_leg WHERE (rowid, end_ms, direction) = (?, ?, ?)", names)
 
 
 def _count_of(leg: SingleLeg) -> LegCount:

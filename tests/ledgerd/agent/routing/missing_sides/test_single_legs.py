@@ -167,12 +167,19 @@ def test_two_lost_legs_are_found_among_calls_whose_legs_differ(tmp_path, kind, c
         assert find_lone(tmp_path / how, legs + two_lost(how)) == BOTH
 
 
-@pytest.mark.parametrize("kind", KINDS[:-1])
-def test_a_single_call_whose_legs_differ_asks_nothing(tmp_path, kind):
+@pytest.mark.parametrize("kind", ["equal", "increments"])
+def test_a_single_call_whose_legs_are_equal_or_rounded_asks_nothing(tmp_path, kind):
     assert find_lone(tmp_path, whole_calls(1, kind)) == []
 
 
-@pytest.mark.parametrize(("count", "longer_s"), [(1, 0), (2, 20)])
+@pytest.mark.parametrize("kind", ["slow clock", "time zone", "announcement", "rewritten"])
+def test_a_difference_that_only_one_call_shows_is_reported(tmp_path, kind):
+    """Two lost legs look the same, and nothing shows that the source writes the legs of a call like this."""
+    assert find_lone(tmp_path / "one", whole_calls(1, kind) + whole_calls(20, "equal")) == BOTH
+    assert find_lone(tmp_path / "several", whole_calls(3, kind) + whole_calls(20, "equal")) == []
+
+
+@pytest.mark.parametrize(("count", "longer_s"), [(2, 0), (2, 20)])
 def test_forwarded_calls_ask_nothing(tmp_path, count, longer_s):
     legs = []
     for serial in range(count):
@@ -208,6 +215,7 @@ def named_legs(platform, end_ms, incoming, outgoing, times_and_numbers):
 
 LIKE_ONE_CALL = {
     "forwarded": (0, 100, numbers(2)[0], numbers(1)[1]),
+    "another caller": (0, 100, numbers(1)[0], numbers(2)[1]),
     "announcement": (0, 80, *numbers(1)),
     "overlapping": (60_000, 100, *numbers(1)),
     "time zone": (HOUR_MS, 100, *numbers(1)),
@@ -219,6 +227,20 @@ LIKE_ONE_CALL = {
 def test_lost_legs_that_look_like_one_call_are_told_apart_by_their_identifiers(tmp_path, platform, how):
     assert find_lone(tmp_path / "one", named_legs(platform, NOON_MS, 1, 1, LIKE_ONE_CALL[how])) == []
     assert find_lone(tmp_path / "two", named_legs(platform, NOON_MS, 1, 2, LIKE_ONE_CALL[how])) == BOTH
+
+
+@pytest.mark.parametrize("how", LIKE_ONE_CALL)
+def test_lost_legs_that_look_like_one_call_are_reported_if_they_have_no_identifiers(tmp_path, how):
+    later_ms, *rest = LIKE_ONE_CALL[how]
+    lost = [leg("answer", "beta", NOON_MS, 100, *numbers(1)), leg("originate", "gamma", NOON_MS + later_ms, *rest)]
+    assert find_lone(tmp_path, whole_calls(20, "equal") + lost) == BOTH
+
+
+def test_lost_legs_that_differ_only_in_their_identifiers_are_reported(tmp_path):
+    equal = 0, 100, *numbers(1)
+    legs = named_legs("radius", NOON_MS, 1, 2, equal)
+    assert find_lone(tmp_path / "lost", legs) == BOTH
+    assert find_lone(tmp_path / "two switches", legs + named_legs("radius", NOON_MS + 10**6, 3, 4, equal)) == []
 
 
 def test_calls_that_pass_two_switches_ask_nothing(tmp_path):
