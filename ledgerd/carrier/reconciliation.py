@@ -136,6 +136,16 @@ class UnmatchedTrunk(msgspec.Struct, frozen=True):
     trunk: str
 
 
+class UnrecognisedCalls(msgspec.Struct, frozen=True):
+    """A partner's erased calls of which only the times are known, so that a copy with a wrong date may be billed."""
+
+    partner: str
+    size: Size
+    first_day: str
+    """With ``last_day``, in UTC."""
+    last_day: str
+
+
 class PartitionProgress(msgspec.Struct, frozen=True):
     """How far one partition of a Kafka topic has been read."""
 
@@ -175,6 +185,8 @@ class Reconciliation(msgspec.Struct, frozen=True):
     items: list[OpenItem]
     unmatched_trunks: list[UnmatchedTrunk]
     topics: list[TopicProgress] = msgspec.field(default_factory=list)
+    unrecognised: list[UnrecognisedCalls] | None = None
+    """Of all days. Null while the service reads earlier calls again, as after a restore."""
 
     def totals(self) -> dict[str, Size]:
         """Return the sums of all days: ``received``, each outcome, and ``remainder``."""

@@ -1,5 +1,7 @@
 """Finds the calls that were erased before they reached an account. They stop the closing of their periods.
 
+It also finds the erased calls whose copies may no longer be recognised.
+
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
@@ -10,8 +12,9 @@ from collections.abc import Sequence
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.call_counts import ERASED, ERASED_LETTER, ERASED_UNDATED, read_counts_since
 from ledgerd.agent.routing.router import Router
-from ledgerd.carrier.reconciliation import Size
+from ledgerd.carrier.reconciliation import Size, UnrecognisedCalls
 from ledgerd.carrier_service.call_flow import ChainCalls, Missing
+from ledgerd.rating.periods import format_day
 
 
 def find_erased(chains: Sequence[ChainCalls], first_day: int, window_ms: int, router: Router) -> list[Missing]:
@@ -30,4 +33,24 @@ def find_erased(chains: Sequence[ChainCalls], first_day: int, window_ms: int, ro
             size=Size(count.calls, count.seconds),
         )
         for count in counts
+    ]
+
+
+def find_unrecognised(partner: str, router: Router) -> list[UnrecognisedCalls] | None:
+    """Return the erased calls without a fingerprint; None while they are being found. Blocks; raises StoreError.
+
+    partner: empty for all.
+    """
+    vaults = router.earlier.vaults
+    if vaults.unread:
+        return None
+    return [
+        UnrecognisedCalls(
+            partner=count.partner,
+            size=Size(count.calls, count.seconds),
+            first_day=format_day(count.first_setup_ms // DAY_MS),
+            last_day=format_day(count.last_setup_ms // DAY_MS),
+        )
+        for count in vaults.erased.count()
+        if partner in {"", count.partner}
     ]

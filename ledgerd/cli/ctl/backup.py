@@ -8,11 +8,11 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import IO, Annotated
+from typing import IO, TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.errors import ConfigError, StoreDamaged
+from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.storage.durable_files import store_error_of, sync_directory
 from ledgerd.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.backup.backup_file import BackupReader
@@ -25,6 +25,9 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
+
+if TYPE_CHECKING:
+    from ledgerd.carrier.directory import Carrier
 
 
 def backup(
@@ -197,7 +200,8 @@ def resent(
 ) -> None:
     """Confirm that you have resent the CDRs that were missing after a restore, or that Kafka deleted unread.
 
-    The doctor names the interval to resend, and reports it until you run this command.
+    The doctor names the interval to resend, and reports it until you run this command. The command lists any erased
+    calls whose copies may no longer be recognised.
 
     Example: ledgerctl resent
     """
@@ -205,6 +209,7 @@ def resent(
     from ledgerd.carrier.books_log import RESENT_ACTIVITY
     from ledgerd.carrier.directory import Carrier
 
+    carrier = None
     if spool is None:
         carrier = Carrier.open(home)
         spools = [carrier.spool, *(chain.spool for chain in carrier.chains())]
@@ -222,3 +227,34 @@ def resent(
         except OSError as error:
             raise store_error_of(error, file) from error
     typer.echo("The missing CDRs are marked as resent." if incomplete else "No CDRs are marked as missing.")
+    if carrier is not None:
+        _warn_of_unrecognised(carrier)
+
+
+def _warn_of_unrecognised(carrier: Carrier) -> None:
+    """List the erased calls that may be billed again. Source: docs/operate/troubleshooting.md, "A file is damaged"."""
+    import msgspec
+
+    from ledgerd.carrier.reconciliation import Reconciliation
+    from ledgerd.remote import Client
+
+    try:
+        response = Client(carrier.api_url, carrier.read_admin_token()).get("/v1/reconciliation")
+        unrecognised = msgspec.convert(response, Reconciliation).unrecognised
+    except LedgerError:
+        unrecognised = None
+    if unrecognised is None:
+        typer.echo(
+            "Erased calls have not been checked yet. Once the service runs and has read its chains, run "
+            "ledgerctl resent again to see whether their copies are still recognised."
+        )
+    elif unrecognised:
+        typer.echo("Only the times of these erased calls are known:")
+        for calls in unrecognised:
+            is_one_day = calls.first_day == calls.last_day
+            days = f"on {calls.first_day}" if is_one_day else f"from {calls.first_day} to {calls.last_day}"
+            typer.echo(f"  {calls.partner}: {calls.size} {days}")
+        typer.echo(
+            "A copy of one with a wrong date may be billed again. Check the dates of any CDRs for these days that "
+            "you have resent, or import later."
+        )

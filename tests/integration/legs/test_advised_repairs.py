@@ -11,6 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.account_pages.database_socket import open_database
+from ledgerd.carrier.reconciliation import Size
 from ledgerd.cli.verify import verify
 from tests.integration.legs.kit import DAY, upload
 from tests.integration.legs.repair_kit import CALLS, ERASED, EVE, OAK_ADDRESS, OAK_CALL, OWN, prepare_operator
@@ -266,6 +267,23 @@ def test_the_copy_of_an_erased_call_on_another_date_stops_the_closing(alpha, ear
     assert [each["setup_ms"] for each in group["recorded"]] == 2 * [1000 * int(copy.setup_s)]
     with pytest.raises(RefusedError, match="may have been recorded twice"):
         alpha.close(DAY - timedelta(3), "beta")
+
+
+@pytest.mark.parametrize("has_copies", [False, True])
+def test_the_confirmation_names_the_erased_calls_that_can_no_longer_be_recognised(alpha, has_copies):
+    alpha.copy_from_backup("agent/vault")
+    if not has_copies:
+        shutil.rmtree(alpha.carrier.path / "agent-copies")
+    assert "Erased calls have not been checked yet" in " ".join(alpha.run("resent").split())
+    alpha.restart()
+    alpha.wait_until_idle()
+    output = " ".join(alpha.command("resent").split())
+    if has_copies:
+        assert "erased" not in output
+    else:
+        assert "may be billed again" in output
+        for partner in ("beta", "gamma"):
+            assert f"{partner}: {Size(1, ERASED.talk_s)} on {DAY}" in output
 
 
 @pytest.mark.parametrize("is_from_backup", [True, pytest.param(False, marks=wider)])

@@ -89,11 +89,22 @@ class ErasedSide(NamedTuple):
         return any(self.may_be(cdr.shifted(days_ms + hour_ms)) for hour_ms in _SUMMER_TIME_MS)
 
 
+class ErasedCount(NamedTuple):
+    """The sides of one partner."""
+
+    partner: str
+    calls: int
+    seconds: int
+    first_setup_ms: int
+    last_setup_ms: int
+
+
 class ErasedSides:
     """The sides in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault, now_ms: int) -> None:
         self._vault, self._chains_by_slot = vault, dict[int, set[str]]()
+        self._counts: list[ErasedCount] | None = None
         with vault.transaction() as db:
             db.execute(_SCHEMA)
             db.execute(_INDEX)
@@ -110,6 +121,7 @@ class ErasedSides:
         """Add sides in the open transaction of ``db``. lost_ms: when the loss of their fingerprints was noticed."""
         if sides:
             db.execute(_NOTE_LOSS, (lost_ms,))
+            self._counts = None
         db.executemany("INSERT OR IGNORE INTO erased_side VALUES (?, ?, ?, ?, ?, ?)", sides)
         for side in sides:
             self._add_slot(side.setup_ms >> NUMBER_SLOT_BITS, side.chain)
@@ -117,6 +129,15 @@ class ErasedSides:
     def __bool__(self) -> bool:
         """Return whether there is any such side. This reads nothing."""
         return bool(self._chains_by_slot)
+
+    def count(self) -> list[ErasedCount]:
+        """Return the sides of each partner. It must not be called while ``save`` may be."""
+        query = """SELECT partner, count(*), sum((talk_ms + 999) / 1000), min(setup_ms), max(setup_ms)
+            FROM erased_side GROUP BY partner"""
+        if (counts := self._counts) is None:
+            with self._vault.read_connection() as db:
+                counts = self._counts = list(map(ErasedCount._make, db.execute(query)))
+        return counts
 
     def chains_near(self, setup_ms: int) -> Collection[str]:
         """Return the chains that have such a side within minutes of a time. This reads nothing."""
