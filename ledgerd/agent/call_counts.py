@@ -59,6 +59,11 @@ class CallCount(NamedTuple):
     seconds: int
     changed_ms: int
 
+    def may_be_within(self, from_ms: int, until_ms: int) -> bool:
+        """Return whether one of them may have been set up within a span. None began after it was counted."""
+        first_ms = self.day * DAY_MS
+        return max(first_ms, from_ms) < min(first_ms + DAY_MS, until_ms, max(self.changed_ms, first_ms) + 1)
+
 
 class CountChanges:
     """Calls to be added to the counts, in the same commit as what happened to them."""

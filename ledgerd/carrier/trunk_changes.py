@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.call_counts import OWN, read_counts_since
+from ledgerd.agent.call_counts import OWN, CallCount, read_counts_since
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.recent_deliveries import RECENT_MS
 from ledgerd.agent.routing.router import Router
@@ -28,6 +28,7 @@ from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.cdr.trunks.declarations import TrunkRule
 from ledgerd.cdr.trunks.overlaps import TrunkOutline, subtract
+from ledgerd.cdr.trunks.past_use import TrunkUse, find_most_use
 from ledgerd.cdr.trunks.specificity import most_specific
 from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.vault import Vault
@@ -55,7 +56,18 @@ class Takeover(NamedTuple):
     from_ms: int
     until_ms: int
     is_likely: bool
-    """Whether the trunks have a condition in common, and do not merely fail to exclude each other."""
+    """Whether past CDRs may have matched both trunks."""
+
+
+class Alteration(NamedTuple):
+    """Some of the calls on a trunk may be billed differently."""
+
+    partner: str
+    """Whose trunk it was; it may be the carrier's own."""
+    from_ms: int
+    until_ms: int
+    alters_numbers: bool
+    """Whether the number at their other side may change too."""
 
 
 class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,6 +89,8 @@ class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
     takeovers: frozenset[Takeover] = frozenset()
     alters_own_side: bool = False
     """Whether one of the carrier's own trunks got a partner, or reads numbers differently."""
+    alterations: frozenset[Alteration] = frozenset()
+    """With ``takeovers``, for the calls that cannot be compared one by one."""
 
     def __hash__(self) -> int:
         """Hash only its time, because outlines have no hash."""
@@ -92,6 +106,17 @@ class _State(msgspec.Struct, frozen=True):
     removed: list[TrunkOutline] = []
     """Their calls stay where they are, but a later trunk may claim them."""
     changes: list[TrunkChange] = []
+
+
+class _Versions(NamedTuple):
+    """The trunks before and after a change."""
+
+    former: Sequence[TrunkOutline]
+    present: Sequence[TrunkOutline]
+    rule_of: Mapping[str, TrunkRule]
+    """The present ones by their digests."""
+    imported: Collection[str]
+    """The hashed names of those that imports have declared for their own rows."""
 
 
 def hash_name(vault: Vault, name: str) -> str:
@@ -176,12 +201,12 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
     lost, gained = list(subtract(state.present, present, until_ms)), list(subtract(present, state.present, until_ms))
     # An import declares such a trunk for its own rows, before it delivers them.
     imported = {hash_name(vault, rule.name) for rule in rules if rule.name.startswith(f"{IMPORTED}_")}
-    imported -= {old.name for old in (*state.present, *state.removed)}
-    gained = [new for new in gained if new.name not in imported]
+    just_imported = imported - {old.name for old in (*state.present, *state.removed)}
+    gained = [new for new in gained if new.name not in just_imported]
     pairs = [(old, new) for new in gained for old in (*state.present, *state.removed) if old.overlaps(new)]
     pairs += [(old, new) for old in lost for new in present if old.overlaps(new)]
     rule_of = {outline.digest: rule for outline, rule in zip(present, rules, strict=True)}
-    change = _describe(pairs, lost, rule_of, router, time_ms=time_ms)
+    change = _describe(pairs, lost, _Versions(state.present, present, rule_of, imported), router, time_ms=time_ms)
     removed = [*state.removed, *(old.without_personal_data() for old in lost)]
     return _State(
         present=present,
@@ -193,7 +218,7 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
 def _describe(
     pairs: Sequence[tuple[TrunkOutline, TrunkOutline]],
     lost: Sequence[TrunkOutline],
-    rule_of: Mapping[str, TrunkRule],
+    versions: _Versions,
     router: Router,
     *,
     time_ms: int,
@@ -201,7 +226,6 @@ def _describe(
     """Return a change; None if it concerns no recorded call.
 
     pairs: each former trunk with a present one that may have taken over some of its calls.
-    rule_of: the present trunks by their digests.
     """
     carrier = router.table.carrier
     lost_by_partners = tuple(old for old in lost if old.partner != carrier)
@@ -211,7 +235,14 @@ def _describe(
     former = [*(old for old, _ in pairs), *lost_by_partners]
     # An own trunk has no records, and a trunk's number format may also decide the number at a call's other side.
     concerns_all = any((old.partner == carrier != new.partner) or not old.reads_numbers_like(new) for old, new in pairs)
-    won = [(old, new) for old, new in pairs if _may_win(new, old, rule_of, carrier)]
+    won = [(old, new) for old, new in pairs if _may_win(new, old, versions.rule_of, carrier)]
+    uses = router.trunk_uses()
+    taken = [(old, new) for old, new in won if not _compete_as_before(old, new, versions, carrier)]
+    taken_own = [
+        (old, new)
+        for old, new in pairs
+        if old.partner == carrier != new.partner and not _compete_as_before(old, new, versions, carrier)
+    ]
     return TrunkChange(
         time_ms=time_ms,
         from_ms=min(from_ms for from_ms, _ in spans),
@@ -219,15 +250,14 @@ def _describe(
         partners=None if concerns_all else frozenset(old.partner for old in former),
         trunks=frozenset(new.name for _, new in pairs),
         former_trunks=frozenset(old.name for old in former),
-        unstored=tuple(
-            _find_unstored([(old, new) for old, new in pairs if old.partner == carrier != new.partner], router)
-        ),
+        unstored=tuple(_find_unstored(taken_own, uses, router.vault)),
         lost=lost_by_partners,
         takeovers=frozenset(
-            Takeover(old.partner, new.partner, *_common_span(old, new), is_likely=old.shares_condition(new))
-            for old, new in won
+            Takeover(old.partner, new.partner, *_common_span(old, new), is_likely=bool(find_most_use((old, new), uses)))
+            for old, new in taken
             if new.partner not in {old.partner, carrier}
         ),
+        alterations=frozenset(_find_alterations(taken, lost_by_partners, versions.present, uses)),
         alters_own_side=any(
             old.partner == carrier
             and old.shares_condition(new)
@@ -249,19 +279,62 @@ def _may_win(new: TrunkOutline, old: TrunkOutline, rule_of: Mapping[str, TrunkRu
     return rule in most_specific([former, rule], carrier)
 
 
-def _find_unstored(pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], router: Router) -> Iterator[UnstoredCalls]:
+def _compete_as_before(old: TrunkOutline, new: TrunkOutline, versions: _Versions, carrier: str) -> bool:
+    """Return True only if no call passes from a former trunk to a present one, although it may match both."""
+    span = _common_span(old, new)
+    was_there = any(
+        each.digest != old.digest
+        and each.has_conditions_of(new)
+        and each.direction in {"", new.direction}
+        and (each.partner == carrier) == (new.partner == carrier)
+        and each.spans(*span)
+        for each in versions.former
+    )
+    if not was_there:
+        return False
+    is_narrower = old.covers(new) and not new.covers(old)
+    is_own_address = old.partner == carrier and not (old.port or old.tech_prefix or old.leads)
+    has_always_won = is_narrower or (is_own_address and new.addresses is None) or new.name in versions.imported
+    return has_always_won or any(
+        each.digest != new.digest
+        and each.partner == old.partner
+        and each.direction in {"", old.direction}
+        and (each.has_conditions_of(old) or (each.covers(old) and not old.shares_condition(new)))
+        and each.spans(*span)
+        for each in versions.present
+    )
+
+
+def _find_alterations(
+    taken: Sequence[tuple[TrunkOutline, TrunkOutline]],
+    lost: Sequence[TrunkOutline],
+    present: Sequence[TrunkOutline],
+    uses: Sequence[TrunkUse],
+) -> Iterator[Alteration]:
+    """Yield the former trunks whose calls may get other terms, or no trunk at all."""
+    for old, new in taken:
+        is_opposite = len({old.direction, new.direction} - {""}) > 1
+        if not (is_opposite or new.bills_like(old)) and find_most_use((old, new), uses):
+            alters_numbers = old.shares_condition(new) and not old.reads_numbers_like(new)
+            yield Alteration(old.partner, *_common_span(old, new), alters_numbers=alters_numbers)
+    for old in lost:
+        span = old.since_ms, old.until_ms
+        successors = (new for new in present if new.covers(old) and new.direction in {"", old.direction})
+        if not any(new.bills_like(old) and new.spans(*span) for new in successors) and find_most_use((old,), uses):
+            yield Alteration(old.partner, *span, alters_numbers=False)
+
+
+def _find_unstored(
+    pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], uses: Sequence[TrunkUse], vault: Vault
+) -> Iterator[UnstoredCalls]:
     """Yield the calls without any partner that may have used an own trunk which is now a partner's."""
-    seen_calls, days = Counter[str](), dict[str, range]()
-    for seen in router.seen_trunks() if pairs else ():
-        for old, new in pairs:
-            from_ms, until_ms = max(old.since_ms, new.since_ms), min(old.until_ms, new.until_ms, seen.last_ms + 1)
-            if from_ms < until_ms and old.may_have(seen.field, seen.value) and new.may_have(seen.field, seen.value):
-                own = range(from_ms // DAY_MS, (until_ms - 1) // DAY_MS + 1)
-                other = days.get(new.partner, own)
-                days[new.partner] = range(min(own.start, other.start), max(own.stop, other.stop))
-                seen_calls[new.partner] += seen.calls
-                break
-    for partner, own_days in days.items():
-        for count in read_counts_since(router.vault, own_days.start, (OWN,)):
-            if count.day in own_days and (calls := min(count.calls, seen_calls[partner])) > 0:
-                yield UnstoredCalls(partner, count.day, calls, count.seconds * calls // count.calls)
+    counts, most = read_counts_since(vault, 0, (OWN,)) if pairs else [], Counter[tuple[str, CallCount]]()
+    for old, new in pairs if counts else ():
+        if (use := find_most_use((old, new), uses)) is not None:
+            from_ms, until_ms = _common_span(old, new)
+            for count in counts:
+                if count.may_be_within(from_ms, min(until_ms, use.last_ms + 1)):
+                    most[new.partner, count] += use.calls
+    for (partner, count), limit in most.items():
+        if (calls := min(count.calls, limit)) > 0:
+            yield UnstoredCalls(partner, count.day, calls, count.seconds * calls // count.calls)

@@ -24,6 +24,7 @@ _IF_UNNAMED: Final = (
 )
 _IF_SHIFTED: Final = "If their times were shifted and {partner} runs ledgerd, shift them in that account too"
 _OR_KEEP: Final = ". If the change is only for new calls, keep earlier calls on the Trunks page"
+_IF_DROPPED: Final = ". To have dropped calls compared instead, raise keep_days in carrier.toml"
 _OR_CONFIRM: Final = ", or confirm on the Import page that no calls are missing"
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
@@ -124,8 +125,8 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "ledgerctl trunks keep",
     ),
     "uncomparable": (
-        "{size}{with_partner} whose trunk has changed, but whose CDRs were erased or are on a closed chain",
-        "Settle any difference with a credit or debit note. Then keep earlier calls on the Trunks page",
+        "up to {size}{with_partner} on a changed trunk, whose CDRs were erased, were dropped or are on a closed chain",
+        "Settle any difference with a credit or debit note. Then keep earlier calls on the Trunks page" + _IF_DROPPED,
         "ledgerctl trunks keep",
     ),
     "incomplete": (

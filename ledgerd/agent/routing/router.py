@@ -56,6 +56,7 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
 from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
 from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.commit_pace import CommitPace
@@ -272,6 +273,12 @@ class Router(SpoolService):
             msgspec.structs.replace(seen, partner=table.owner_of(Trunk(seen.field, seen.value, seen.direction)))
             for seen in self._seen.read()
         ]
+
+    def trunk_uses(self) -> list[TrunkUse]:
+        """Return what is known of the trunks of all calls so far. Blocks; raises StoreError."""
+        vaults, uses = self.earlier.vaults, self._seen.read_uses()
+        has_seen_all = vaults.is_counted(vaults.began_ms - 1)
+        return uses if has_seen_all else [*uses, TrunkUse(ANY_NUMBER, self.held.counted_since_ms)]
 
     def unmatched_declared_trunks(self) -> list[tuple[str, str]]:
         """Return the partner and name of each declared trunk that no recent call has matched. Blocks."""

@@ -1,7 +1,7 @@
 """Counts the calls of each trunk, so that an operator can choose a partner's trunks from a list.
 
 A trunk may be the address or extension of a person, so it is stored encrypted, and deleted once it has been unused for
-some weeks.
+some weeks. Its field and its network remain, so that a new trunk can be ruled out for earlier calls.
 
 Source: docs/operate/service.md, "Assign trunks".
 """
@@ -10,18 +10,24 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Annotated, Final
 
 import msgspec
 
+from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.agent.routing.trunks import Direction, Trunk
 from ledgerd.cdr.call_routes import CallRoute
 from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
 from ledgerd.vault.vault import Vault
 
 TRUNKS_MAX: Final = 1_000
 """The most trunks that are kept. Those with the fewest calls are deleted first."""
+FORMER_TRUNKS_MAX: Final = 10_000
+"""The most networks and fields of deleted trunks that are kept. Any further calls may have had any trunk."""
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS seen_trunk (
     name BLOB PRIMARY KEY,      -- keyed hash of the trunk
@@ -36,12 +42,24 @@ _MATCHED_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS matched_trunk (
     day INTEGER NOT NULL,       -- on which a call last matched it
     PRIMARY KEY (partner, trunk)
 ) WITHOUT ROWID"""
+_FORMER_SCHEMA: Final = """CREATE TABLE former_trunk (
+    name BLOB PRIMARY KEY,      -- keyed hash of the trunk; empty if that is unknown
+    trunk BLOB NOT NULL,        -- encrypted
+    calls INTEGER NOT NULL,
+    last_ms INTEGER NOT NULL
+) WITHOUT ROWID"""
+_ADD_DELETED_EARLIER: Final = f"""INSERT INTO former_trunk SELECT x'', x'', {ANY_NUMBER}, last_ms FROM (
+    SELECT min(first_ms) AS first_ms, max(last_ms) - {HOLD_MS} AS last_ms FROM seen_trunk
+) WHERE first_ms < last_ms"""  # noqa: S608 - constants
+_ADD_FORMER: Final = """INSERT INTO former_trunk VALUES (?, ?, ?, ?)
+    ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, last_ms = max(last_ms, excluded.last_ms)"""
 _MATCH: Final = (
     "INSERT INTO matched_trunk VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET day = excluded.day WHERE day < excluded.day"
 )
 _ADD: Final = """INSERT INTO seen_trunk VALUES (?, ?, ?, ?, ?)
     ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, last_ms = excluded.last_ms"""
 _ORDER: Final = "ORDER BY calls DESC, last_ms DESC"
+_decode_trunk: Final = msgspec.json.Decoder(Trunk | TrunkUse).decode
 
 
 class SeenTrunk(msgspec.Struct, frozen=True):
@@ -84,6 +102,9 @@ class SeenTrunks:
         with vault.transaction() as db:
             db.execute(_SCHEMA)
             db.execute(_MATCHED_SCHEMA)
+            if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'former_trunk'").fetchone() is None:
+                db.execute(_FORMER_SCHEMA)
+                db.execute(_ADD_DELETED_EARLIER)
 
     @staticmethod
     def exist_in(vault: Vault) -> bool:
@@ -100,7 +121,35 @@ class SeenTrunks:
     def delete(self, names: Iterable[bytes]) -> None:
         """Delete trunks by their names."""
         with self._vault.transaction() as db:
-            db.executemany("DELETE FROM seen_trunk WHERE name = ?", zip(names))
+            self._retire(db, names)
+
+    def _retire(self, db: sqlite3.Connection, names: Iterable[bytes]) -> None:
+        """Delete trunks, and keep what identifies nobody."""
+        for name in names:
+            for row in db.execute("SELECT name, trunk, calls, last_ms FROM seen_trunk WHERE name = ?", (name,)):
+                use = self._as_use(*row).without_personal_data()
+                data = msgspec.json.encode(use._replace(calls=0, last_ms=0))
+                former = self._vault.content_hash(b"former trunk/" + data)
+                sealed = self._vault.encrypt_with_member_secret(data, former)
+                db.execute(_ADD_FORMER, (former, sealed, use.calls, use.last_ms))
+            db.execute("DELETE FROM seen_trunk WHERE name = ?", (name,))
+
+    def _as_use(self, name: bytes, sealed: bytes, calls: int, last_ms: int) -> TrunkUse:
+        """Return a row of either table. If its trunk is unknown or damaged, it may have been any."""
+        trunk: Trunk | TrunkUse = TrunkUse(calls, last_ms)
+        if name:
+            with suppress(StoreDamaged):
+                trunk = _decode_trunk(self._vault.decrypt_with_member_secret(sealed, name))
+        if isinstance(trunk, Trunk):
+            return TrunkUse.of(trunk.field, trunk.value, calls, last_ms)
+        return trunk._replace(calls=calls, last_ms=last_ms)
+
+    def read_uses(self) -> list[TrunkUse]:
+        """Return what is known of the trunks of all calls so far."""
+        query = "SELECT name, trunk, calls, last_ms FROM seen_trunk UNION ALL SELECT * FROM former_trunk"
+        with self._vault.read_connection() as db:
+            rows = db.execute(query).fetchall()
+        return [self._as_use(*row) for row in rows]
 
     def add(self, db: sqlite3.Connection, calls: Mapping[Trunk, int], now_ms: int) -> None:
         """Add the number of new calls of each trunk, in the open transaction of ``db``."""
@@ -121,10 +170,15 @@ class SeenTrunks:
     def prune(self, before_ms: int) -> None:
         """Delete the trunks without calls since ``before_ms``, and those beyond ``TRUNKS_MAX``."""
         with self._vault.transaction() as db:
-            db.execute("DELETE FROM seen_trunk WHERE last_ms < ?", (before_ms,))
             db.execute("DELETE FROM matched_trunk WHERE day < ?", (before_ms // DAY_MS,))
-            busiest = f"SELECT name FROM seen_trunk {_ORDER} LIMIT ?"  # noqa: S608 - constants only
-            db.execute(f"DELETE FROM seen_trunk WHERE name NOT IN ({busiest})", (TRUNKS_MAX,))  # noqa: S608 - the same
+            unused = db.execute("SELECT name FROM seen_trunk WHERE last_ms < ?", (before_ms,))
+            self._retire(db, [name for (name,) in unused])
+            rarest = db.execute(f"SELECT name FROM seen_trunk {_ORDER} LIMIT -1 OFFSET ?", (TRUNKS_MAX,))  # noqa: S608 - a constant
+            self._retire(db, [name for (name,) in rarest])
+            oldest = "SELECT name, calls, last_ms FROM former_trunk WHERE name != x'' ORDER BY 3 DESC LIMIT -1 OFFSET ?"
+            for name, *figures in db.execute(oldest, (FORMER_TRUNKS_MAX,)).fetchall():
+                db.execute("DELETE FROM former_trunk WHERE name = ?", (name,))
+                db.execute(_ADD_FORMER, (b"", b"", *figures))
 
     def read(self) -> list[SeenTrunk]:
         """Return the trunks, those with the most calls first."""

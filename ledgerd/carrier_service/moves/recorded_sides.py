@@ -6,13 +6,18 @@ from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.agent.call_counts import DELIVERED, CallCount
 from ledgerd.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.billing.legs.called_numbers import ASSUMED_MARK
 from ledgerd.billing.legs.leg_table import PLACE
 from ledgerd.billing.legs.moved_calls import read_moved_records
 from ledgerd.billing.service.former_vaults import vaults_of
+from ledgerd.billing.statements.own_calls import OwnCalls
+from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.rereading.recorded_parties import locate_records, query_calls
 from ledgerd.cdr.call_routes import CallRoute, decode_routes
@@ -87,6 +92,27 @@ def read_sides(runners: Mapping[str, ChainRunner], from_ms: int, until_ms: int) 
     return [
         RecordedSide(name, *row) for name, runner in runners.items() for row in _query(runner, _ROWS, from_ms, until_ms)
     ]
+
+
+def read_dropped(runner: ChainRunner, first_day: int) -> Iterator[CallCount]:
+    """Yield the records that ``keep_days`` has dropped, from a day on. Blocks; raises StoreError."""
+    if runner.accounts is None:
+        return
+    if (follower := runner.settlement.follower) is None:
+        raise StoreError("the chain is not running", where=runner.chain.name)
+    query = "SELECT * FROM book.dropped_day WHERE day >= $day"
+    for partner, day, counts in query_calls(follower, runner.chain.name, query, {"day": first_day}):
+        for calls in msgspec.msgpack.decode(counts, type=list[OwnCalls]):
+            size = sum((size for outcome, size in calls.outcomes.items() if outcome != "duplicates"), Size())
+            yield CallCount(
+                day=day,
+                outcome=DELIVERED,
+                partner=partner,
+                chain=runner.chain.name,
+                calls=size.calls,
+                seconds=size.seconds,
+                changed_ms=(day + 1) * DAY_MS,
+            )
 
 
 def read_records(

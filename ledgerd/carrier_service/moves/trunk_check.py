@@ -23,6 +23,7 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
 from ledgerd.agent.call_counts import DELIVERED, read_counts_since
 from ledgerd.agent.routing.quotes import Quote
+from ledgerd.agent.routing.router import Router
 from ledgerd.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier.trunk_changes import TrunkChange
@@ -30,6 +31,7 @@ from ledgerd.carrier_service.call_flow import SYNC_WAIT_S, Missing
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.misrouted_calls import Difference, SlotComparison, Total
 from ledgerd.carrier_service.moves.recorded_sides import read_checksums
+from ledgerd.carrier_service.moves.unread_calls import find_unread
 from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
@@ -135,16 +137,13 @@ def _find_undecided(
     # A chain that does not run must not stop the statements of all others.
     runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
     stopped = {partner for name, runner in chains.items() if name not in runners for partner in runner.partners}
-    old = [change for change in changes if len(runners) == len(chains) and now_ms() - change.time_ms >= SETTLED_MS]
-    old = [
-        change for change in old if all(has_caught_up(each, change.time_ms + SETTLED_MS) for each in chains.values())
-    ]
+    old = _find_old(service.router, chains.values(), changes) if len(runners) == len(chains) else []
     closed_periods = cache(partial(_read_closed_periods, runners))
     with comparisons.lock:
         is_complete = _compare(service, comparisons, runners, changes, deadline_s=deadline_s)
         differences = [pair for _, totals in comparisons.by_slot.values() for pair in totals.items()]
     undecided, unsettled = list[tuple[Missing, bool]](), set[TrunkChange]()
-    unread = _list_unread(service, changes, stopped=chains.keys() - runners.keys())
+    unread = ((*each, False) for each in find_unread(service, runners, changes, chains.keys() - runners.keys()))
     for change, calls, is_lacking in chain(_list_calls(differences, changes), unread):
         if calls.partner not in stopped and (until_ms := _stops_until(calls, change, closed_periods(calls.partner))):
             undecided.append((calls._replace(until_ms=until_ms), is_lacking))
@@ -198,27 +197,26 @@ def _list_calls(
             yield change, Missing("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds)), False
 
 
-def _list_unread(
-    service: CarrierService, changes: Sequence[TrunkChange], *, stopped: Collection[str]
-) -> Iterator[tuple[TrunkChange, Missing, bool]]:
-    """Yield the most calls on stopped and closed chains that a partner may have taken over, as ``_list_calls`` does."""
-    router, closed = service.router, set(service.closed)
-    takeovers = [(change, each) for change in reversed(changes) for each in change.takeovers]
-    if not takeovers or not (stopped or closed):
-        return
-    for count in read_counts_since(router.vault, min(each.from_ms for _, each in takeovers) // DAY_MS, (DELIVERED,)):
-        from_ms, until_ms = count.day * DAY_MS, (count.day + 1) * DAY_MS
-        is_stopped, latest = count.chain in stopped, dict[str, TrunkChange]()
-        for change, each in takeovers if count.calls > 0 else ():
-            if (
-                (is_stopped or (count.chain in closed and each.is_likely))
-                and each.former_partner in {count.partner, router.table.carrier}
-                and max(from_ms, each.from_ms) < min(until_ms, each.until_ms)
-            ):
-                latest.setdefault(each.partner, change)
-        for partner, change in latest.items():
-            size = Size(count.calls, count.seconds)
-            yield change, Missing("waiting" if is_stopped else "uncomparable", partner, from_ms, until_ms, size), False
+def _find_old(router: Router, runners: Collection[ChainRunner], changes: Sequence[TrunkChange]) -> list[TrunkChange]:
+    """Return the changes after which no further call can reach an account with the former trunks."""
+    old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS]
+    # A held call stays with the partner whose trunk was removed. It is counted when it ceases to wait.
+    lost = [trunk for change in old for trunk in change.lost]
+    waiting = router.held.waiting() if lost else {}
+    counts = (
+        read_counts_since(router.vault, min(each.since_ms for each in lost) // DAY_MS, (DELIVERED,)) if lost else []
+    )
+
+    def is_old(change: TrunkChange) -> bool:
+        last_ms = change.time_ms
+        for partner, from_ms, until_ms in {(each.partner, each.since_ms, each.until_ms) for each in change.lost}:
+            if partner in waiting and waiting[partner].oldest_end_ms < until_ms + DAY_MS:
+                return False
+            own = (count for count in counts if count.partner == partner and count.may_be_within(from_ms, until_ms))
+            last_ms = max([last_ms, *(count.changed_ms for count in own)])
+        return now_ms() - last_ms >= SETTLED_MS and all(has_caught_up(each, last_ms + SETTLED_MS) for each in runners)
+
+    return list(filter(is_old, old))
 
 
 def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod]) -> int:

@@ -38,12 +38,17 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     number_format: str = ""
     leads: dict[str, str] = {}
     """By field, what precedes the first wildcard of its pattern."""
+    conditions: str = ""
+    """A keyed hash of them. Empty if an earlier release stored the outline, which then lacks the next two fields."""
+    direction: str = ""
+    product: str = ""
 
     @classmethod
     def of(cls, rule: TrunkRule, hash_text: Callable[[str], str]) -> TrunkOutline:
         """Return the outline of a trunk."""
         network, patterns = rule.network, {".".join(field.path): field.text for field in rule.fields}
         undated = [rule.name, rule.as_declaration(), rule.ranks_as_declared]
+        conditions = [str(network), rule.port, rule.tech_prefix, sorted(patterns.items())]
         return cls(
             digest=hash_text(msgspec.json.encode(undated).decode()),
             name=hash_text(rule.name),
@@ -55,13 +60,15 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
             tech_prefix=rule.tech_prefix,
             number_format=rule.number_format,
             leads={field: _WILDCARD.split(text, maxsplit=1)[0] for field, text in patterns.items()},
+            conditions=hash_text(msgspec.json.encode(conditions).decode()),
+            direction=rule.direction,
+            product=rule.product,
         )
 
     def overlaps(self, other: TrunkOutline) -> bool:
         """Return False if no call can match both trunks at one side."""
-        if (own := self.addresses) and (their := other.addresses):  # noqa: SIM102 - one condition at a time
-            if own[0] != their[0] or max(own[1], their[1]) > min(own[2], their[2]):
-                return False
+        if self.addresses and other.addresses and not self.has_any_of(other.addresses):
+            return False
         leads = [(lead, other.leads.get(field, "")) for field, lead in self.leads.items()]
         return (
             max(self.since_ms, other.since_ms) < min(self.until_ms, other.until_ms)
@@ -82,7 +89,21 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         )
         # An outline has only the start of a pattern.
         has_others = not self.leads and self.port in {0, other.port} and self.tech_prefix in {"", other.tech_prefix}
-        return self.digest == other.digest or (has_addresses and has_others)
+        return self.has_conditions_of(other) or (has_addresses and has_others)
+
+    def has_conditions_of(self, other: TrunkOutline) -> bool:
+        """Return True only if both have the same conditions."""
+        return self.digest == other.digest or (bool(self.conditions) and self.conditions == other.conditions)
+
+    def spans(self, from_ms: int, until_ms: int) -> bool:
+        """Return whether it is in use throughout a span of time."""
+        return self.since_ms <= from_ms and until_ms <= self.until_ms
+
+    def bills_like(self, other: TrunkOutline) -> bool:
+        """Return True only if a call that matches both gets the same partner, product and number."""
+        has_terms = bool(self.conditions and other.conditions) and self.reads_numbers_like(other)
+        is_alike = has_terms and (self.partner, self.product) == (other.partner, other.product)
+        return self.digest == other.digest or is_alike
 
     def may_match(self, call: CallSides, side: str) -> bool:
         """Return False if it cannot be the trunk at one side of a call."""
@@ -101,13 +122,12 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         """Return whether one of its conditions may hold for an address, or for the value of a CDR field."""
         if field != ADDRESS_FIELD:
             return field in self.leads and value.startswith(self.leads[field])
-        try:
-            address = ip_address(value)
-            address = getattr(address, "ipv4_mapped", None) or address
-        except ValueError:
-            return False
+        return (addresses := as_range(value)) is not None and self.has_any_of(addresses)
+
+    def has_any_of(self, addresses: tuple[int, int, int]) -> bool:
+        """Return whether its network has an address of a range."""
         version, first, last = self.addresses or (0, 0, 0)
-        return address.version == version and first <= int(address) <= last
+        return version == addresses[0] and max(first, addresses[1]) <= min(last, addresses[2])
 
     def reads_numbers_like(self, other: TrunkOutline) -> bool:
         """Return whether both have the same tech prefix and number format."""
@@ -118,10 +138,22 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         leads = dict.fromkeys(self.leads, "")
         if self.addresses is None:
             return replace(self, leads=leads)
-        version, first, last = self.addresses
-        return replace(
-            self, leads=leads, addresses=(version, first & ~_HOST_MASKS[version], last | _HOST_MASKS[version])
-        )
+        return replace(self, leads=leads, addresses=without_hosts(*self.addresses))
+
+
+def without_hosts(version: int, first: int, last: int) -> tuple[int, int, int]:
+    """Return a range of addresses that includes another, and is too wide to identify a person."""
+    return version, first & ~_HOST_MASKS[version], last | _HOST_MASKS[version]
+
+
+def as_range(address: str) -> tuple[int, int, int] | None:
+    """Return an address as in ``TrunkOutline.addresses``; None if it is not an IP address."""
+    try:
+        parsed = ip_address(address)
+    except ValueError:
+        return None
+    parsed = getattr(parsed, "ipv4_mapped", None) or parsed
+    return parsed.version, int(parsed), int(parsed)
 
 
 def subtract(trunks: Sequence[TrunkOutline], others: Sequence[TrunkOutline], until_ms: int) -> Iterator[TrunkOutline]:

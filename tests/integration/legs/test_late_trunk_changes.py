@@ -3,10 +3,11 @@
 import asyncio
 import shutil
 import time
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
 import pytest
+import tomlkit
 
 from ledgerd.carrier_service.moves import trunk_check
 from ledgerd.carrier_service.service import CarrierService
@@ -302,6 +303,91 @@ def test_calls_that_had_no_partner_at_all_stop_the_closing_until_a_person_confir
     alpha.deliver(CALLS, "live")
     alpha.command("trunks", "keep")
     assert alpha.close_day("oak") == amounts_of(CALLS, OAK)
+
+
+def add_oak(alpha, *conditions):
+    alpha.command("trunks", "add", "oak", "oak", "--replace", "--direction", "incoming", *conditions)
+
+
+def sizes(alpha):
+    return {name: calls for name, (calls, _) in tasks(alpha).items()}
+
+
+def forget_seen_trunks(alpha, monkeypatch):
+    monkeypatch.setattr("ledgerd.agent.routing.router.HOLD_MS", 1)
+    monkeypatch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 5)
+    alpha.restart()
+    until(lambda: not alpha.request("GET", "/v1/trunks")["seen"])
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_calls_without_a_partner_are_a_task_whenever_a_new_trunk_may_have_had_them(alpha, monkeypatch, is_forgotten):
+    alpha.command("trunks", "assign", "alpha", "10.0.0.0/8")
+    alpha.post_cdrs(call.cdr() | {"src_ip": "10.1.1.1", "dst_ip": "10.2.2.2", "src_trunk": "t-1"} for call in CALLS)
+    alpha.wait_until_idle()
+    if is_forgotten:
+        forget_seen_trunks(alpha, monkeypatch)
+    for conditions in (["--address", "10.1.1.1"], ["--field", "src_trunk=t-*"], ["--tech-prefix", "44"]):
+        add_oak(alpha, *conditions)
+        assert sizes(alpha) == {("unstored", "oak"): 4}
+        assert_stopped(alpha, "oak", text="up to 4 calls .* that counted as your own")
+        alpha.command("trunks", "keep")
+
+    add_oak(alpha, "--tech-prefix", "44", "--product", "premium")
+    alpha.command("trunks", "assign", "alpha", "172.16.0.0/12")
+    add_oak(alpha, "--address", "10.3.3.3")
+    add_oak(alpha, "--field", "gateway=oak")
+    add_oak(alpha, "--tech-prefix", "45", "--since", datetime.now(UTC).isoformat())
+    assert tasks(alpha) == {}
+
+
+def test_dropped_calls_are_a_task_until_they_are_restored_and_compared(alpha, monkeypatch):
+    def keep_days(days):
+        alpha.stop()
+        settings = tomlkit.parse(alpha.carrier.settings_file.read_text())
+        settings["settlement"]["keep_days"] = days
+        alpha.carrier.settings_file.write_text(tomlkit.dumps(settings))
+        alpha.carrier = type(alpha.carrier).open(alpha.carrier.path)
+        alpha.restart()
+        alpha.wait_until_idle()
+
+    for name in "sums.call_sums.QUIET_MS", "statements.day_closing.INTERVAL_MS", "statements.day_dropping.INTERVAL_MS":
+        monkeypatch.setattr(f"ledgerd.billing.{name}", 0)
+    alpha.deliver(CALLS, "live")
+    alpha.close_day()
+    keep_days(1)
+    replace(alpha, address=["198.51.100.0/31"])
+    alpha.command("trunks", "add", "oak", "new", "--address", "203.0.113.9", "--port", "5080")
+    alpha.command("trunks", "transfer", "oak", "gamma", "--since", datetime.now(UTC).isoformat())
+    assert tasks(alpha) == {}
+    for change, partners in (({"product": "premium"}, ["beta"]), ({"number_format": "00"}, ADDRESSES)):
+        replace(alpha, **change)
+        assert sizes(alpha) == {("uncomparable", partner): 4 for partner in partners}
+        alpha.command("trunks", "keep")
+
+    replace(alpha, partner="oak", product="", number_format="international")
+    assert sizes(alpha) == {("uncomparable", partner): 4 for partner in ("beta", "gamma", "oak")}
+    assert_stopped(alpha, "beta", day=NEXT_DAY, text="were dropped")
+    keep_days(0)
+    assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
+    apply_trunks(alpha, "beta")
+    assert close(alpha, "beta", NEXT_DAY) == -amounts_of(CALLS)["beta"]
+
+
+def test_calls_that_are_held_when_their_trunk_is_removed_are_a_task_once_they_are_recorded(alpha):
+    eve = DAY - timedelta(1)
+    replace(alpha, partner="oak")
+    calls = [call._replace(setup_s=call.setup_s - 86_400) for call in CALLS]
+    alpha.deliver(calls, "live")
+    alpha.command("trunks", "remove", "oak")
+    alpha.wait_until_idle()
+    alpha.restart(after_s=2 * 3_600)
+    alpha.wait_until_idle()
+    assert sizes(alpha) == {("no_agreement", "oak"): 4}
+    alpha.request("POST", "/v1/partners/oak/rates", {"prices": deck(OAK["oak"]), "first_day": str(eve)})
+    alpha.wait_until_idle()
+    assert tasks(alpha) == misrouted(calls, "oak")
+    assert_stopped(alpha, "oak", day=eve)
 
 
 def test_an_erased_call_whose_trunk_has_moved_stops_the_closing_until_a_person_keeps_it(alpha):

@@ -13,9 +13,9 @@ OAK = {"oak": {"44": 5, "447": 9}}
 SPARE = "203.0.113.9"
 
 
-def tasks(alpha):
+def tasks(alpha, partner="oak"):
     items = alpha.request("GET", "/v1/reconciliation")["items"]
-    return {item["kind"]: item["size"]["calls"] for item in items if item["partner"] == "oak"}
+    return {item["kind"]: item["size"]["calls"] for item in items if item["partner"] == partner}
 
 
 def close_oak(alpha):
@@ -61,12 +61,23 @@ def test_a_new_partner_waits_for_a_stopped_chain_and_is_asked_about_a_closed_one
         (chain.data / "closed").touch()
         until(lambda: "closed" in {each["state"] for each in alpha.request("GET", "/v1/chains")["chains"]})
         alpha.command("trunks", "keep")
-        alpha.command("trunks", "add", "oak", "by-prefix", "--direction", "incoming", "--tech-prefix", "9901")
-        assert tasks(alpha) == {}
-        alpha.command("trunks", "remove", "beta")
+        alpha.command("trunks", "add", "oak", "unseen", "--address", "203.0.113.77", "--port", "5080")
         assert alpha.request("GET", "/v1/reconciliation")["items"] == []
-        alpha.command("trunks", "assign", "oak", ADDRESSES["gamma"])
-        # The upper limit includes the CDRs that were sent again.
-        assert tasks(alpha) == {"uncomparable": 2 * len(CALLS)}
+
+        def keep(*partners):
+            # The upper limit includes the CDRs that were sent again.
+            sizes = {name: size for name in ("beta", "oak") if (size := tasks(alpha, name).get("uncomparable"))}
+            assert sizes == dict.fromkeys(partners, 2 * len(CALLS))
+            alpha.command("trunks", "keep")
+            assert alpha.request("GET", "/v1/reconciliation")["items"] == []
+
+        alpha.command("trunks", "add", "oak", "by-prefix", "--direction", "outgoing", "--tech-prefix", "9901")
+        keep("beta", "oak")
+        alpha.command("trunks", "add", "beta", "premium", "--address", ADDRESSES["gamma"], "--product", "premium")
+        keep("beta")
+        alpha.command("trunks", "remove", "oak", "by-prefix")
         alpha.command("trunks", "keep")
-        assert tasks(alpha) == {}
+        alpha.command("trunks", "remove", "beta")
+        keep("beta")
+        alpha.command("trunks", "assign", "oak", ADDRESSES["gamma"])
+        keep("beta", "oak")
