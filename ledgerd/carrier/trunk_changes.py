@@ -36,6 +36,7 @@ from ledgerd.vault.vault import Vault
 UNKNOWN_CHANGE_MS: Final = 62 * DAY_MS
 """How far back calls are compared if the former trunks are unknown."""
 _ROW: Final = "trunk changes"
+"""Earlier versions kept the state under this name in the table ``routing``."""
 _HASH_BYTES: Final = 8
 
 
@@ -152,7 +153,7 @@ class TrunkChanges:
                 if state != self._state:
                     # On a full disk, the next start finds the same change.
                     with suppress(StoreError):
-                        _write_state(router.vault, state)
+                        _write_state(router, state)
                 self._state, self._table = state, table
             assert self._state is not None
             return self._state.changes
@@ -163,13 +164,14 @@ class TrunkChanges:
         with self._lock:
             assert self._state is not None
             state = replace(self._state, changes=[change for change in self._state.changes if change not in changes])
-            _write_state(router.vault, state)
+            _write_state(router, state)
             self._state = state
 
 
 def _read_state(vault: Vault) -> _State | None:
     with vault.read_connection() as db:
-        row = db.execute("SELECT value FROM routing WHERE name = ?", (_ROW,)).fetchone()
+        row = db.execute("SELECT state FROM trunk_change").fetchone()
+        row = row or db.execute("SELECT value FROM routing WHERE name = ?", (_ROW,)).fetchone()
     try:
         return (
             msgspec.json.decode(vault.decrypt_with_member_secret(row[0], _ROW.encode()), type=_State) if row else None
@@ -178,10 +180,12 @@ def _read_state(vault: Vault) -> _State | None:
         return None
 
 
-def _write_state(vault: Vault, state: _State) -> None:
-    encrypted = vault.encrypt_with_member_secret(msgspec.json.encode(state), _ROW.encode())
-    with vault.transaction() as db:
-        db.execute("INSERT OR REPLACE INTO routing VALUES (?, ?)", (_ROW, encrypted))
+def _write_state(router: Router, state: _State) -> None:
+    encrypted = router.vault.encrypt_with_member_secret(msgspec.json.encode(state), _ROW.encode())
+    with router.vault.transaction() as db:
+        db.execute("INSERT OR REPLACE INTO trunk_change (rowid, state) VALUES (1, ?)", (encrypted,))
+        db.execute("DELETE FROM routing WHERE name = ?", (_ROW,))
+    router.copies.save()
 
 
 def _advance(state: _State | None, router: Router, table: RoutingTable) -> _State:
@@ -191,7 +195,8 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
     present = [TrunkOutline.of(rule, partial(hash_name, vault)) for rule in rules]
     if state is not None and present == state.present:
         return state
-    if not (router.held.has_routed() or router.earlier.vaults.unread):
+    # A vault that replaces a lost one may not have routed any call itself.
+    if not (router.held.has_routed() or router.earlier.vaults.unread or (state and router.trunk_uses())):
         return _State(present)
     # The platform's clock may be ahead.
     until_ms = time_ms + RECENT_MS

@@ -42,6 +42,8 @@ _MATCHED_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS matched_trunk (
     day INTEGER NOT NULL,       -- on which a call last matched it
     PRIMARY KEY (partner, trunk)
 ) WITHOUT ROWID"""
+_CHANGES_SCHEMA: Final = "CREATE TABLE IF NOT EXISTS trunk_change (state BLOB NOT NULL)"
+"""The service writes its one encrypted row. It has to exist before the router puts back the copies of its tables."""
 _FORMER_SCHEMA: Final = """CREATE TABLE former_trunk (
     name BLOB PRIMARY KEY,      -- keyed hash of the trunk; empty if that is unknown
     trunk BLOB NOT NULL,        -- encrypted
@@ -102,6 +104,7 @@ class SeenTrunks:
         with vault.transaction() as db:
             db.execute(_SCHEMA)
             db.execute(_MATCHED_SCHEMA)
+            db.execute(_CHANGES_SCHEMA)
             if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'former_trunk'").fetchone() is None:
                 db.execute(_FORMER_SCHEMA)
                 db.execute(_ADD_DELETED_EARLIER)

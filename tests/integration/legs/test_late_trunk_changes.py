@@ -424,24 +424,44 @@ def test_an_erased_call_is_a_task_only_if_a_change_may_bill_it_differently(alpha
     assert alpha.close_day() == amounts_of(CALLS[:1])
 
 
-def test_a_change_is_still_noticed_after_the_routers_vault_is_lost(alpha):
-    alpha.deliver(CALLS, "live")
-    replace(alpha, partner="oak")
+def lose(alpha, *parts):
     alpha.stop()
-    shutil.rmtree(alpha.carrier.spool / "vault")
+    for part in parts:
+        shutil.rmtree(alpha.carrier.path / part)
     alpha.restart()
     alpha.wait_until_idle()
+
+
+def test_an_open_change_for_a_closed_period_outlasts_the_routers_vault(alpha):
+    alpha.deliver(CALLS, "live")
+    alpha.close_day("beta")
+    replace(alpha, partner="oak")
+    assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
+    lose(alpha, "agent/vault")
     assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
 
 
-def test_a_removal_is_still_noticed_after_the_routers_vault_is_lost(alpha):
+def test_a_change_is_noticed_before_a_new_vault_has_had_a_call(alpha):
+    alpha.deliver(CALLS, "live")
+    lose(alpha, "agent/vault")
+    replace(alpha, partner="oak")
+    assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
+
+
+@pytest.mark.parametrize("parts", [["agent/vault"], ["agent/vault", "agent-copies"]])
+def test_a_change_is_still_noticed_after_the_routers_vault_is_lost(alpha, parts):
+    alpha.deliver(CALLS, "live")
+    replace(alpha, partner="oak")
+    lose(alpha, *parts)
+    assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
+
+
+@pytest.mark.parametrize("parts", [["agent/vault"], ["agent/vault", "agent-copies"]])
+def test_a_removal_is_still_noticed_after_the_routers_vault_is_lost(alpha, parts):
     alpha.deliver(CALLS, "live")
     alpha.command("erase", CALLS[0].called, "--reason", "On request")
     alpha.command("trunks", "remove", "beta")
-    alpha.stop()
-    shutil.rmtree(alpha.carrier.spool / "vault")
-    alpha.restart()
-    alpha.wait_until_idle()
+    lose(alpha, *parts)
     erased = {("uncomparable", "beta"): (1, amounts_of(CALLS[:1])["beta"])}
     items = tasks(alpha)
     assert items.pop(("no_customer", ""))[0] == 3

@@ -24,6 +24,7 @@ from ledgerd.vault.vault import Vault
 COPIED_TABLES: Final = (
     *("recorded_copy", "source_overlap", "twin_slot", "look_back", "separate_call", "doubtful_side"),
     *("open_move", "withdrawn_side", "unheld_side", "single_leg", "unpaired_leg", "erased_cdr", "expired_call"),
+    "trunk_change",
 )
 ROWS_MAX: Final = 1_000_000
 """A larger table is not copied, because each change writes all of it."""

@@ -165,6 +165,28 @@ def test_lost_legs_of_both_directions_do_not_cancel_out(alpha):
     assert (alpha.stopped(), alpha.cents()) == (set(), model([Transit("beta", "gamma", 700)]))
 
 
+def test_lost_legs_that_look_like_the_only_forwarded_call_stop_the_closing(alpha):
+    def import_for(partner, direction, *calls):
+        rows = (
+            f"{NOON + timedelta(hours=hour):%F %T},+33199001234,+44207946090{last},{hour}0\n" for hour, last in calls
+        )
+        text = f"Start Time,Calling Number,Called Number,Billsec\n{''.join(rows)}"
+        alpha.import_file(text, partner=partner, direction=direction, choices={"timezone": "UTC"})
+        alpha.wait_until_idle()
+
+    import_for("beta", "incoming", (1, 1))
+    import_for("gamma", "outgoing", (1, 1))
+    assert alpha.stopped() == set()
+    # One byte of each number's hash is kept, so one of three pairs of numbers is all but sure to differ.
+    for hour in (2, 3, 4):
+        import_for("beta", "incoming", (hour, hour))
+        import_for("gamma", "outgoing", (hour, hour + 3))
+        if stopped := alpha.stopped():
+            break
+    assert stopped == set(ADDRESSES)
+    alpha.account_request("beta", "balances", step="send", missing=1)
+
+
 def test_calls_that_are_erased_before_they_reach_an_account_still_stop_the_closing(alpha):
     held = cdr(1, 200, src_ip="192.0.2.77", dst_ip="192.0.2.88")
     unreadable = cdr(2, 400, src_ip=BETA, dst_ip=GAMMA, end_time="never")
