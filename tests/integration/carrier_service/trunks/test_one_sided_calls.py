@@ -117,12 +117,12 @@ def leg(number, seconds, direction, address, *, is_bridged=True):
     start_us = int(NOON.timestamp() + 60 * number + (direction == "outbound")) * 10**6
     answer_us = int(NOON.timestamp() + 60 * number + 5) * 10**6
     times = {"start_uepoch": start_us, "answer_uepoch": answer_us, "end_uepoch": answer_us + seconds * 10**6}
-    name = f"{direction}-{number}"
+    name, other = (f"{each}-{number}" for each in (direction, "outbound" if direction == "inbound" else "inbound"))
     variables = {"uuid": name, "sip_call_id": name, "direction": direction, "sip_network_ip": address}
     variables |= {"hangup_cause": "NORMAL_CLEARING"} | {key: str(value) for key, value in times.items()}
     profile = {"caller_id_number": "+33199001234", "destination_number": f"+442079460{number:03}"}
     return {
-        "variables": variables | ({"bridge_uuid": "other"} if is_bridged else {}),
+        "variables": variables | ({"bridge_uuid": other} if is_bridged else {}),
         "callflow": [{"caller_profile": profile | {"network_addr": address}}],
     }
 
