@@ -38,7 +38,7 @@ from ledgerd.carrier_service.call_flow import (
 )
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
-from ledgerd.carrier_service.erased_calls import find_erased, find_unrecognised
+from ledgerd.carrier_service.erased_calls import find_erased
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
 from ledgerd.carrier_service.intake.parallel_questions import find_mirrored_calls
@@ -144,7 +144,6 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
             *map(as_open_item, ported),
         ],
         topics=read.topics,
-        unrecognised=await service.read_router(partial(find_unrecognised, scope.partner)),
         unmatched_trunks=[
             UnmatchedTrunk(partner, trunk) for partner, trunk in unmatched if scope.partner in {"", partner}
         ],
