@@ -117,12 +117,12 @@ def leg(number, seconds, direction, address, *, is_bridged=True):
     start_us = int(NOON.timestamp() + 60 * number + (direction == "outbound")) * 10**6
     answer_us = int(NOON.timestamp() + 60 * number + 5) * 10**6
     times = {"start_uepoch": start_us, "answer_uepoch": answer_us, "end_uepoch": answer_us + seconds * 10**6}
-    name = f"{direction}-{number}"
+    name, other = (f"{each}-{number}" for each in (direction, "outbound" if direction == "inbound" else "inbound"))
     variables = {"uuid": name, "sip_call_id": name, "direction": direction, "sip_network_ip": address}
     variables |= {"hangup_cause": "NORMAL_CLEARING"} | {key: str(value) for key, value in times.items()}
     profile = {"caller_id_number": "+33199001234", "destination_number": f"+442079460{number:03}"}
     return {
-        "variables": variables | ({"bridge_uuid": "other"} if is_bridged else {}),
+        "variables": variables | ({"bridge_uuid": other} if is_bridged else {}),
         "callflow": [{"caller_profile": profile | {"network_addr": address}}],
     }
 
@@ -163,6 +163,28 @@ def test_lost_legs_of_both_directions_do_not_cancel_out(alpha):
     assert alpha.stopped() == set(ADDRESSES)
     post(leg(10, 200, "outbound", GAMMA), leg(30, 400, "inbound", BETA))
     assert (alpha.stopped(), alpha.cents()) == (set(), model([Transit("beta", "gamma", 700)]))
+
+
+def test_lost_legs_that_look_like_the_only_forwarded_call_stop_the_closing(alpha):
+    def import_for(partner, direction, *calls):
+        rows = (
+            f"{NOON + timedelta(hours=hour):%F %T},+33199001234,+44207946090{last},{hour}0\n" for hour, last in calls
+        )
+        text = f"Start Time,Calling Number,Called Number,Billsec\n{''.join(rows)}"
+        alpha.import_file(text, partner=partner, direction=direction, choices={"timezone": "UTC"})
+        alpha.wait_until_idle()
+
+    import_for("beta", "incoming", (1, 1))
+    import_for("gamma", "outgoing", (1, 1))
+    assert alpha.stopped() == set()
+    # One byte of each number's hash is kept, so one of three pairs of numbers is all but sure to differ.
+    for hour in (2, 3, 4):
+        import_for("beta", "incoming", (hour, hour))
+        import_for("gamma", "outgoing", (hour, hour + 3))
+        if stopped := alpha.stopped():
+            break
+    assert stopped == set(ADDRESSES)
+    alpha.account_request("beta", "balances", step="send", missing=1)
 
 
 def test_calls_that_are_erased_before_they_reach_an_account_still_stop_the_closing(alpha):
