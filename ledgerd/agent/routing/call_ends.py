@@ -109,6 +109,18 @@ class CallEnds:
                 return Side.SAME
         return Side.CHANGED if self._present_holders.isdisjoint(earlier) else Side.OTHER
 
+    def has_changed(self, holders: Collection[Holder]) -> bool:
+        """Return whether an earlier call's side has moved, or its trunk was edited or has had other partners."""
+        partners = {holder.partner for holder in holders}
+        return len(partners) > 1 or any(self._partners_by_trunk.get(trunk) != partners for _, trunk in holders if trunk)
+
+    @cached_property
+    def _partners_by_trunk(self) -> dict[int, set[str]]:
+        partners: dict[int, set[str]] = {}
+        for holder in self._present_holders:
+            partners.setdefault(holder.trunk, set()).add(holder.partner)
+        return partners
+
     @cached_property
     def _present_holders(self) -> set[Holder]:
         return {Holder(rule.partner, self._hash_of(rule)) for rule in self._table.references.matcher.rules}

@@ -241,7 +241,9 @@ class CallMatcher:
             for direction, original in originals.items()
             for each in self.nearby.cdrs_of_side(original, direction)
         ) or any(self._claims.is_claimed(side, BY_SOURCE) for side in enumerate(names))
-        return Call(earlier.cdr, _partners_in(self._holders_of(index, earlier)), (names[0], names[1]), is_reported)
+        holders = self._holders_of(index, earlier)
+        changed = [side for side, each in enumerate(_DIRECTIONS) if self._ends.has_changed(holders.get(each, ()))]
+        return Call(earlier.cdr, _partners_in(holders), (names[0], names[1]), is_reported, tuple(changed))
 
     def _match_with_other_sources(self, indexes: Sequence[int]) -> list[NearMiss]:
         """Match a writer's CDRs, and return the calls that they nearly match."""

@@ -64,7 +64,7 @@ def _lone_pairs(group: Sequence[RecordedCall]) -> Iterator[tuple[RecordedCall, R
     ordered = sorted(group, key=lambda call: call.cdr.setup_ms) if len(group) < BUSY_CALLS else []
     for first, second in combinations(ordered, 2):
         if _are_twins(first, second):
-            others = (call for call in group if call not in (first, second) and _share_side(call, first))
+            others = (call for call in group if call not in (first, second) and call.has_partner_of(first))
             if not any(overlap(call.cdr, first.cdr) for call in others):
                 yield second, first
 
@@ -86,8 +86,4 @@ def is_explained(
 
 def _are_twins(call: RecordedCall, other: RecordedCall) -> bool:
     is_together = are_simultaneous(call.cdr, other.cdr) and overlap(call.cdr, other.cdr)
-    return is_together and may_be_twins(call.cdr, other.cdr, EVERYTHING) and _share_side(call, other)
-
-
-def _share_side(call: RecordedCall, other: RecordedCall) -> bool:
-    return any(own and own == theirs for own, theirs in zip(call.partners, other.partners, strict=True))
+    return is_together and may_be_twins(call.cdr, other.cdr, EVERYTHING) and call.has_partner_of(other)

@@ -6,7 +6,7 @@ Source: docs/operate/duplicates.md, "Sources that overlap".
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final, NamedTuple
 
@@ -59,6 +59,8 @@ class Call(NamedTuple):
     """For each side, a value that is equal in all CDRs of the call."""
     is_reported: bool
     """The source of the new CDRs has already reported this call."""
+    changed_sides: Collection[int] = ()
+    """Those whose trunk has been edited or has had another partner, so that a copy may name any."""
 
 
 class RecordedCall(NamedTuple):
@@ -70,6 +72,10 @@ class RecordedCall(NamedTuple):
     def shares_partner(self, other: RecordedCall) -> bool:
         """Return whether two calls have the same partner at a side, and differ at neither."""
         return share_partner(self.partners, other.partners)
+
+    def has_partner_of(self, other: RecordedCall) -> bool:
+        """Return whether two calls have the same partner at a side, whatever their other side."""
+        return any(own and own == theirs for own, theirs in zip(self.partners, other.partners, strict=True))
 
 
 class Counterpart(NamedTuple):
@@ -87,9 +93,9 @@ def share_partner(partners: Partners, others: Partners) -> bool:
 
 
 def shared_sides(row: Row, call: Call) -> list[SideName]:
-    """Return the sides at which two CDRs have the same partner; none if they differ at one."""
+    """Return the sides at which two CDRs have the same partner; none if they differ at an unchanged one."""
     sides = [side for side in _SIDES if row.partners[side] and call.partners[side]]
-    if any(row.partners[side] != call.partners[side] for side in sides):
+    if any(row.partners[side] != call.partners[side] and side not in call.changed_sides for side in sides):
         return []
     return [(side, call.names[side]) for side in sides]
 

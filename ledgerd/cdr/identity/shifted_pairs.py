@@ -34,9 +34,9 @@ class Pair(NamedTuple):
 
     @property
     def may_be_one_call(self) -> bool:
-        """Whether only their times tell them apart."""
+        """Whether only their times, and at most one partner, tell them apart."""
         cdr, other = self.call.cdr, self.other.cdr
-        is_alike = are_equally_long(cdr, other) and ring_alike(cdr, other) and self.call.shares_partner(self.other)
+        is_alike = are_equally_long(cdr, other) and ring_alike(cdr, other) and self.call.has_partner_of(self.other)
         return is_alike and not (are_simultaneous(cdr, other) or is_scheduled(cdr, other, min(self.shifts_ms)))
 
 

@@ -113,7 +113,8 @@ def _describe(
 ) -> Iterator[tuple[Sighting, Call]]:
     """Yield stored CDRs as they are compared with those of a writer."""
     names: dict[Sighting, dict[str, CdrName]] = {}
-    partners, reporters = dict[tuple[str, CdrName | None], str](), defaultdict[tuple[str, CdrName], set[Sighting]](set)
+    partners = defaultdict[tuple[str, CdrName | None], set[str]](set)
+    reporters = defaultdict[tuple[str, CdrName], set[Sighting]](set)
     for each in sightings.values():
         delivered = [
             (passage.ends[at].direction if passage.ends else route.direction(leg), route.partner)
@@ -123,16 +124,20 @@ def _describe(
         originals = {direction: name for direction, name in each.originals.items() if name in sightings}
         names[each] = {direction: each.name for direction, _ in delivered} | originals
         for direction, partner in delivered:
-            side = direction, names[each][direction]
-            partners[side] = max(partners.get(side, ""), partner)
+            partners[direction, names[each][direction]].add(partner)
         for side in names[each].items() if each.cdr.writer == writer else ():
             reporters[side].add(each)
     for each, own in names.items():
-        customer, supplier = (partners.get((direction, own.get(direction)), "") for direction in _DIRECTIONS)
+        holders = [partners[direction, own.get(direction)] for direction in _DIRECTIONS]
+        customer, supplier = (max(at_side, default="") for at_side in holders)
+        moved = tuple(side for side, at_side in enumerate(holders) if len(at_side) > 1)
         sides = own.get(INCOMING), own.get(OUTGOING)
         is_claimed = any(claims.is_claimed(side, BY_SOURCE) for side in enumerate(sides))
         is_matched = any(reporters.get(side, set()) - {each} for side in own.items())
-        yield each, Call(each.cdr, (customer, supplier), sides, is_reported=is_claimed or is_matched)
+        yield (
+            each,
+            Call(each.cdr, (customer, supplier), sides, is_reported=is_claimed or is_matched, changed_sides=moved),
+        )
 
 
 def _pair_with_calls(

@@ -309,8 +309,8 @@ class Review:
 
 
 def _sides_of(copy: RecordedCall, original: RecordedCall) -> list[RecordedCopy]:
-    shared = (own for own, other in zip(copy.partners, original.partners, strict=True) if own and own == other)
-    return [RecordedCopy.of(copy.cdr, partner, original.cdr) for partner in shared]
+    repeated = (own for own, other in zip(copy.partners, original.partners, strict=True) if own and other)
+    return [RecordedCopy.of(copy.cdr, partner, original.cdr) for partner in repeated]
 
 
 def _may_share_number(digits: Digits | None, other: Digits | None) -> bool:
