@@ -35,6 +35,8 @@ CALL_ID_CHARACTERS_MIN: Final = 12
 """A shorter identifier may be a row number, which differs between two exports of the same call."""
 UNMARKED_TALK_MS_MIN: Final = 5 * MINUTE_MS
 """No switch cuts a shorter call into parts, so rows without a number or flag are then repeats."""
+LONG_CALL_MS: Final = 30 * MINUTE_MS
+"""Equal rows that add up to no more are repeats, unless their switch is known to cut calls."""
 ROW_NUMBER_MIN: Final = 100
 """No call has so many parts that a file would have only later ones."""
 _READINGS: Final = {INCREMENTAL: "each have their own duration", CUMULATIVE: "each have the call's duration so far"}
@@ -190,7 +192,9 @@ class PartialRecords:
         is_longest = f"most_ms + {TOLERANCE_MS} >= (SELECT max(talk_ms) FROM {name})"
         may_be_cut = f"{is_timer} AND ({is_longest} OR most_ms > least_ms)"
         repeats = f"SELECT coalesce(max(len(members)), 1) FROM {name}_alike WHERE are_equal AND NOT ({may_be_cut})"
-        return f"{may_be_cut} AND len(members) > ({repeats})"
+        has_parts = f"EXISTS (FROM {name}_alike WHERE NOT are_equal AND most_ms >= {UNMARKED_TALK_MS_MIN})"
+        is_likely = f"{bool(self._file.own.part_durations)} OR {has_parts} OR len(members) * most_ms > {LONG_CALL_MS}"
+        return f"{may_be_cut} AND len(members) > ({repeats}) AND ({is_likely})"
 
     def _choose_durations(self) -> None:
         """Take the kind of durations that the calls show; add a guess if any call depends on it."""

@@ -7,7 +7,7 @@ import pytest
 from tests.integration.carrier_service.intake.sources_kit import export
 from tests.integration.carrier_service.intake.test_parallel_sources import draw_calls, read_doubts, read_questions
 from tests.integration.legs import test_late_trunk_changes
-from tests.integration.legs.kit import ADDRESSES, DAY, amounts_of
+from tests.integration.legs.kit import ADDRESSES, DAY, amounts_of, deck
 from tests.integration.legs.test_late_trunk_changes import close, transfer
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -27,7 +27,9 @@ def export_an_hour_off(change="none"):
 @pytest.mark.parametrize(("is_moved", "change"), [(False, "none"), *((True, change) for change in CHANGES)])
 def test_copies_on_a_transferred_trunk_are_held(alpha, is_moved, change):
     alpha.deliver(CALLS, "live")
-    transfer(alpha, "beta", "oak")
+    terms = {"first_day": str(DAY), "cycle": "day"}
+    alpha.request("POST", "/v1/partners", {"partner": "ash", "prices": deck({"44": 5}), "terms": terms})
+    transfer(alpha, "beta", "ash")
     if is_moved:
         alpha.correct("beta", "reroute")
     alpha.wait_until_idle()
