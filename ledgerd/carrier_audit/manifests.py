@@ -31,6 +31,8 @@ class _Manifest(Array, frozen=True):
     first_row: int
     end_row: int
     counts: list[_RowCount]
+    chain: Any = None
+    previous_end_row: int | None = None
 
 
 @contextmanager
@@ -63,6 +65,8 @@ def check_rows(db: sqlite3.Connection | None, period: Days, findings: Findings) 
             findings.skip("The fates of rows from before the first manifest, which expire after 400 days")
         if last_number and number != last_number + 1:
             findings.fail("rows", f"manifest {last_number + 1}", "the manifest is missing")
+        elif last_number and manifest.previous_end_row == end_row:
+            _note_gap(manifest.first_row - end_row, findings)
         elif last_number and manifest.first_row != end_row:
             what = "its rows do not follow those of the previous manifest"
             findings.fail("rows", where, what, expected=f"row {end_row}", actual=f"row {manifest.first_row}")
@@ -75,3 +79,11 @@ def check_rows(db: sqlite3.Connection | None, period: Days, findings: Findings) 
     if not last_number:
         findings.skip("The fates of received rows, because there are no manifests")
     return dict(sorted((+fates).items()))
+
+
+def _note_gap(rows: int, findings: Findings) -> None:
+    """List a gap that the router found at its start. rows: negative if its spool was older than its vault."""
+    if rows < 0:
+        findings.skip("That the manifests have all rows from before the router's spool was replaced")
+    else:
+        findings.skip("The fates of rows whose manifests were lost with the router's vault", rows)

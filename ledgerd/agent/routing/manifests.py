@@ -62,6 +62,8 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     end_row: int
     counts: list[RowCount]
     chain: ChainPart
+    previous_end_row: int | None = None
+    """The ``end_row`` of the previous manifest if the router started at another row, as after a restore."""
 
 
 _decode: Final = msgspec.msgpack.Decoder(Manifest).decode
@@ -78,6 +80,7 @@ class ManifestLog:
 
     Attributes:
         last_batch: that of the carrier's chain in the last manifest. If the chain has fewer, its vault was replaced.
+        stored_end_row: where the last manifest ended when the vault was opened; None if there was none.
     """
 
     def __init__(self, vault: Vault) -> None:
@@ -85,7 +88,9 @@ class ManifestLog:
         with vault.transaction() as db:
             db.execute(_SCHEMA)
             row = db.execute("SELECT body FROM manifest ORDER BY number DESC LIMIT 1").fetchone()
-        self.last_batch = 0 if row is None else self._decode(row[0]).chain.batch
+        last = None if row is None else self._decode(row[0])
+        self.last_batch = 0 if last is None else last.chain.batch
+        self.stored_end_row = None if last is None else last.end_row
 
     def part_of(self, receipt: BatchReceipt | None) -> ChainPart:
         """Return the chain's part of the next manifest. receipt: None if the batch had nothing for that chain."""

@@ -142,6 +142,9 @@ class Router(SpoolService):
         self.examined_by_workers = 0
         self._workers = LocalWorkers(self._spool, self.plans, self.numbers.evidence)
         self._position = self._spool.cursor
+        end_row = self.manifests.stored_end_row
+        self._row_before_gap = None if end_row == self._position.sequence else end_row
+        """The ``previous_end_row`` of the next manifest."""
         self._oldest_ms: int | None = None
         self._examine_after: int | None = None
         """While held calls are examined again, the number of the last one so far."""
@@ -441,6 +444,7 @@ class Router(SpoolService):
     def _commit(self, result: SortedCalls, end: SpoolPosition, examined: int | None) -> None:
         parts, change, chain_part = self._waiting, 0, self.manifests.part_of(result.receipt)
         has_read = end != self._position
+        has_manifest = has_read or result.receipt is not None
 
         def save(db: sqlite3.Connection) -> None:
             nonlocal change
@@ -452,8 +456,8 @@ class Router(SpoolService):
                 with self.sources.noting_single_legs(db, file, calls):
                     self.single_legs.save(db, calls, result.table)
             self.unheld_sides.resolve(db, result.calls, result.table, result.now_ms)
-            if has_read or result.receipt is not None:
-                manifest = Manifest(self._position.sequence, end.sequence, counts, chain_part)
+            if has_manifest:
+                manifest = Manifest(self._position.sequence, end.sequence, counts, chain_part, self._row_before_gap)
                 self.manifests.save(db, manifest, result.now_ms)
             if not result.is_partly_delivered:
                 self.earlier.interrupted.commit(db)
@@ -472,6 +476,8 @@ class Router(SpoolService):
             self._outbox.put([], [], spool=self._spool_id, position=end, also=save)
         parts.count += change
         self.manifests.last_batch = chain_part.batch
+        if has_manifest:
+            self._row_before_gap = None
         self.examined_by_workers += result.examined_by_workers
         if examined is None and self._examine_after is not None and self._examines_all:
             self.held.mark_examined(result.table.assignments)
