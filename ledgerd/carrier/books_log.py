@@ -98,7 +98,7 @@ class LogContents:
                 del steps[entry.partner][kept_count:]
         return {partner: entries for partner, entries in steps.items() if entries}
 
-    @property
+    @cached_property
     def resent_ms(self) -> int:
         """When a person last accepted that the vault lacks the numbers of earlier calls; 0 if that never happened."""
         activities = (entry for entry in self.entries if entry.kind == "activity")

@@ -87,11 +87,8 @@ class AccountFollower(ABC):
     accounts: AccountReader
     stamper: Timestamper | None = None
 
-    def __init__(self, log: AccountLog, settings: FollowerSettings, *, has_other_nodes: bool) -> None:
-        """Open the tables. Raises ConfigError, StoreError, ApiFault.
-
-        has_other_nodes: whether a partner's node can return records that a snapshot of this service lacks.
-        """
+    def __init__(self, log: AccountLog, settings: FollowerSettings) -> None:
+        """Open the tables. Raises ConfigError, StoreError, ApiFault."""
         self._account_log, self._signer = log, log.signer
         self._log = get_log("ledger-settle")
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
@@ -100,7 +97,8 @@ class AccountFollower(ABC):
             self.tables,
             AgentQueries(settings.agents, local=settings.local_agent).look_up_numbers,
             log.member_id,
-            is_shared=settings.local_agent is not None and has_other_nodes,
+            has_local_agent=settings.local_agent is not None,
+            read_resent_ms=self._read_resent_ms,
         )
         self._revisions: dict[str, int] = {}
         self._agents = len(settings.agents)
@@ -214,6 +212,10 @@ class AccountFollower(ABC):
     def _is_overdue(self, time_ms: int) -> bool:  # noqa: ARG002
         """Return whether a call is to be decided at this time, even without a new record."""
         return False
+
+    def _read_resent_ms(self) -> int:
+        """Return when a person last confirmed that the CDRs which the vault had lost were resent; 0 if unknown."""
+        return 0
 
     def reload_terms(self) -> None:
         """Read the terms of all agreements again in the next step."""
@@ -355,11 +357,10 @@ class AccountFollower(ABC):
 
     def _update_terms(self, client: Client, links: list[ReferenceSecret], agreed: AgreedTerms) -> None:
         """Remove the calls that changed terms affect, so that they are read again."""
-        first_days, added_ms = agreed.first_days(links), self._earliest_record_ms(agreed.terms)
+        terms = self._restored.with_changes(agreed.terms)
+        first_days, added_ms = agreed.first_days(links), self._earliest_record_ms(terms)
         node = (lambda time_ms: height_since(client, max(time_ms, added_ms))), partial(self._check_block, client)
-        start_rereading(
-            self.tables, self._restored.with_changes(agreed.terms), first_days, *node, moved=self._moved_partners
-        )
+        start_rereading(self.tables, terms, first_days, *node, moved=self._moved_partners)
         try:
             terms = with_added_agents(self.tables, agreed.terms, self._agents, now_ms() // DAY_MS)
             start_rereading(self.tables, terms, first_days, *node)

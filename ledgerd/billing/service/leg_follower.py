@@ -6,13 +6,14 @@ Source: docs/adr/0061.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache
 
 from ledger.errors import StoreError
 from ledger.partner_references import ReferenceSecret
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.billing.formats.account_parts import SHIFT_DAYS
+from ledgerd.billing.journal.logged_steps import log_of_account
 from ledgerd.billing.journal.own_journal import Move
 from ledgerd.billing.legs.agent_queries import AgentQueries
 from ledgerd.billing.legs.erased_calls import read_kept_numbers
@@ -36,6 +37,7 @@ from ledgerd.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.billing.terms.partner_terms import PartnerTerms
 from ledgerd.bookkeeping.facts import OpenOffer
+from ledgerd.carrier.own_chains import ACCOUNTS_DIRECTORY
 from ledgerd.remote import Client
 from ledgerd.runtime.clock import now_ms
 
@@ -53,7 +55,8 @@ class LegFollower(AccountFollower):
         new_legs: has the legs that the chain's agent commits with its records.
         keep_days: the age at which billed calls are dropped; 0: never.
         """
-        super().__init__(log, settings, has_other_nodes=False)
+        super().__init__(log, settings)
+        self._books = log_of_account(settings.folder / ACCOUNTS_DIRECTORY / log.member_id)
         self._new_legs, self._billed = new_legs, BilledPrices(log.member_id, log.journal_of, self.tables.db)
         log.final_records.agents = AgentQueries(settings.agents, local=settings.local_agent)
         self._moves: dict[str, Move] = {}
@@ -80,6 +83,12 @@ class LegFollower(AccountFollower):
     def is_idle(self) -> bool:
         """Return whether ``catch_up`` has nothing to do unless there is a new block."""
         return not self._dropper.is_due and super().is_idle()
+
+    def _read_resent_ms(self) -> int:
+        # Damaged books are reported elsewhere, and do not stop the pricing of calls.
+        with suppress(StoreError):
+            return 0 if self._books is None else self._books.read().resent_ms
+        return 0
 
     def _close_days(self) -> None:
         super()._close_days()

@@ -35,7 +35,7 @@ class MatchingFollower(AccountFollower):
 
     def __init__(self, settlement: SharedAccounts, settings: FollowerSettings) -> None:
         """Open the tables. Raises ConfigError, StoreError, ApiFault."""
-        super().__init__(settlement, settings, has_other_nodes=True)
+        super().__init__(settlement, settings)
         self._settlement, self._matcher = settlement, LiveMatcher(self.tables, self._restored.look_up_numbers)
         self._overdue_ms: int | None = None
         """When the next waiting record becomes a difference."""

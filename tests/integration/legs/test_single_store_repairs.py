@@ -1,10 +1,15 @@
 """Each repair that the manual advises for one store ends at the right amounts."""
 
 import shutil
+import sqlite3
+from contextlib import closing
 from decimal import Decimal
 
+import msgspec
 import pytest
 
+from ledgerd.carrier_audit.audit import audit_carrier
+from ledgerd.carrier_audit.text_report import describe_report
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -12,9 +17,11 @@ from tests.integration.service.whole_way_kit import RefusedError, until
 
 @pytest.fixture
 def alpha(tmp_path):
+    """Yield a carrier that must pass the audit after its test."""
     with virtual_carrier(tmp_path, kind=Carrier) as carrier:
         carrier.add_partners()
         yield carrier
+        carrier.audit()
 
 
 @pytest.mark.parametrize(("first", "again"), [("live", "export"), ("export", "live"), ("live", "live")])
@@ -32,6 +39,56 @@ def test_calls_that_are_resent_after_a_vault_was_put_back_are_billed_once(alpha,
     alpha.command("resent")
     assert alpha.close_day() == amounts_of(calls)
     assert "remainder" not in alpha.outcomes()
+
+
+def test_the_audit_lists_the_rows_that_the_routers_vault_has_lost_and_accepts_no_other_gap(alpha, tmp_path):
+    calls = make_calls(9)
+    alpha.deliver(calls[:2], "live")
+    backup = alpha.back_up()
+    alpha.deliver(calls[2:5], "live")
+    alpha.put_back(backup, "agent/vault")
+    alpha.restart()
+    alpha.deliver(calls[2:7], "live")
+    alpha.deliver(calls[7:], "live")
+    alpha.command("resent")
+    alpha.advance(60)
+    assert "rows whose manifests were lost with the router's vault: 3" in "\n".join(describe_report(alpha.audit()))
+
+    # An editor hides a row of the last batch in a gap: without a note of it, and with one.
+    for has_note, check in (False, "rows"), (True, "checkpoints"):
+        home = shutil.copytree(alpha.carrier.path, tmp_path / check)
+        with closing(sqlite3.connect(home / "agent/vault/vault.sqlite")) as db, db:
+            stored = {number: msgspec.msgpack.decode(body) for number, _, body in db.execute("SELECT * FROM manifest")}
+            number = max(number for number, manifest in stored.items() if manifest[2])
+            first_row, end_row, counts, chain, note = stored[number]
+            assert note is None
+            counts[0][2] -= 1
+            edited = [first_row + 1, end_row, counts, chain, first_row if has_note else None]
+            db.execute("UPDATE manifest SET body = ? WHERE number = ?", [msgspec.msgpack.encode(edited), number])
+        assert check in {problem.check for problem in audit_carrier(home).problems}
+
+
+@pytest.mark.parametrize("is_confirmed", [True, False])
+def test_legs_that_were_rebuilt_without_the_vault_are_priced_once_their_cdrs_are_resent(alpha, is_confirmed):
+    calls = make_calls(8)
+    alpha.deliver(calls[:3], "live")
+    backup = alpha.back_up()
+    alpha.deliver(calls[3:], "live")
+    alpha.put_back(backup, "chains/alpha-own/data/vault")
+    alpha.rebuild_database()
+    with pytest.raises(RefusedError, match="without a price"):
+        alpha.close_day("beta")
+    if is_confirmed:
+        # By now, the service rarely looks for the numbers by itself.
+        alpha.advance(160)
+    alpha.deliver(calls, "live")
+    if is_confirmed:
+        alpha.command("resent")
+        alpha.advance(3)
+        assert alpha.close_day() == amounts_of(calls)
+    else:
+        alpha.advance(90)
+        assert not alpha.audit().accounts[0].unpriced_calls
 
 
 def decide(alpha, action, group):
