@@ -40,6 +40,7 @@ from ledgerd.carrier.own_chains import (
 from ledgerd.carrier_service.chain_settings import agent_settings, node_config, read_links, settlement_settings
 from ledgerd.carrier_service.closing_notice import recall_closing, remember_closing
 from ledgerd.carrier_service.destinations import cover_of_agreements
+from ledgerd.carrier_service.earlier_erasures import keep_erased_numbers
 from ledgerd.carrier_service.link_key_check import LinkKeyState, check_link_keys
 from ledgerd.carrier_service.routed_intake import RoutedIntake
 from ledgerd.cdr.builder import CarrierProfile
@@ -458,6 +459,8 @@ class ChainRunner:
         def serve() -> None:
             structlog.contextvars.bind_contextvars(chain=self.chain.name)
             make_private_directory(self.chain.settlement)
+            if self.chain.is_carriers_own:
+                keep_erased_numbers(self.chain, agent.vault)
             settings = settlement_settings(self.chain, self.make_client(), outbox=self._host.outbox)
             serve_settlement(replace(settings, local_agent=find_in_vault, new_legs=self._new_legs), control)
 

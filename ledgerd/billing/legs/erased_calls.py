@@ -47,7 +47,8 @@ def keep_numbers(
     *,
     as_callee: Collection[str],
     as_caller: Collection[str],
-    correct: Callable[[OwnAccount, str, KeptNumber], KeptNumber],
+    correct: Callable[[OwnAccount, str, KeptNumber], KeptNumber] = lambda _account, _place, stored: stored,
+    partners: Collection[str] | None = None,
 ) -> None:
     """Store the digits of the calls that are about to be erased. Raises LedgerError.
 
@@ -57,6 +58,7 @@ def keep_numbers(
         as_callee: the places of the records whose called number is erased.
         as_caller: those of the person's other records, which lose only their LRN.
         correct: is given a place and what the database has of it, and returns that as the vault has it.
+        partners: limits the accounts.
     """
     import duckdb
 
@@ -71,7 +73,7 @@ def keep_numbers(
     for partner, place, *known in rows:
         by_partner[partner][place] = KeptNumber(KnownNumber(*known), ported.get((partner, place)))
     for partner, kept in by_partner.items():
-        if (account := accounts.find(partner)) is not None:
+        if (partners is None or partner in partners) and (account := accounts.find(partner)) is not None:
             corrected = {place: correct(account, place, number) for place, number in kept.items()}
             account.journal.write_file(FILE_PREFIX + secrets.token_hex(8), msgspec.msgpack.encode(corrected))
             # Nothing may stop an erasure. The account's next step names the file in any case.

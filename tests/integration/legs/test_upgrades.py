@@ -13,7 +13,7 @@ import pytest
 
 from tests.integration.fault_kit import fill, small_disk
 from tests.integration.legs.kit import DAY, amounts_of
-from tests.integration.legs.upgrade_kit import BETA, CALLS, ERASED, EVE, EVE_CALLS, PAID, UpgradedCarrier
+from tests.integration.legs.upgrade_kit import BETA, CALLS, EARLIER, ERASED, EVE, EVE_CALLS, PAID, UpgradedCarrier
 from tests.integration.service.whole_way_kit import RefusedError
 
 DAYS = f"first_day={EVE}&last_day={DAY}"
@@ -123,6 +123,15 @@ def test_an_export_that_overlaps_the_earlier_calls_adds_only_the_others(alpha):
         alpha.wait_until_upgraded()
         alpha.deliver([call for call in CALLS if call != ERASED], "import")
         assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_a_call_that_the_earlier_release_erased_keeps_its_price_in_a_rebuilt_database(alpha):
+    with alpha.on_virtual_time():
+        alpha.start()
+        alpha.wait_until_upgraded()
+        alpha.rebuild_database()
+        assert alpha.close_day() == amounts_of(EARLIER)
+        alpha.audit()
 
 
 def check_after_restart(alpha):
