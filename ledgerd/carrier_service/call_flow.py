@@ -96,6 +96,8 @@ class Missing(NamedTuple):
     """As in ``OpenSide``."""
     wording: Literal["", "possible_duplicates", "thin_days"] = ""
     """A case of its kind that has its own text."""
+    is_in_account: bool = False
+    """The partner's account has them wrongly, so that a correction begins there."""
 
 
 @dataclass(slots=True)

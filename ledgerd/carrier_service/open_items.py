@@ -117,7 +117,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "{size}{with_partner} that the current trunks would bill differently",
         "Apply the trunks to earlier calls from {first_day} on, for the partner that has or had them. If their trunk "
         "was removed, first assign it to its partner or to {carrier} (“Not a partner”)" + _OR_KEEP,
-        "ledger-settle correction reroute PARTNER {period} --reason TEXT",
+        "ledger-settle correction reroute {holder} {period} --reason TEXT",
     ),
     "unbilled_side": (
         "{size} on a trunk that was assigned to {partner} after they were recorded",
@@ -226,6 +226,7 @@ def make_open_items(
             "others": ", ".join(others) if len(others) <= NAMED_PARTNERS_MAX else f"{len(others)} partners",
             "spool": shlex.quote(group[0].spool),
             "partner": partner,
+            "holder": partner if any(calls.is_in_account for calls in group) else "PARTNER",
             "with_partner": f" with {partner}" * bool(partner),
             "days": ", ".join(map(_format_run, runs_of({(calls.until_ms - 1) // DAY_MS for calls in group}))),
             "day": format_day(first_ms // DAY_MS),

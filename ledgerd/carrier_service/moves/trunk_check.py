@@ -191,7 +191,7 @@ def _list_calls(
     for each, (size, units) in differences:
         span, price = (each.slot_ms, each.slot_ms + QUARTER_HOUR_MS), Quote(units, each.currency)
         calls = Missing(each.kind, each.partner, *span, size, price=price if each.currency else None)
-        yield each.change, calls, each.is_lacking
+        yield each.change, calls._replace(is_in_account=not each.is_lacking), each.is_lacking
     for change in changes:
         for partner, day, count, seconds in change.unstored:
             yield change, Missing("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds)), False
