@@ -5,7 +5,7 @@ Source: docs/operate/troubleshooting.md, "A file is damaged".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
@@ -35,6 +35,10 @@ RESTORE: Final = (
     "Restore this file from your latest backup, and repeat any later changes to it. See "
     "docs/operate/troubleshooting.md, A file is damaged"
 )
+_RESTORE_VAULT: Final = (
+    "Restore the whole directory of this file from your latest backup, and resend the later CDRs. See "
+    "docs/operate/troubleshooting.md, A file is damaged"
+)
 _SQLITE_HEAD: Final = b"SQLite format 3\0"
 
 _Checks = dict[Path, Callable[[], object]]
@@ -55,11 +59,16 @@ def examine_files(carrier: Carrier) -> Iterator[Finding]:
             yield damaged_file(file, error)
     for vault in vaults:
         try:
+            _check_database(database := vault / "vault.sqlite")
+        except StoreDamaged as error:
+            yield bad("files", str(database), error.summary(), _RESTORE_VAULT)
+        try:
             check_key_file_lengths(vault)
         except StoreDamaged as error:
             yield bad("files", str(error.where), error.summary(), error.hint)
-    yield from _check_accounts(carrier)
-    for damage in find_incomplete_statements(carrier.path):
+    incomplete = list(find_incomplete_statements(carrier.path))
+    yield from _check_accounts(carrier, reported={damage.where for damage in incomplete})
+    for damage in incomplete:
         yield bad("files", damage.where, damage.what, "Restore this file from a backup that was made after the closing")
     yield from _check_link_keys(carrier.own_chain)
     yield from _check_watches(carrier)
@@ -88,7 +97,6 @@ def _checks_of_carrier(carrier: Carrier) -> _Checks:
         carrier.contacts: partial(read_contacts, carrier),
         carrier.agent_config: partial(_watch_names, carrier),
         carrier.spool / "FORMAT": partial(_check_spool_format, carrier.spool / "FORMAT"),
-        carrier.spool / "vault" / "vault.sqlite": partial(_check_database, carrier.spool / "vault" / "vault.sqlite"),
     }
 
 
@@ -148,8 +156,11 @@ def _check_settlement_keys(chain: Chain) -> None:
         raise StoreDamaged("the mailbox key is missing, so agreed rates and statements cannot be read")
 
 
-def _check_accounts(carrier: Carrier) -> Iterator[Finding]:
-    """Yield a finding for each account whose steps or rates are not those that were entered."""
+def _check_accounts(carrier: Carrier, *, reported: Collection[str]) -> Iterator[Finding]:
+    """Yield a finding for each account whose steps or rates are not those that were entered.
+
+    reported: the files that have a finding of their own.
+    """
     checks: _Checks = {}
     # A damaged log or secret has its own finding.
     with suppress(LedgerError):
@@ -165,7 +176,10 @@ def _check_accounts(carrier: Carrier) -> Iterator[Finding]:
         try:
             check()
         except LedgerError as error:
-            yield bad("files", str(folder), f"{error.where}: {error.summary()}", error.hint or RESTORE)
+            if (where := str(error.where)) not in reported:
+                name = where.removeprefix(f"{folder}/")
+                what = error.summary() if where == str(folder) else f"{name}: {error.summary()}"
+                yield bad("files", str(folder), what, error.hint or RESTORE)
 
 
 def _check_link_keys(chain: Chain) -> Iterator[Finding]:

@@ -42,7 +42,7 @@ _PEERS_TODO: Final = (
 STORE_DAMAGED: Final = "the store is damaged: the node still serves intact data, but exits if it needs a damaged part"
 CONNECTION_ADVICE: Final = frozenset({SYNC_TODO["alone"], _PEERS_TODO})
 """The advice that names the ``peers`` option, which a carrier's service replaces with a command."""
-_SHORT_WAIT: Final = "With two or three producers that are all connected, this takes about two minutes"
+_SHORT_WAIT: Final = "This takes about two minutes, or longer if a producer is unreachable or there are more than three"
 SIGNING_TODO: Final = {
     "asking": (
         "The node is fetching its signing history from peers. If this takes more than a few seconds, check its peers"

@@ -436,8 +436,10 @@ def test_a_deleted_statement_file_passes_neither_the_doctor_nor_a_backup(alpha, 
     digest = min((home / kit.BETA).glob("statement-*")).name.partition("-")[2]
     for kind in kinds:
         (home / kit.BETA / f"{kind}-{digest}").unlink()
-    findings = examine_files(type(alpha.carrier).open(home))
-    assert any("is incomplete: the file is missing" in str(finding) for finding in findings)
+    findings = [str(finding) for finding in examine_files(type(alpha.carrier).open(home))]
+    assert any("is incomplete: the file is missing" in finding for finding in findings)
+    assert sum(f"{kinds[0]}-{digest}" in finding for finding in findings) == 1
+    assert {finding.count(str(home)) for finding in findings} == {1}
     if kinds == ["calls"]:
         result = CliRunner().invoke(ledgerctl.app, ["backup", str(tmp_path / "new.backup"), "--home", str(home)])
         assert (result.exit_code != 0, "verified" in result.output) == (True, False)

@@ -47,9 +47,9 @@ class Operator(Carrier):
         self.upload_deck()
         self.add_oak()
 
-    def close(self, day, partner):
+    def close(self, day, partner, **accepted):
         account = f"/chains/{partner}-own/v1/settlement"
-        self.request("POST", f"{account}/balances", {"partner": partner, "period": str(day), "step": "send"})
+        self.request("POST", f"{account}/balances", {"partner": partner, "period": str(day), "step": "send"} | accepted)
         (payment,) = self.request("GET", f"{account}/statements/{partner}/{day}")["payments"]
         return Decimal(payment["amount"])
 
@@ -103,11 +103,14 @@ class Operator(Carrier):
         self.deliver(CALLS, "export")
         self.command("resent")
 
-    def check_amounts(self):
+    def check_amounts(self, close=None):
         (period,) = until(lambda: self.request("GET", "/v1/payments")["periods"])
         assert Decimal(period["outstanding"]) == amounts_of(EVE_CALLS)["beta"] - PAID
-        assert {partner: self.close(DAY, partner) for partner in AMOUNTS} == AMOUNTS
+        assert {partner: (close or self.close)(DAY, partner) for partner in AMOUNTS} == AMOUNTS
         assert "remainder" not in self.outcomes()
+        # Confirmed books pass the audit once a checkpoint has them.
+        self.advance(10)
+        self.audit()
 
 
 def prepare_operator(folder):

@@ -4,6 +4,7 @@ Without ``LEDGERD_REPAIRS=all``, only the repairs that could bill a call twice o
 """
 
 import os
+import re
 import shutil
 from datetime import timedelta
 
@@ -133,6 +134,12 @@ def test_link_keys_are_copied_from_a_backup_that_has_all_partners(alpha):
     alpha.check_amounts()
 
 
+@pytest.mark.parametrize("vault", ["agent/vault", f"{OWN}/data/vault"])
+def test_a_damaged_vault_is_named_while_the_service_is_stopped(alpha, vault):
+    alpha.truncate(f"{vault}/vault.sqlite")
+    assert f"{vault}/vault.sqlite: the database is truncated or damaged -> Restore the whole" in alpha.advice()
+
+
 @wider
 def test_the_chains_vault_from_the_backup_gets_its_calls_and_erasures_again(alpha):
     alpha.truncate(f"{OWN}/data/vault/vault.sqlite")
@@ -163,7 +170,16 @@ def test_a_key_file_that_is_still_too_short_is_given_up(alpha):
             note.unlink()
     alpha.restart()
     alpha.fill_gap()
-    alpha.check_amounts()
+
+    def close_at_stored_prices(day, partner):
+        if partner == "oak":
+            return alpha.close(day, partner)
+        with pytest.raises(RefusedError, match="bill them at their stored prices") as refusal:
+            alpha.close(day, partner)
+        count = re.search(r"lost the numbers of (\d+) calls", str(refusal.value))[1]
+        return alpha.close(day, partner, missing=int(count))
+
+    alpha.check_amounts(close_at_stored_prices)
 
 
 def test_a_backup_without_chains_has_the_blocks_that_no_peer_has(operator):

@@ -1,5 +1,6 @@
 """Lost books must not look like new ones, in which every paid period is unpaid."""
 
+import shutil
 from datetime import date
 
 import pytest
@@ -12,6 +13,7 @@ from ledgerd.doctor.file_findings import examine_files
 from ledgerd.rating.periods import parse_period_days
 from tests.carrier_kit import make_carrier
 from tests.ledgerd.bookkeeping.kit import Books
+from tests.ledgerd.bookkeeping.test_entries import RELEASED
 
 
 @pytest.mark.parametrize("damage", [lambda file: file.unlink(), lambda file: file.write_text("{")])
@@ -35,3 +37,34 @@ def test_lost_payments_are_reported(tmp_path, damage):
     carrier.books.unlink(missing_ok=True)
     carrier.books.with_name("books.head").unlink()
     assert Books(carrier.path).read().log == ()
+
+
+@pytest.mark.parametrize("has_copy", [True, False])
+def test_books_that_lost_their_conversion_are_repaired_with_or_without_the_earlier_file(tmp_path, has_copy):
+    carrier = make_carrier(tmp_path, "alpha")
+    file, marker = carrier.path / "books.json", carrier.path / "books.payments"
+    shutil.copy(RELEASED / "books.json", file)
+    marker.touch()
+    earlier = Books(carrier.path).read()
+    Books(carrier.path).pay("2027-01", "1")
+    # The log is damaged from its first line on, and there is no backup of it.
+    carrier.books.write_bytes(b"")
+    carrier.books.with_name("books.head").unlink()
+    (finding,) = examine_files(carrier)
+    assert "books.json" in finding.what
+
+    if has_copy:
+        shutil.copy(RELEASED / "books.json", file)
+    else:
+        file.unlink()
+        (finding,) = examine_files(carrier)
+        assert "books.json" in finding.what
+        marker.unlink()
+    assert list(examine_files(carrier)) == []
+    books = Books(carrier.path)
+    if not has_copy:
+        assert books.read().log == ()
+        books.add_periods(earlier.periods)
+    payment = books.pay("2027-01", "1")
+    repaired = Books(carrier.path).read()
+    assert (repaired.periods, repaired.log) == (earlier.periods, (*(earlier.log if has_copy else ()), payment))
