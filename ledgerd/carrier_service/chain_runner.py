@@ -29,6 +29,7 @@ from ledgerd.api.context import CDR_INTAKE, CONTEXT
 from ledgerd.billing.journal.own_accounts import OwnAccounts
 from ledgerd.billing.journal.own_journal import Listing, Move
 from ledgerd.billing.legs.new_legs import NewLegs
+from ledgerd.billing.service.earlier_erasures import keep_erased_numbers
 from ledgerd.billing.service.former_vaults import find_all_destinations
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.mail_outbox import MailOutbox
@@ -40,7 +41,6 @@ from ledgerd.carrier.own_chains import (
 from ledgerd.carrier_service.chain_settings import agent_settings, node_config, read_links, settlement_settings
 from ledgerd.carrier_service.closing_notice import recall_closing, remember_closing
 from ledgerd.carrier_service.destinations import cover_of_agreements
-from ledgerd.carrier_service.earlier_erasures import keep_erased_numbers
 from ledgerd.carrier_service.link_key_check import LinkKeyState, check_link_keys
 from ledgerd.carrier_service.routed_intake import RoutedIntake
 from ledgerd.cdr.builder import CarrierProfile
