@@ -174,6 +174,9 @@ def test_a_key_file_that_is_still_too_short_is_given_up(alpha):
     def close_at_stored_prices(day, partner):
         if partner == "oak":
             return alpha.close(day, partner)
+        if (day, partner) == (DAY, "gamma"):
+            # The audit gives no verdict while such calls are unbilled.
+            close_at_stored_prices(EVE, partner)
         with pytest.raises(RefusedError, match="bill them at their stored prices") as refusal:
             alpha.close(day, partner)
         count = re.search(r"lost the numbers of (\d+) calls", str(refusal.value))[1]
