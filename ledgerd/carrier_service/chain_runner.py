@@ -29,6 +29,7 @@ from ledgerd.api.context import CDR_INTAKE, CONTEXT
 from ledgerd.billing.journal.own_accounts import OwnAccounts
 from ledgerd.billing.journal.own_journal import Listing, Move
 from ledgerd.billing.legs.new_legs import NewLegs
+from ledgerd.billing.service.earlier_erasures import keep_erased_numbers
 from ledgerd.billing.service.former_vaults import find_all_destinations
 from ledgerd.carrier.directory import Chain
 from ledgerd.carrier.mail_outbox import MailOutbox
@@ -458,6 +459,8 @@ class ChainRunner:
         def serve() -> None:
             structlog.contextvars.bind_contextvars(chain=self.chain.name)
             make_private_directory(self.chain.settlement)
+            if self.chain.is_carriers_own:
+                keep_erased_numbers(self.chain, agent.vault)
             settings = settlement_settings(self.chain, self.make_client(), outbox=self._host.outbox)
             serve_settlement(replace(settings, local_agent=find_in_vault, new_legs=self._new_legs), control)
 
