@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from ledger.texts import Setting, Text
 
 OptionValue = str | tuple[str, ...] | dict[str, str]
-_NO_OPTIONS: Final[Mapping[str, OptionValue]] = MappingProxyType({})
+_NO_OPTIONS: Final[Mapping[str, OptionValue]] = {}
+"""Not a read-only proxy, which cannot be pickled: workers send guesses to their parent."""
 
 
 class Alternative(NamedTuple):

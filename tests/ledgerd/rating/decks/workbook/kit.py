@@ -1,6 +1,7 @@
 """Writes workbooks, and prices calls by them both as an account and as a file check does."""
 
 import io
+import pickle
 import tempfile
 from datetime import datetime
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import NamedTuple
 import duckdb
 import xlsxwriter
 
+from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.cdr.possible_callers import checked_caller_prefix
 from ledgerd.rating.decks.deck_choices import DeckChoices
@@ -49,6 +51,15 @@ def workbook(sheets):
     return out.getvalue()
 
 
+def stage_as_worker(job):
+    """Read a deck in this process, but serialise the job and its result or refusal as a worker does."""
+    try:
+        result = stage_here(pickle.loads(pickle.dumps(job)))
+    except LedgerError as error:
+        raise pickle.loads(pickle.dumps(error)) from None
+    return pickle.loads(pickle.dumps(result))
+
+
 class Account:
     """The rates that one supplier's workbooks give."""
 
@@ -65,7 +76,7 @@ class Account:
         self.choices = DeckChoices(confirm_note=tuple(key for each in answers for key in each["confirm_note"]))
         schedule = self.store.read()
         job = DeckJob(self.path, self.choices, folder, time_ms(day) // DAY_MS, "UTC", is_first=not schedule.uploads)
-        staged = stage_here(job)
+        staged = stage_as_worker(job)
         terms = RateTerms("EUR", staged.price_list.rounding, staged.price_list.price_conditions(()))
         return schedule.draft_upload(TARIFF, mode, staged.file, terms), staged
 
