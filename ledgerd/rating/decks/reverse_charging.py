@@ -7,7 +7,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
+from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.rating.decks.deck_questions import note_question
+from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.tables.guesses import Guess
 
 if TYPE_CHECKING:
@@ -19,6 +21,9 @@ UNSUPPORTED: Final = "reverse charging for toll-free numbers is not supported"
 
 _TOLL_FREE: Final = r"toll.?free|free.?(?:phone|call)|\b(?:itfs|uifn|8yy|8xx|0800)\b"
 _TOLL_FREE_CODE: Final = r"^(?:1(?:800|833|844|855|866|877|888)|800|[2-9][0-9]{1,2}80[08]$)"
+_SHARED_COST: Final = r"shared?.?cost|cost.?shar|split.?charg|\buiscn\b"
+_SAMPLE_CODES: Final = 40
+"""Number of codes that are looked up in the numbering plans, which are slow to load."""
 _REVERSED: Final = (
     r"reverse[d -]*(?:charg|bill)|(?:called|receiving|b).party pays|paid by the (?:called|receiving)|collect calls?"
 )
@@ -43,9 +48,10 @@ def check_reverse_charging(db: DuckDBPyConnection, reader: PriceListReader, part
             OR {is_toll_free} AND (rate < 0 OR regexp_matches(destination, '{_RECEIVED}', 'i')))
         ORDER BY line LIMIT 1""").fetchone()
     if marked is not None:
-        raise InputError(UNSUPPORTED, where=f"{name}, line {marked[0]}", actual=marked[1], hint=hint)
+        raise InputError(UNSUPPORTED, where=describe_lines(db, reader.sheet, marked[0]), actual=marked[1], hint=hint)
     ((rates, toll_free),) = db.execute(f"SELECT count(*), count(*) FILTER ({is_toll_free}) FROM {priced}").fetchall()
-    if not toll_free:
+    is_mostly_service = _has_mostly_service_codes(db, priced, is_toll_free)
+    if not toll_free and not is_mostly_service:
         return []
     texts = [reader.sheet.title, *reader.sheet.names, *(text for text, _ in reader.stated.sentences)]
     stated = next(filter(names_reverse_charging, texts), "")
@@ -54,12 +60,40 @@ def check_reverse_charging(db: DuckDBPyConnection, reader: PriceListReader, part
     stated = next((text for text in texts if names_reverse_charging(text) and re.search(_TOLL_FREE, text.lower())), "")
     if stated := stated or _find_remark(db, reader):
         cause = f'contains the note "{stated[:160]}"'
-    elif toll_free == rates:
-        cause = "has only toll-free codes"
+    elif is_mostly_service:
+        cause = "has mostly toll-free or shared-cost codes"
     else:
         return []
     reading = f"{Path(name).name} {cause}, but {UNSUPPORTED}, so the carrier that sends a call pays for it"
     return [note_question(reading, stated or cause)]
+
+
+def _has_mostly_service_codes(db: DuckDBPyConnection, priced: str, is_toll_free: str) -> bool:
+    """Return whether most codes are toll-free or shared-cost, by their names or by their numbering plans."""
+    is_known = f"{is_toll_free} OR regexp_matches(destination, '{_SHARED_COST}', 'i')"
+    ((known, others, sample),) = db.execute(f"""
+        SELECT count(*) FILTER (is_known), count(*) FILTER (NOT is_known),
+            arg_min(prefix, hash(prefix), {_SAMPLE_CODES}) FILTER (NOT is_known)
+        FROM (SELECT prefix, bool_or({is_known}) AS is_known FROM {priced} GROUP BY prefix)""").fetchall()
+    estimated = others * sum(map(_is_service_code, sample)) // len(sample) if sample else 0
+    return bool(2 * (known + estimated) > known + others)
+
+
+def _is_service_code(prefix: str) -> bool:
+    """Return whether the numbers that begin with a prefix are toll-free or shared-cost in their numbering plan."""
+    from phonenumbers import PhoneMetadata, region_code_for_country_code
+
+    country = calling_code_of(prefix)
+    if not country or not (national := prefix.removeprefix(country)):
+        return False
+    plan = PhoneMetadata.metadata_for_region_or_calling_code(int(country), region_code_for_country_code(int(country)))
+    kinds = (plan.toll_free, plan.shared_cost) if plan else ()
+    patterns = [kind.national_number_pattern for kind in kinds if kind and kind.national_number_pattern]
+    # A shorter code, which also covers other numbers, does not match with both of these digits.
+    return all(
+        any(re.fullmatch(pattern, national + digit * count) for pattern in patterns for count in range(12))
+        for digit in "25"
+    )
 
 
 def _find_remark(db: DuckDBPyConnection, reader: PriceListReader) -> str:

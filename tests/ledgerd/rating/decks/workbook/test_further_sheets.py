@@ -160,6 +160,10 @@ def test_reverse_charging_is_refused_by_name(rows, tmp_path):
         (f"{HEADER}|Remark\nGermany|49|0.01|1/1|\nGermany|49800|0.03|1/1|Reverse charge", True),
         (f"{RATES}\nGermany Freephone|49800|0.03|1/1\nVAT: reverse charge applies", False),
         (f"{RATES}\nUSA Toll Free|1800|0|1/1", False),
+        (f"{HEADER}\nUK|44800|0.08|1/1\nGermany|49800|0.15|1/1\nUSA|1800|0.02|1/1\nGermany|491801|0.03|1/1", True),
+        (f"{HEADER}\nAustralia|611800|0.08|1/1\nJapan|81120|0.15|1/1\nGermany|491801|0.03|1/1\nUK|44|0.01|1/1", True),
+        (f"{HEADER}\nFrance Shared Cost|3381|0.08|1/1\nUIFN|800|0.15|1/1\nUK|44|0.01|1/1", True),
+        (f"{RATES}\nFrance|33|0.01|1/1\nUSA|1|0.01|1/1\nUSA|1800|0.01|1/1\nUK|44800|0.01|1/1", False),
     ],
 )
 def test_toll_free_rates_that_may_be_reverse_charged_are_a_question(rows, is_asked, tmp_path):
