@@ -81,7 +81,8 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         origin: origin originname origingroup originzone originregion origination callerorigin source category
             network comment comments remarks note notes
         origin_prefix: originprefix originprefixes originationprefix originationprefixes origincode origincodes
-            callerprefix callerprefixes sourceprefix anumberprefix
+            callerprefix callerprefixes sourceprefix sourceprefixes srcprefix srcprefixes anumberprefix
+            anumberprefixes
         interstate: interstate inter interrate
         intrastate: intrastate intra intrarate
         indeterminate: ij ijrate indeterminate indeterminant indeter unknownjurisdiction

@@ -43,8 +43,9 @@ def deck_database(folder: Path) -> Iterator[DuckDBPyConnection]:
 
 def prepare_table(sheet: TableFile, folder: Path) -> TableFile:
     """Return a deck's table with a row for each line, and with its footnotes. Raises InputError for too many rows."""
-    lines, has_empty_lines, tail = -sheet.head_lines, False, b""
+    lines, parts = -sheet.head_lines, list[TableFile]()
     for part in (sheet, *sheet.others):
+        has_empty_lines, tail = False, b""
         with part.path.open("rb") as stream:
             for chunk in read_chunks(stream):
                 lines += chunk.count(b"\n")
@@ -52,12 +53,16 @@ def prepare_table(sheet: TableFile, folder: Path) -> TableFile:
                     raise InputError("the rate deck has too many rows", sheet.name, f"at most {DECK_ROWS_MAX:,}")
                 has_empty_lines = has_empty_lines or bool(_EMPTY_LINE.search(tail + chunk))
                 tail = chunk[-2:]
-    if has_empty_lines:
-        # DuckDB skips empty lines, which would shift the numbers of the rows below them.
-        empty_row = f"{sheet.delimiter}\n".encode()
-        path = rewrite_lines(
-            sheet.path, folder, lambda rows: (row.rstrip(b"\r\n") + b"\n" if row.strip() else empty_row for row in rows)
-        )
-        sheet = replace(sheet, path=path)
+        parts.append(_fill_empty_lines(part, folder) if has_empty_lines else part)
+    sheet = replace(parts[0], others=tuple(parts[1:]))
     # Terms apply whether they stand above the table or below it.
     return replace(sheet, above=(*sheet.above, *sheet.read_footnotes()))
+
+
+def _fill_empty_lines(sheet: TableFile, folder: Path) -> TableFile:
+    """Return a copy without empty lines. DuckDB skips them, which would shift the numbers of the rows below."""
+    empty_row = f"{sheet.delimiter}\n".encode()
+    path = rewrite_lines(
+        sheet.path, folder, lambda rows: (row.rstrip(b"\r\n") + b"\n" if row.strip() else empty_row for row in rows)
+    )
+    return replace(sheet, path=path)

@@ -15,9 +15,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
+from ledgerd.rating.decks.row_places import describe_lines, find_lines
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
+
+    from ledgerd.tables.table_file import TableFile
 
 ROWS_NAMED_MAX: Final = 5
 """Number of lines that an error message names."""
@@ -25,18 +28,22 @@ SAMPLE_ROWS: Final = 200
 _KEY: Final = "part, prefix, condition, from_ms"
 
 
-def check_rows(db: DuckDBPyConnection, files: Sequence[str], *, table: str = "deck_row") -> list[str]:
+def check_rows(db: DuckDBPyConnection, files: Sequence[TableFile], *, table: str = "deck_row") -> list[str]:
     """Remove the rows that have no effect, and return notes. Raises InputError for unreadable or conflicting rates."""
     bad = db.execute(f"""SELECT line, rate_text, part FROM {table} WHERE action = 'rate' AND until_ms > 0
         AND (rate IS NULL OR rate < 0)
         ORDER BY part, line LIMIT 1""").fetchone()
     if bad is not None:
         line, text, part = bad
-        raise InputError("invalid price", where=f"{files[part]}, line {line}", expected="e.g. 0.0042", actual=text)
+        raise InputError(
+            "invalid price", where=describe_lines(db, files[part], line), expected="e.g. 0.0042", actual=text
+        )
     db.execute(f"""DELETE FROM {table} WHERE until_ms <= from_ms OR action = 'rate' AND rate IS NULL
         OR action = 'prior' AND coalesce(rate, 0) <= 0""")
     if db.execute(f"SELECT count(*) FROM {table}").fetchone() == (0,):
-        raise InputError("the rate deck contains no rates", where=files[0], expected="rows with a prefix and a rate")
+        raise InputError(
+            "the rate deck contains no rates", where=files[0].name, expected="rows with a prefix and a rate"
+        )
     # A code that moves to another destination is closed in one row and priced in another.
     db.execute(f"""DELETE FROM {table} own USING {table} other
         WHERE own.action IN ('prior', 'close') AND other.action IN ('rate', 'block')
@@ -61,7 +68,7 @@ def sample_prefixes(db: DuckDBPyConnection) -> tuple[str, ...]:
     return tuple(dict.fromkeys(prefix for (prefix,) in db.execute(query).fetchall()))
 
 
-def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[str], table: str) -> list[str]:
+def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[TableFile], table: str) -> list[str]:
     repeated = f"""(SELECT rowid AS id, * FROM {table}
         WHERE hash({_KEY}) IN (SELECT hash({_KEY}) FROM {table} GROUP BY 1 HAVING count(*) > 1))"""
     terms = "hash(rate, fee, minimum_s, increment_s, grace_s, included_s, first_rate, least)"
@@ -71,11 +78,18 @@ def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[str], table: str)
         part, prefix, _, _ = conflict
         query = f"SELECT line, rate_text FROM {table} WHERE ({_KEY}) = (?, ?, ?, ?) ORDER BY 1 LIMIT {ROWS_NAMED_MAX}"
         rows = db.execute(query, conflict).fetchall()
+        lines = [line for line, _ in rows]
+        hint = "Remove one, or add an effective date to the newer one"
+        if len(find_lines(db, files[part], lines)) > 1:
+            hint = (
+                "Sheets with the same columns are read as one table. Delete the sheet that does not apply, "
+                "or add an effective date to the newer rate"
+            )
         raise InputError(
             f"prefix {prefix} has two rates with the same effective date",
-            where=f"{files[part]}, lines {', '.join(str(line) for line, _ in rows)}",
+            where=describe_lines(db, files[part], *lines),
             actual=" and ".join(dict.fromkeys(text or "none" for _, text in rows)),
-            hint="Remove one, or add an effective date to the newer one",
+            hint=hint,
         )
     ((removed,),) = db.execute(f"""DELETE FROM {table} WHERE rowid IN (SELECT id FROM {repeated}
         QUALIFY row_number() OVER (PARTITION BY {_KEY} ORDER BY line) > 1)""").fetchall()

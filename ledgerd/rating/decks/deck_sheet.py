@@ -20,6 +20,7 @@ from ledgerd.rating.decks.deck_guesses import (
 )
 from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.price_list_reader import PriceListReader
+from ledgerd.rating.decks.row_places import find_lines
 from ledgerd.rating.decks.row_validity import DateOptions
 from ledgerd.rating.decks.unused_terms import UnusedTerms
 from ledgerd.runtime.count_format import format_count
@@ -125,11 +126,13 @@ def _account_for_rows(
     counted = format_count(sum(count for _, count, _ in rows), "row")
     if [kind for kind, _, _ in rows] != ["with a rate"]:
         counted += " = " + " + ".join(f"{count:,} {kind}" for kind, count, _ in rows)
-    return counted, [
-        (f"{Path(reader.sheet.name).name}: ignored {format_count(count, 'row')} {kind}, starting at line {line}")
-        for kind, count, line in rows
-        if kind.startswith("without")
-    ]
+    notes = []
+    for kind, count, line in rows:
+        if kind.startswith("without"):
+            ((sheet, (first,)),) = find_lines(db, reader.sheet, [line]).items()
+            place = f"line {first} of sheet {sheet.title}" if sheet.title else f"line {first}"
+            notes.append(f"{Path(sheet.name).name}: ignored {format_count(count, 'row')} {kind}, starting at {place}")
+    return counted, notes
 
 
 def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], used: set[int]) -> list[Text]:

@@ -183,7 +183,7 @@ def read_deck(
     readers = [deck.reader for deck in decks]
     currency = _choose_currency(db, readers, choices.currency.upper())
     guesses = [guess for number, reader in enumerate(readers) for guess in check_reverse_charging(db, reader, number)]
-    notes = [*check_rows(db, [reader.sheet.name for reader in readers]), *(n for deck in decks for n in deck.notes)]
+    notes = [*check_rows(db, [reader.sheet for reader in readers]), *(n for deck in decks for n in deck.notes)]
     guesses = [*guesses, *_collect_guesses(db, decks, currency, has_unit=terms.unit is not None)]
     confirmations = [{"confirm_note": (key,)} for key in choices.confirm_note]
     guesses = [guess for guess in guesses if guess.confirm not in confirmations]

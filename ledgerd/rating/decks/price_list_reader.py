@@ -30,6 +30,7 @@ from ledgerd.rating.decks.price_conditions import (
     FALLBACK_CONDITIONS,
     country_code_sql,
 )
+from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.rating.decks.row_validity import DateOptions, RowValidity
 from ledgerd.rating.decks.spaced_codes import CodeKind, resolve_spaces
 from ledgerd.rating.decks.stated_terms import StatedTerms
@@ -279,7 +280,7 @@ class PriceListReader:
             try:
                 rows.append(" ".join([first, last, *expand_range(first, last)]))
             except ValueError as error:
-                where, expected = f"{self.sheet.name}, line {line}", "e.g. 4470-4479"
+                where, expected = describe_lines(self._db, self.sheet, line), "e.g. 4470-4479"
                 raise InputError("invalid prefix range", where=where, expected=expected, actual=error) from None
         self._db.execute(
             """CREATE OR REPLACE TEMP TABLE prefix_range AS SELECT cells[1] AS first, cells[2] AS last,
@@ -435,7 +436,8 @@ class PriceListReader:
         """Raise InputError with a field's cell in the first row that meets an SQL condition."""
         query = f"SELECT rowid, {self._column_sql(fact)} FROM price_list_text WHERE {condition} ORDER BY rowid LIMIT 1"
         if (bad := self._db.execute(query).fetchone()) is not None:
-            where = f"{self.sheet.name}, column {self.column_name(fact)}, line {bad[0] + self.sheet.head_lines + 1}"
+            line = bad[0] + self.sheet.head_lines + 1
+            where = describe_lines(self._db, self.sheet, line, column=self.column_name(fact))
             raise InputError(what, where=where, expected=expected, actual=bad[1])
 
     def _unit_of(self, fact: str) -> RateUnit:
@@ -522,7 +524,7 @@ class PriceListReader:
             try:
                 terms[text.replace("'", "''")] = self._read_terms(*texts)
             except ValueError as error:
-                where = f"{self.sheet.name}, line {row + self.sheet.head_lines + 1}"
+                where = describe_lines(self._db, self.sheet, row + self.sheet.head_lines + 1)
                 raise InputError("invalid increment", where=where, expected="e.g. 60 or 30/6", actual=error) from None
         default = next(iter(terms.values())) if terms else self._read_terms("", "", "", "")
         cases = " ".join(f"WHEN '{text}' THEN {values}" for text, values in terms.items() if values != default)

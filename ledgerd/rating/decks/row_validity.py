@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.util.time_units import DAY_MS
+from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.rating.decks.zone_names import describe_zone, find_zone
 from ledgerd.tables.cell_lookup import NO_VALUE, lookup_sql
 from ledgerd.tables.column_names import split_column_name
@@ -195,7 +196,12 @@ class RowValidity:
     def _time_sql(self, date_field: str, time_field: str) -> str:
         if date_field not in self._columns:
             return "CAST(NULL AS BIGINT)"
-        where = f"{self._sheet.name}, column {self._sheet.names[self._columns[date_field][0]]}"
+        column = self._sheet.names[self._columns[date_field][0]]
+        where = f"{self._sheet.name}, column {column}"
+
+        def place_of(row: int) -> str:
+            return describe_lines(self._db, self._sheet, row + self._sheet.head_lines + 1, column=column)
+
         cells = ", ".join(map(self._cell, (date_field, time_field, "timezone")))
         key = f"concat_ws('|', {cells})"
         rows = self._db.execute(f"""SELECT min(rowid), {key}, [{cells}] FROM price_list_text
@@ -208,12 +214,11 @@ class RowValidity:
         for row, text, (date, clock, zone) in rows:
             if _NO_DATE.fullmatch(date):
                 continue
-            line = f"{where}, line {row + self._sheet.head_lines + 1}"
             moment = _read_moment(date, clock, order)
             if moment is None:
-                raise InputError("invalid date", line, "e.g. 2026-12-31", f"{date} {clock}".strip())
+                raise InputError("invalid date", place_of(row), "e.g. 2026-12-31", f"{date} {clock}".strip())
             if zone and not (find_zone(zone) or self._options.zone):
-                raise InputError("unknown time zone", line, "e.g. UTC+8 or Asia/Singapore", zone)
+                raise InputError("unknown time zone", place_of(row), "e.g. UTC+8 or Asia/Singapore", zone)
             if date_field == "valid_to":
                 moment = _end_of(moment)
             times[text] = moment.utc_ms(find_zone(zone) or self.applied_zone)

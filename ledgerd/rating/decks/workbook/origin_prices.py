@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.rating.decks.deck_columns import NO_COLUMN
 from ledgerd.rating.decks.deck_rows import check_rows
 from ledgerd.rating.decks.deck_sheet import DeckSheet
@@ -37,6 +38,8 @@ class _PriceColumn(NamedTuple):
     is_surcharge: bool
     origin: Origin | None = None
     """That of all its rows; None if each row names its own."""
+    is_local: bool = False
+    """Each row is for the callers in the country of its code."""
 
 
 class OriginPrices:
@@ -92,6 +95,10 @@ class OriginPrices:
             prices = [self._choose_column(sheet)]
         elif sheet.topic and (origin := self._groups.find(sheet.title)):
             prices = [self._choose_column(sheet)._replace(origin=origin)]
+        elif sheet.is_local and sheet.called_code_columns:
+            reading = f"the prices on sheet {sheet.title} are assumed to be for callers in the destination's country"
+            self._loader.ask(f"{self._loader.file}: {reading}", reading)
+            prices = [self._choose_column(sheet)._replace(is_local=True)]
         elif (price := self._choose_column(sheet)).is_surcharge:
             reading = f"the surcharges on sheet {sheet.title} are assumed to be for callers outside the EEA"
             self._loader.ask(f"{self._loader.file}: {reading}", reading)
@@ -155,12 +162,23 @@ class OriginPrices:
         if any(name not in ORIGIN and not name.startswith(CALLERS_FROM) for name in loaded.reader.conditions):
             raise UnusableSheetError("its rates depend on more than the caller")
         loader.check_prices(sheet, loaded, "origin_row")
-        self.apply_labels("origin_row", labels)
-        loader.notes += check_rows(db, [loaded.reader.sheet.name] * (loader.part + 1), table="origin_row")
+        self.apply_labels("origin_row", self._local_labels(sheet) if price.is_local else labels)
+        loader.notes += check_rows(db, [loaded.reader.sheet] * (loader.part + 1), table="origin_row")
         self._drop_general_rates(price)
         self._find_covered_codes(sheet, price, has_codes=not added)
         self._combine(loaded, price)
         self.has_surcharges |= price.is_surcharge
+
+    def _local_labels(self, sheet: Sheet) -> dict[int, str]:
+        """Return for each row of ``origin_row`` the label of the callers in its country. Raises UnusableSheetError."""
+        countries = dict[int, str]()
+        query = "SELECT DISTINCT line, left(prefix, 3) FROM origin_row ORDER BY ALL"
+        for line, digits in self._loader.db.execute(query).fetchall():
+            country = calling_code_of(digits)
+            if not country or countries.setdefault(line, country) != country:
+                raise UnusableSheetError(f"the codes in its line {line} do not belong to one country")
+        labels = {code: self.label_of(Origin(sheet.title, frozenset({code}))) for code in sorted({*countries.values()})}
+        return {line: labels[country] for line, country in countries.items()}
 
     def _drop_general_rates(self, price: _PriceColumn) -> None:
         """Remove the rows for all callers, which may only repeat the main sheet."""
@@ -217,7 +235,7 @@ class OriginPrices:
         if price.is_surcharge:
             reading = f"surcharges on sheet {sheet.title} are left out where the deck has no rate to add them to"
             loader.ask(f"{loader.file}: {reading}, e.g. for {code}", f"{reading} {code}", is_left_out=True)
-        elif price.origin is not None and price.column is None:
+        elif price.is_local or (price.origin is not None and price.column is None):
             raise UnusableSheetError(f"its title may describe the destinations: {code} has no general rate")
 
     def _combine(self, loaded: DeckSheet, price: _PriceColumn) -> None:

@@ -56,6 +56,7 @@ def _rank_as_main(sheet: Sheet) -> tuple[bool, ...]:
         has_rates and not only_surcharges,
         has_rates and not sheet.topic,
         has_rates and not names_all_origins,
+        has_rates and not sheet.is_local,
     )
 
 

@@ -19,6 +19,7 @@ from ledgerd.rating.decks.deck_database import prepare_table
 from ledgerd.rating.decks.deck_sheet import SAMPLE_ROWS
 from ledgerd.rating.decks.price_conditions import CONDITION_KINDS
 from ledgerd.rating.decks.reverse_charging import names_reverse_charging
+from ledgerd.rating.decks.row_places import count_rows_by_sheet
 from ledgerd.tables.column_names import guess_columns, name_patterns, normalize_column_name, split_column_name
 from ledgerd.tables.table_file import TableFile, open_table
 
@@ -29,7 +30,7 @@ SHEETS_MAX: Final = 40
 """Number of sheets that are opened as tables. Any others are not used."""
 ORIGIN_WORDS: Final = re.compile(
     r"\borig(?!inal)|\ba ?(?:number|num|party)|\bcall(?:er|ing)s?\b(?! codes?)|\b(?:cli|ani|obr|obb)\b|"
-    r"herkunft|ursprung"
+    r"\b(?:source|src) prefix|herkunft|ursprung"
 )
 SURCHARGE_WORDS: Final = re.compile(r"\b(?:surcharges?|supplements?|add ?ons?|uplift|aufschl\w+|zuschl\w+|toeslag)\b")
 GROUP_WORDS: Final = re.compile(r"\b(?:zones?|groups?|tier|eea|eer|eu|europe|row|world)\b", re.IGNORECASE)
@@ -46,6 +47,7 @@ _TOPICS: Final[dict[Topic, re.Pattern[str]]] = {
     "changes": re.compile(r"chang|amend|modif|änder|\b(?:new|added) (?:dial ?)?codes|increases|decreases"),
     "closed": re.compile(r"\b(?:delet|remov|closed|closures|discontinu)"),
 }
+_LOCAL_TITLE: Final = re.compile(r"local(?: (?:calls?|rates?|prices?|routes?|termination))*")
 _CODE_NAME: Final = re.compile(r"code|prefix|digit|vorwahl|breakout|range|\b(?:cc|ndc|npa|cli|ani|numbers?)\b")
 _CODE_CHANGE: Final = re.compile(
     r"(?:code )?(?:add(?:ed)?|new(?: code)?|deleted?|removed?|closed?|blocked)$", re.IGNORECASE
@@ -83,6 +85,11 @@ def topic_of(title: str) -> Topic:
     return next((topic for topic, pattern in _TOPICS.items() if pattern.search(words)), "")
 
 
+def is_local_title(title: str) -> bool:
+    """Return whether a sheet's title may mean calls from within the country of their destination."""
+    return bool(_LOCAL_TITLE.fullmatch(split_column_name(title)))
+
+
 class Sheet:
     """A table of a deck, which may continue over several sheets with the same columns."""
 
@@ -90,6 +97,7 @@ class Sheet:
         self._db, self._folder = db, folder
         self.table, self.title, self.names = table, table.title, table.names
         self.topic = topic_of(table.title)
+        self.is_local = is_local_title(table.title) and not table.others
         self.words = [split_column_name(name) for name in table.names]
         self.fields = guess_columns(table.names, DECK_COLUMNS)
         rows = list(islice(filter(any, self.rows()), SAMPLE_ROWS))
@@ -191,14 +199,32 @@ class Sheet:
         added: by the name of each new column, a function that returns its cell for a row.
         """
         kept, added = [column for column in range(len(self.names)) if column not in without], added or {}
-        path = Path(tempfile.mkdtemp(dir=self._folder)) / "rows.csv"
-        names = (*(self.names[column] for column in kept), *added)
-        with path.open("w", encoding="utf-8", newline="") as out:
-            writer = csv.writer(out, lineterminator="\n")
-            writer.writerows([""] * len(names) for _ in range(self.table.head_lines))
-            for row in self.rows():
-                writer.writerow([*(row[column] for column in kept), *(cell(row) for cell in added.values())])
-        return replace(self.table, path=path, delimiter=",", names=names, has_quotes=True, others=())
+        names, rows, copies = (*(self.names[column] for column in kept), *added), self.rows(), list[TableFile]()
+        for part, count in count_rows_by_sheet(self._db, self.table):
+            path = Path(tempfile.mkdtemp(dir=self._folder)) / "rows.csv"
+            with path.open("w", encoding="utf-8", newline="") as out:
+                writer = csv.writer(out, lineterminator="\n")
+                writer.writerows([""] * len(names) for _ in range(part.head_lines))
+                for row in islice(rows, count):
+                    writer.writerow([*(row[column] for column in kept), *(cell(row) for cell in added.values())])
+            copies.append(replace(part, path=path, delimiter=",", names=names, has_quotes=True))
+        return replace(copies[0], others=tuple(copies[1:]))
+
+    def without_rates(self) -> list[tuple[str, Path]]:
+        """Return the title of each of its sheets, and a copy without the rows that have a code and a price."""
+        rows, texts = self.rows(), list[tuple[str, Path]]()
+        for part, count in count_rows_by_sheet(self._db, self.table):
+            path = Path(tempfile.mkdtemp(dir=self._folder)) / "text.csv"
+            with path.open("w", encoding="utf-8", newline="") as out:
+                writer = csv.writer(out)
+                writer.writerows([text] for text in part.above)
+                writer.writerows(row for row in islice(rows, count) if any(row) and not self._has_rate(row))
+            texts.append((part.title, path))
+        return texts
+
+    def _has_rate(self, row: Sequence[str]) -> bool:
+        has_code = any(CODES.fullmatch(row[column]) for column in self.code_columns)
+        return has_code and any(AMOUNT.fullmatch(row[column]) for column in self.price_columns)
 
     def with_groups_in_rows(self) -> Sheet:
         """Return a sheet that has a column of codes for each origin as a list of origins and codes; else itself."""
@@ -256,7 +282,8 @@ def open_sheets(db: DuckDBPyConnection, opened: TableFile, folder: Path) -> tupl
         key = "" if continues else topic_of(table.title), *_column_keys(table)
         # The title may be all that tells two lists of callers apart.
         is_group = bool(GROUP_WORDS.search(table.title)) and not Sheet(db, table, folder).price_columns
-        key = (table.title, *key) if is_group else key
+        is_local = is_local_title(table.title) and not continues
+        key = (table.title, *key) if is_group or is_local else key
         alike.setdefault(key, []).append(table)
     joined = (replace(first, others=tuple(others), unread_parts=()) for first, *others in alike.values())
     sheets = (Sheet(db, prepare_table(table, folder), folder) for table in joined)
@@ -270,14 +297,14 @@ def _column_keys(table: TableFile) -> list[str]:
 def _continues(db: DuckDBPyConnection, table: TableFile, others: Sequence[TableFile], folder: Path) -> bool:
     """Return whether a sheet is simply further rows of the sheets that have its columns."""
     topic = topic_of(table.title)
-    if topic != "origin":
+    if topic != "origin" and not is_local_title(table.title):
         return topic in {"", "changes"}
     sheet = Sheet(db, table, folder)
     if sheet.origin_columns:
         return True
     if ORIGIN_WORDS.search(split_column_name(table.title)) or not sheet.called_code_columns:
         return False
-    # A title such as "Non-EEA" may describe the destinations. It describes the callers if it repeats their codes.
+    # A title such as "Non-EEA" or "Local" describes the callers if it repeats codes, and otherwise the destinations.
     keys = [normalize_column_name(table.names[column]) for column in sheet.called_code_columns]
 
     def codes_sql(part: TableFile) -> str:

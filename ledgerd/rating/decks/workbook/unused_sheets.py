@@ -32,6 +32,17 @@ def ask_about_table(loader: SheetLoader, sheet: Sheet, reason: str) -> None:
         _ask(loader, sheet.title, sheet.names, reason)
 
 
+def find_side_texts(sheet: Sheet, reason: str) -> list[tuple[str, Path]]:
+    """Return the titles and the text of an unused table that may state terms for the main rates.
+
+    The question about a sheet of rates covers its rows, so they are not asked about one by one.
+    """
+    is_rates = sheet.price_columns and sheet.code_columns and not sheet.table.is_unnamed
+    if is_rates and (reason or not _is_summary(sheet)):
+        return sheet.without_rates()
+    return [(part.title, part.path) for part in (sheet.table, *sheet.table.others)]
+
+
 def ask_about_text(loader: SheetLoader, title: str, path: Path) -> None:
     """Ask about a sheet that is no table, if it has codes or prices nevertheless."""
     if not re.search(DECK_COLUMNS.other_sheets, title) and _has_codes_or_prices(title, path):
@@ -77,9 +88,8 @@ def _find_repetition(loader: SheetLoader, sheet: Sheet) -> str:
     rows = [row for row in sheet.rows() if sum(map(bool, row)) > 1]
     listed = loader.db.execute("SELECT DISTINCT destination, prefix, rate FROM deck_row").fetchall()
     current = [at for at in sheet.price_columns if not _OLD.search(sheet.words[at])]
-    is_summary = sheet.topic == "changes" or len(current) < len(sheet.price_columns)
     new = [at for at in current if re.search(NEW_WORDS, sheet.words[at])] or current
-    if is_summary and len(new) == 1:
+    if _is_summary(sheet) and len(new) == 1:
         rates = {(name_key(name), rate) for name, _, rate in listed}
         if all((name_key(row[name_column]), _units(row[new[0]])) in rates for row in rows):
             return "a summary of the rates"
@@ -89,6 +99,10 @@ def _find_repetition(loader: SheetLoader, sheet: Sheet) -> str:
         if all((name_key(name), _digits(code)) in codes for name, own in cells for code in own):
             return "a copy of the codes"
     return ""
+
+
+def _is_summary(sheet: Sheet) -> bool:
+    return sheet.topic == "changes" or any(_OLD.search(sheet.words[at]) for at in sheet.price_columns)
 
 
 def _units(cell: str) -> Decimal | None:

@@ -26,8 +26,15 @@ from ledgerd.rating.decks.workbook.origin_groups import Origin, OriginGroups, la
 from ledgerd.rating.decks.workbook.origin_prices import CODES_COLUMN, WITHOUT_ORIGINS, OriginPrices
 from ledgerd.rating.decks.workbook.sheet_loader import SheetLoader
 from ledgerd.rating.decks.workbook.sheet_roles import SheetRoles, assign_roles
-from ledgerd.rating.decks.workbook.sheets import SURCHARGE_WORDS, Sheet, UnusableSheetError, open_sheets, topic_of
-from ledgerd.rating.decks.workbook.unused_sheets import ask_about_table, ask_about_text
+from ledgerd.rating.decks.workbook.sheets import (
+    SURCHARGE_WORDS,
+    Sheet,
+    UnusableSheetError,
+    is_local_title,
+    open_sheets,
+    topic_of,
+)
+from ledgerd.rating.decks.workbook.unused_sheets import ask_about_table, ask_about_text, find_side_texts
 from ledgerd.tables.table_file import open_table
 
 if TYPE_CHECKING:
@@ -70,7 +77,8 @@ def read_workbook(
 ) -> WorkbookReading:
     """Add a file to the table ``deck_row``. part: its index among the files of a deck. Raises ConfigError."""
     opened = open_table(file, DECK_COLUMNS, folder, choices.price_columns.values())
-    if not opened.unread_parts and not any(topic_of(table.title) for table in (opened, *opened.others)):
+    titles = [table.title for table in (opened, *opened.others)]
+    if not opened.unread_parts and not any(topic_of(title) or is_local_title(title) for title in titles):
         main = load_sheet(db, prepare_table(opened, folder), part, choices=choices, dates=dates)
         return WorkbookReading(main, main.reader.conditions)
     sheets, texts = open_sheets(db, opened, folder)
@@ -117,12 +125,12 @@ class _WorkbookReader:
         db.execute("CREATE OR REPLACE TEMP TABLE main_code AS SELECT DISTINCT prefix FROM deck_row")
         has_own_conditions = bool(main.reader.conditions) and not self._prices.origins
         if (self._price_sheets or further_columns) and not has_own_conditions and len(loader.currencies) <= 1:
-            loader.notes += check_rows(db, [main.reader.sheet.name] * (loader.part + 1))
+            loader.notes += check_rows(db, [main.reader.sheet] * (loader.part + 1))
         self._prices.add_columns(self._roles.main, further_columns)
         for sheet in self._price_sheets:
             if not has_own_conditions:
                 self._use(sheet, self._prices.add_sheet)
-            elif sheet.topic in {"origin", "surcharge"} or sheet.origin_columns:
+            elif sheet.topic in {"origin", "surcharge"} or sheet.origin_columns or sheet.is_local:
                 self._drop([sheet], "the main rates already depend on the caller or the hour")
         # Their text may state terms for the main sheet, which must therefore be read again.
         self._drop([sheet for sheet in self._price_sheets if sheet not in loader.remarks])
@@ -159,8 +167,8 @@ class _WorkbookReader:
                 labels = {line: label for line, _ in sheet.lines()}
             without.update(by_origin)
         table = sheet.rewritten(without=without, added=added) if without or added else sheet.table
-        unused = (part for other in self._attempt.unusable for part in (other.table, *other.table.others))
-        unread = [*((part.title, part.path) for part in unused), *self._attempt.texts]
+        unused = (text for other, reason in self._attempt.unusable.items() for text in find_side_texts(other, reason))
+        unread = [*unused, *self._attempt.texts]
         columns |= WITHOUT_ORIGINS if any(labels.values()) or by_origin else {}
         main = loader.load_main(replace(table, unread_parts=tuple(unread)), columns)
         if any(labels.values()):
