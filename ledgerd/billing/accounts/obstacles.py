@@ -64,7 +64,8 @@ def find_gaps(draft: Draft) -> Iterator[Obstacle]:
             )
         hint = (
             "Add any missing rates, or approve anyway: the calls will be billed once they have a price. A call "
-            "whose number was erased or is sensitive gets none"
+            "whose number was erased or is sensitive gets none. Reverse charging is not supported, so do not add rates "
+            "for toll-free calls that a supplier delivers to you"
         )
         yield Obstacle("unpriced", text[0].lower() + text[1:], hint, "unpriced", str(draft.unpriced.calls))
 

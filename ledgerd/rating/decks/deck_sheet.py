@@ -92,7 +92,10 @@ def load_sheet(
     # The figures in a note below the table are not codes.
     db.execute("DELETE FROM deck_row WHERE action = 'rate' AND coalesce(rate_text, '') = ''")
     codes = CodeForms(db, number, reading.file, choices).convert()
-    unused, accounted = UnusedTerms(reader, choices), reader.used_columns() | columns.doubted
+    amounts = f"SELECT list(DISTINCT concat(fee)), list(DISTINCT concat(least)) FROM deck_row WHERE part = {number}"
+    ((fees, minimums),) = db.execute(amounts).fetchall()
+    unused = UnusedTerms(reader, choices, {"fee": fees or (), "minimum_charge": minimums or ()})
+    accounted = reader.used_columns() | columns.doubted
     doubts = dict(unused.column_guesses(rows, accounted))
     notes: list[str | Text] = [*row_notes, *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys())]
     terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM deck_row WHERE part = {number}")

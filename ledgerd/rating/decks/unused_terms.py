@@ -6,7 +6,7 @@ They are not interpreted. Any amount, percentage or duration that may apply to c
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -113,8 +113,9 @@ class Note(NamedTuple):
 class UnusedTerms:
     """The figures of one deck that do not enter the prices of calls."""
 
-    def __init__(self, reader: PriceListReader, choices: DeckChoices) -> None:
-        self._reader, self._file = reader, Path(reader.sheet.name).name
+    def __init__(self, reader: PriceListReader, choices: DeckChoices, amounts: Mapping[str, Collection[str]]) -> None:
+        """amounts: those that the rows have as ``fee`` and as ``minimum_charge``."""
+        self._reader, self._file, self._amounts = reader, Path(reader.sheet.name).name, amounts
         self._given, self._confirmed = choices.price_columns, choices.confirm_note
 
     def read_comments(
@@ -171,7 +172,7 @@ class UnusedTerms:
             return ""
         if _AMOUNT.search(text) and not find_stated_rounding(text):
             field = "surcharge" if _ADJUSTMENT.search(text) else "minimum_charge" if _MINIMUM.search(text) else "fee"
-            return "" if self._reader.column_name(field) else field
+            return "" if self._reader.column_name(field) and self._is_charged(text, field) else field
         if _PERCENTAGE.search(text) and (_ADJUSTMENT.search(text) or not _OTHER_PERCENTAGE.search(text)):
             return "surcharge"
         if _WITH_TAX.search(text):
@@ -183,6 +184,11 @@ class UnusedTerms:
         # The increment of rows that have none is a guess of its own.
         is_guessed = self._reader.uses_default_increment and self._reader.increment is None
         return "" if is_guessed or stated.issubset(seconds) else "minimum"
+
+    def _is_charged(self, text: str, field: str) -> bool:
+        """Return whether some row has an amount that a sentence states, in whatever unit."""
+        stated = {_significant_digits(amount[0]) for amount in _AMOUNT.finditer(text)}
+        return field not in self._amounts or not stated.isdisjoint(map(_significant_digits, self._amounts[field]))
 
     def column_guesses(self, rows: Sequence[Sequence[str]], used: Collection[int]) -> Iterator[tuple[int, Guess]]:
         """Yield the columns of figures that may be terms, each with a doubt. used: those that are accounted for."""
@@ -280,3 +286,7 @@ def _field_of_column(name: str, cells: Sequence[str]) -> str:
     if _MONEY_NAME.search(words) or any(map(_AMOUNT.search, cells)):
         return "fee"
     return "grace" if _TIME_NAME.search(words) else ""
+
+
+def _significant_digits(amount: str) -> str:
+    return re.sub("[^0-9]", "", amount).strip("0")

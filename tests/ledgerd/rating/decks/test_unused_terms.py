@@ -10,6 +10,7 @@ from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.price_list import load_price_list
 
 DECK = "Prefix,Destination,Rate,Increment\n44,UK,0.01,1/1\n52,Mexico,0.02,30/6\n"
+FEE_NOTE = "All calls have a set-up fee of 0.025 EUR"
 
 
 def doubts(folder, deck, answers=None):
@@ -40,6 +41,7 @@ def with_column(name, cell):
             )
         ),
         (f"Gambia is billed 60/60\n{DECK}", "Gambia"),
+        *((with_column("Setup fee", fee) + f"\n{FEE_NOTE}\n", FEE_NOTE) for fee in ("0", "0.01")),
         (with_column("Discount", "10%"), "Discount"),
         (with_column("Answer levy (cents)", "2"), "Answer levy"),
         (with_column("Setup fee,Access charge", "0.01,0.02"), "Access charge"),
@@ -76,6 +78,11 @@ def test_other_figures_raise_no_doubt(tmp_path):
 )
 def test_other_numbers_and_comments_in_rows_raise_no_doubt(name, cell, tmp_path):
     assert doubts(tmp_path, with_column(name, cell)) == ()
+
+
+@pytest.mark.parametrize(("name", "cell"), [("Setup fee", "0.0250"), ("Setup fee (cents)", "2.5")])
+def test_a_note_that_repeats_the_fee_raises_no_doubt(name, cell, tmp_path):
+    assert doubts(tmp_path, with_column(name, cell) + f"\n{FEE_NOTE}\n") == ()
 
 
 def test_a_column_or_comment_that_repeats_the_increment_raises_no_doubt(tmp_path):
