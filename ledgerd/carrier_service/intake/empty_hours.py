@@ -25,7 +25,9 @@ WEEK_DAYS: Final = 7
 COMPARED_DAYS: Final = 4 * WEEK_DAYS
 PATTERN_DAYS_MIN: Final = 3
 PATTERN_HOURS_MIN: Final = 8
-"""A source with calls on fewer days has a pattern only if it has so many busy hours."""
+"""A source with calls on fewer days has a pattern only if it has so many busy hours within ``PATTERN_REACH_HOURS``."""
+PATTERN_REACH_HOURS: Final = 4 * DAY_HOURS
+"""From a Friday to a Monday. Two days that are further apart do not show that calls are daily."""
 BREAK_HOURS_MAX: Final = 6
 """A gap that no other day can be compared with is judged by the hours around it, unless it may be a night."""
 EVIDENCE_MIN: Final = 14
@@ -117,7 +119,8 @@ class _Series:
         if len(self.active_days) >= PATTERN_DAYS_MIN:
             return True
         busy = {hour for hour, count in self.hours.items() if count.calls >= BUSY_CALLS}
-        if may_be_one_off or len(busy) < PATTERN_HOURS_MIN:
+        together = max((sum(first <= hour < first + PATTERN_REACH_HOURS for hour in busy) for first in busy), default=0)
+        if may_be_one_off or together < PATTERN_HOURS_MIN:
             return False
         around = (other for other in others if other.first < min(busy) and other.end > max(busy))
         return all(2 * len(busy & other.hours.keys()) > len(busy) for other in around)

@@ -87,34 +87,37 @@ class GapQuestions:
             if any(switch.name for switch in switches):
                 questions += self._about_thin_days(switches, others, span)
             else:
-                questions += self._about_thin_days(
-                    {Switch(source): self._beside(whole, switches, of_switches)}, others, span
-                )
+                left_out = self._hours_in_question(switches, of_switches)
+                questions += self._about_thin_days({Switch(source): whole}, others, span, left_out)
             questions += self._about_late_files(source, parts[source], whole)
             if source not in imported and not any(gap.source == source and gap.is_open for gap in gaps):
                 questions += self._about_early_stop(source)
         return [question for question in questions if question.missing]
 
-    def _beside(self, whole: Coverage, lanes: Iterable[Switch], gaps: Iterable[Question]) -> Coverage:
-        """Return a source without the hours for which the file of one of its lanes is, or was, in question."""
+    def _hours_in_question(self, lanes: Iterable[Switch], gaps: Iterable[Question]) -> set[int]:
+        """Return the hours for which the file of one of a source's lanes is, or was, in question."""
         asked = [range(each.from_ms // HOUR_MS, each.until_ms // HOUR_MS) for gap in gaps for each in gap.missing]
         confirmed = (hours for lane in lanes if lane.lane for hours in self._quiet.get(lane.key, ()))
         asked += (hours[: COMPARED_DAYS * DAY_HOURS] if hours.stop == FOREVER else hours for hours in confirmed)
-        left_out = set[int]().union(*asked)
-        return whole._replace(hours={hour: count for hour, count in whole.hours.items() if hour not in left_out})
+        return set[int]().union(*asked)
 
     def _about_thin_days(
-        self, switches: Mapping[Switch, Coverage], others: Mapping[str, Coverage], span: range
+        self,
+        switches: Mapping[Switch, Coverage],
+        others: Mapping[str, Coverage],
+        span: range,
+        left_out: Collection[int] = (),
     ) -> Iterator[Question]:
         for switch, own in switches.items():
             rest = [each.hours for each in (*others.values(), *switches.values()) if each is not own]
             key, totals = f"few calls of {switch.key}", sum_counts(own.hours.values())
-            for days in find_thin_days(own.hours, rest):
+            for days in find_thin_days(own.hours, rest, left_out):
                 hours = range(days[0].hours.start, days[-1].hours.stop)
                 # A decision also covers the days by which a loss has grown since.
                 if any(_common(hours, confirmed) for confirmed in self._quiet.get(key, ())):
                     continue
-                calls = sum(own.hours[hour].calls for each in days for hour in each.hours if hour in own.hours)
+                present = (hour for each in days for hour in each.hours if hour in own.hours and hour not in left_out)
+                calls = sum(own.hours[hour].calls for hour in present)
                 usual = calls + sum(each.calls for each in days)
                 start, end = format_minute(hours.start * HOUR_MS), format_minute(hours.stop * HOUR_MS)
                 title = switch.describe(self._facts.title_of(switch.source))

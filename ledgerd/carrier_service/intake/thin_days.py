@@ -1,6 +1,6 @@
 """Finds the days on which a source has only a fraction of its usual calls, and no other source has the rest. No I/O.
 
-Only the hours in which it has any call are compared, because the others are left to ``empty_hours``. A loss may last,
+A day is compared without its gaps, which are left to ``empty_hours``, but with its other empty hours. A loss may last,
 so the *usual* calls are those of the same weekday in the four weeks before, without the days that are thin themselves.
 
 Source: docs/connect/import.md, "Days with few calls".
@@ -8,7 +8,7 @@ Source: docs/connect/import.md, "Days with few calls".
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from math import log, sqrt
 from statistics import median_high, median_low, stdev
 from typing import Final
@@ -24,6 +24,7 @@ from ledgerd.carrier_service.intake.empty_hours import (
     WEEK_DAYS,
     EmptyHours,
     Hours,
+    find_gaps,
     is_holiday,
     is_weekend,
 )
@@ -49,6 +50,10 @@ def _rows_in(source: Hours, times: Sequence[int], day: int) -> int:
     return sum(count.rows for time in times if (count := source.get(day * DAY_HOURS + time)))
 
 
+def _parts_of(times: Sequence[int]) -> list[list[int]]:
+    return [[time for time in times if time // PART_HOURS == part] for part in range(DAY_HOURS // PART_HOURS)]
+
+
 def _spread_of(samples: Sequence[int]) -> float:
     """Return the standard deviation on a logarithmic scale."""
     return stdev(log(calls + 1) for calls in samples)
@@ -62,8 +67,9 @@ class _Comparison:
         thin: the days that have been found so far.
     """
 
-    def __init__(self, hours: Hours, others: Sequence[Hours]) -> None:
-        self._hours, self._others, self.thin = hours, others, set[int]()
+    def __init__(self, hours: Hours, others: Sequence[Hours], left_out: Collection[int]) -> None:
+        self._hours, self._others, self._left_out, self.thin = hours, others, left_out, set[int]()
+        self._span = range(min(hours, default=0), max(hours, default=0) + 1)
         days = sorted({hour // DAY_HOURS for hour in hours})
         self.totals = {day: _calls_in(hours, range(DAY_HOURS), day) for day in days}
 
@@ -85,17 +91,34 @@ class _Comparison:
         """Yield a day, or else its thin parts, with the calls that they lack."""
         if not (usual_days := self.usual_days(day)):
             return
-        times = [time for time in range(DAY_HOURS) if day * DAY_HOURS + time in self._hours]
+        midnight = day * DAY_HOURS
+        times = [
+            hour - midnight
+            for hour in range(max(midnight, self._span.start), min(midnight + DAY_HOURS, self._span.stop))
+            if hour in self._hours or (hour not in self._left_out and self._usual([hour - midnight], usual_days))
+        ]
+        # Gaps are costly to find, so most days are ruled out first.
+        if any(self._has_few(part, day, usual_days) for part in (times, *_parts_of(times))):
+            span = range(midnight, midnight + DAY_HOURS)
+            gaps = find_gaps({"": self._hours}, span, now_hour=self._span.stop, quiet={})
+            times = [time for time in times if not any(midnight + time in gap.hours for gap in gaps)]
+            yield from self._losses_at(times, day, usual_days)
+
+    def _losses_at(self, times: Sequence[int], day: int, usual_days: Sequence[int]) -> Iterator[EmptyHours]:
         if whole := self._loss_at(times, day, usual_days):
             yield whole
             return
-        parts = ([time for time in times if time // PART_HOURS == part] for part in range(DAY_HOURS // PART_HOURS))
-        yield from filter(None, (self._loss_at(part, day, usual_days) for part in parts))
+        yield from filter(None, (self._loss_at(part, day, usual_days) for part in _parts_of(times)))
+
+    def _has_few(self, times: Sequence[int], day: int, usual_days: Sequence[int]) -> bool:
+        """Return whether some times have any row, but only a fraction of their usual calls."""
+        calls, usual = _calls_in(self._hours, times, day), self._usual(times, usual_days)
+        return usual >= DAY_OFF_CALLS and calls <= THIN_SHARE * usual and _rows_in(self._hours, times, day) > 0
 
     def _loss_at(self, times: Sequence[int], day: int, usual_days: Sequence[int]) -> EmptyHours | None:
-        calls, usual = _calls_in(self._hours, times, day), self._usual(times, usual_days)
-        if calls > THIN_SHARE * usual:
+        if not self._has_few(times, day, usual_days):
             return None
+        calls, usual = _calls_in(self._hours, times, day), self._usual(times, usual_days)
         # A change to summer time moves a source's day by an hour.
         least = min(self._usual([time + shift for time in times], usual_days) for shift in (-1, 0, 1))
         if is_holiday(day):
@@ -152,9 +175,13 @@ class _Comparison:
         return _rows_in(self._hours, times, day) >= DELIVERED_SHARE * usual_rows or excess >= STAND_IN_SHARE * missing
 
 
-def find_thin_days(hours: Hours, others: Sequence[Hours]) -> list[list[EmptyHours]]:
-    """Return each loss of a source: its thin hours by day, until a day is normal again."""
-    comparison, losses, normal_calls = _Comparison(hours, others), list[list[EmptyHours]](), 0.0
+def find_thin_days(hours: Hours, others: Sequence[Hours], left_out: Collection[int] = ()) -> list[list[EmptyHours]]:
+    """Return each loss of a source: its thin hours by day, until a day is normal again.
+
+    left_out: the hours that another question covers.
+    """
+    hours = {hour: count for hour, count in hours.items() if hour not in left_out}
+    comparison, losses, normal_calls = _Comparison(hours, others, left_out), list[list[EmptyHours]](), 0.0
     for day, calls in comparison.totals.items():
         if thin := list(comparison.find_losses(day)):
             if not normal_calls:

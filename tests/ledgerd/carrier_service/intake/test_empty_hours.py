@@ -134,3 +134,9 @@ def test_an_office_may_close_for_easter():
 )
 def test_gaps_of_a_new_source(rate, missing, gaps):
     assert gaps_in(hours_of(rate, missing)) == gaps
+
+
+@pytest.mark.parametrize(("days", "is_asked"), [((2, 10), False), ((2, 3), True), ((4, 7), True)])
+def test_two_mornings_are_a_pattern_only_if_one_follows_the_other(days, is_asked):
+    gaps = gaps_in(hours_of(lambda day, hour: 9 * (day in days and 8 <= hour < 13)))
+    assert any(stop == END for _, stop in gaps) == is_asked

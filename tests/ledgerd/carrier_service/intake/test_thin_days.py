@@ -8,7 +8,7 @@ import pytest
 
 from ledgerd.agent.routing.sources.source_counts import HourCount
 from ledgerd.carrier_service.intake.thin_days import find_thin_days
-from tests.ledgerd.carrier_service.intake.test_empty_hours import END, MONDAY, SEEDS, hours_of, office, steady
+from tests.ledgerd.carrier_service.intake.test_empty_hours import END, MONDAY, SEEDS, gaps_in, hours_of, office, steady
 
 
 def thinned(rate, lost, kept=10):
@@ -40,9 +40,11 @@ def test_thin_days(rate, lost, runs):
     assert runs_in(thinned(rate, lost)) == runs
 
 
-def test_the_hours_at_either_end_of_a_gap_are_no_further_question():
-    edges = {MONDAY + hour: HourCount(1, 1, 0) for hour in (248, 256)}
-    assert runs_in(hours_of(office, range(248, 257)) | edges) == []
+@pytest.mark.parametrize(("calls", "gaps", "runs"), [(2, [(249, 256)], []), (1, [], [(248, 258, 358)])])
+def test_the_hours_at_either_end_of_a_gap_are_no_further_question(calls, gaps, runs):
+    """Very quiet ends excuse the gap, which then counts towards a thin day."""
+    hours = hours_of(office, range(248, 257)) | {MONDAY + hour: HourCount(calls, calls, 0) for hour in (248, 256)}
+    assert (gaps_in(hours), runs_in(hours)) == (gaps, runs)
 
 
 def test_calls_that_another_source_has_are_not_missing():
@@ -68,3 +70,23 @@ def test_calls_that_vary_by_chance_ask_nothing(calls_a_day, burst, spread, seed)
     weights = [weight for _ in range(END // 24) for weight in [draw.lognormvariate(0, spread)] * 24]
     bursts = Counter(draw.choices(range(END), weights, k=calls_a_day * END // 24 // burst))
     assert runs_in(hours_of(lambda day, hour: burst * bursts[24 * day + hour])) == []
+
+
+def sparse(seed, kept):
+    """Return a source with 100 calls a day, of which day 23 keeps only some."""
+    draw = Random(seed)
+    calls = Counter((day, draw.randrange(24)) for day in range(END // 24) for _ in range(kept if day == 23 else 100))
+    return hours_of(lambda *time: calls[time])
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_empty_hours_of_a_thin_day_count_once(seed):
+    hours = sparse(seed, 10)
+    ((start, stop, calls),) = runs_in(hours)
+    in_gaps = sum(4 * len(range(max(first, 552), min(end, 576))) for first, end in gaps_in(hours))
+    assert 552 <= start < stop <= 576
+    assert 75 <= calls + in_gaps <= 105
+
+
+def test_a_day_that_has_only_begun_is_not_thin():
+    assert runs_in(hours_of(steady, range(END - 22, END))) == []
