@@ -245,7 +245,7 @@ def _find_at_sources(
         span_ms = scope.from_ms, scope.until_ms or now_ms()
     settled_days = {calls.day for chain in chains for calls in chain.settled if calls.priced}
     facts = SourceFacts(router)
-    questions = unread + SourceQuestions(facts).unrecorded()
+    questions = unread + SourceQuestions(facts).unrecorded(scope.partner)
     questions += GapQuestions(facts).find(span_ms, settled_days, scope.partner) if span_ms else []
     questions = [question for question in questions if question.stops_closing and (span_ms or question.is_task)]
     missing = [calls for question in questions for calls in question.missing]

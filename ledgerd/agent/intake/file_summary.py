@@ -14,7 +14,7 @@ import msgspec
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
-DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers"]
+DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers", "zero_durations"]
 NoteSubject = Literal["talk_time", "uncompared"]
 """The durations were assumed to leave out ringing; some of the switch's own charges could not be compared."""
 
@@ -24,7 +24,8 @@ class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
 
     subject: DoubtSubject
     """`short_numbers`: they were skipped. `ringing`: their durations may include it. `charges`: the switch's own
-    differ from ours. `failovers`: they are unanswered, and may be failed attempts of the next call."""
+    differ from ours. `failovers`: they are unanswered, and may be failed attempts of the next call. `zero_durations`:
+    they have an answer time, but may have failed; each counts as a minute."""
     calls: int
     seconds: int
     from_ms: int

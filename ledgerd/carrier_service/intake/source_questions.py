@@ -65,8 +65,11 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "their full numbers.",
     "ringing": "The durations in {source} seem to include ringing, which is then billed as talk time. If the switch "
     "can export answer times or talk times, undo these files and import them with that column.",
-    "charges": "The switch's own charges or billed durations in {source} differ from those by your rates. Preview one "
-    "of the files on the Import page to compare them by account and day, and check the columns, trunks and rates.",
+    "charges": "The switch's own charges or billed durations in {source} differ from those by your rates. Check the "
+    "columns, trunks and rates. The import preview of a file shows both amounts by account and day.",
+    "zero_durations": "Many calls in {source} have an answer time, but no duration. They count as answered, so any "
+    "minimum duration or connection fee is billed. If they failed, undo these files, and import them with a status "
+    "column or with a filter that excludes these rows.",
     "failovers": "Unanswered rows of {source} are followed at once by a row with the same numbers. Each counts as a "
     "call, so if the switch was trying another route, your customers' answer ratios are too low. No amount depends on "
     "it. If the switch can export Call-IDs or mark the last attempt, undo these files and import them with that "
@@ -76,6 +79,7 @@ _DOUBT_KINDS: Final[dict[DoubtSubject, ItemKind]] = {
     "short_numbers": "skipped_rows",
     "ringing": "misread",
     "charges": "misread",
+    "zero_durations": "misread",
     "failovers": "unclear_attempts",
 }
 
@@ -133,9 +137,15 @@ class SourceQuestions:
             *self._about_files(watches, errors),
         ]
 
-    def unrecorded(self) -> list[Question]:
-        """Return the questions about rows that were skipped, dropped or doubted."""
-        return [*map(self._about_skipped, self._log.skipped()), *self._about_doubts(), *self._about_dropped()]
+    def unrecorded(self, partner: str = "") -> list[Question]:
+        """Return the questions about rows that were skipped, dropped or doubted.
+
+        partner: leave out the doubts that do not concern it.
+        """
+        doubts = list(self._about_doubts())
+        unrelated = self._sources.counts.read_unrelated(partner, self._router.table) if doubts and partner else ()
+        own = (doubt for doubt in doubts if doubt.source not in unrelated)
+        return [*map(self._about_skipped, self._log.skipped()), *own, *self._about_dropped()]
 
     def _about_run(self, run: ImportRun) -> Question:
         stored = self._sources.counts.count_calls(run.file) if run.file else HourCount(0, 0, 0)
@@ -236,11 +246,13 @@ class SourceQuestions:
     def _about_doubts(self) -> Iterator[Question]:
         for (source, subject), doubts in self._sources.doubts.read().items():
             kind, text = _DOUBT_KINDS[subject], _DOUBT_TEXTS[subject].format(source=self._facts.title_of(source))
+            if names := {self._facts.name_of(file) for file in doubts if file}:
+                text += f" This concerns {list_names(names)}."
             yield Question(
                 id=question_id("doubt", source, subject),
                 source=source,
                 text=f"{text} A confirmation also applies to later files.",
-                missing=[Missing(kind, "", d.from_ms, d.until_ms, Size(d.calls, d.seconds)) for d in doubts],
+                missing=[Missing(kind, "", d.from_ms, d.until_ms, Size(d.calls, d.seconds)) for d in doubts.values()],
                 confirm=partial(self._sources.doubts.accept, source, subject),
             )
 

@@ -98,7 +98,7 @@ CALL_COLUMNS: Final = ColumnVocabulary(
             dauersek dauersekunden dauerinsekunden 通话时长 длительность продолжительность gespraechsdauersek durata
             billduration billedduration billingduration chargedduration chargeableduration accountedseconds
             feetime
-        called: called callednumber callednumbers callednum callednr callee calleenumber calledparty
+        called: called callednumber callednumbers callednum callednr calledto callee calleenumber calledparty
             calledpartynumber calledstationid b bnumber bnum bnr bparty bpartynumber destinationnumber
             destnumber dstnumber dst dest dialed dialled dialednumber dialednumbers diallednumber dialeddigits
             dnis cld ddi to tonumber tophone terminatingnumber calledstation calleee164 dstusername recipient
@@ -109,7 +109,7 @@ CALL_COLUMNS: Final = ColumnVocabulary(
             callingstationid calling a anumber anum anr aparty apartynumber ani src cli clid cln from fromnumber
             fromphone origin originatingnumber originnumber source sourcenumber srcnumber callere164 srcusername
             rufnummer anrufer appelant origen anummer arufnummer ateilnehmer numeroa numeroappelant 主叫号码 主叫
-            вызывающийномер номера откого numeroorigen numerochiamante
+            вызывающийномер номера откого numeroorigen numerochiamante calledfrom
         call_id: callid sipcallid callidentifier callidsip id callref callreference sessionid acctsessionid
             uniqueid globalcallid globalcallidcallid correlationid incomingcallid legid uuid
         status: sipcode sipstatus sipresponse sipresponsecode sipstatuscode statuscode responsecode releasecode
@@ -152,7 +152,8 @@ CALL_COLUMNS: Final = ColumnVocabulary(
             _NO_TALK,
         ),
         "called": name_patterns(
-            r"called|callee|dial|dnis|dnid|dst|dest|cld|to\b|recipient|term(?:inating)?\b|b num|b party", _NO_NUMBER
+            r"called|callee|dial|dnis|dnid|dst|dest|cld|to\b|recipient|term(?:inating)?\b|b num|b party",
+            f"{_NO_NUMBER}|from",
         ),
         "caller": name_patterns(r"caller|calling|ani\b|cli|src|source|from|orig|a num|a party", _NO_NUMBER),
         "lrn": name_patterns(r"lrn\b", r"orig\w*|src|source|ani|caller|calling|dip|cost|ocn|lata|state|prefix"),

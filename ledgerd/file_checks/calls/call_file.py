@@ -17,6 +17,7 @@ from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
+from ledgerd.file_checks.calls.full_numbers import find_completed
 from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
 from ledgerd.file_checks.calls.platform_files import COLUMNS
 from ledgerd.file_checks.calls.switch_files import open_source
@@ -297,13 +298,29 @@ class CallFile:
             and column.long_number_share >= called.long_number_share / 2
             and not (column.cells == called.cells or (have_same_numbers(column, called) and not is_unnamed))
         ]
-        if rivals:
+        fuller = self._fuller_columns
+        if rivals := list(dict.fromkeys([*fuller, *rivals])):
             alternatives = tuple(
                 Alternative(f"they are in {column.name}", self.column_option("called", column)) for column in rivals[:3]
             )
             reading = f"called numbers in {self.file} are taken from {called.name}"
             confirm = self.column_option("called", called)
-            yield Guess(COLUMN, reading, alternatives, self.evidence.get("called", ""), confirm)
+            if fuller:
+                reading = f"{fuller[0].name} has other country codes than those assumed, but {reading}"
+            yield Guess(COLUMN, reading, alternatives, "" if fuller else self.evidence.get("called", ""), confirm)
+
+    @cached_property
+    def _fuller_columns(self) -> list[Column]:
+        """The undeclared columns that have the called numbers in full, and contradict how they are read."""
+        if self.switch is not None or "called" in self.own.columns:
+            return []
+        called, read = self.columns["called"], self.numbering.plan.read
+        return [
+            column
+            for column in self.roles.free()
+            if column not in self.columns.values()
+            and any(read(digits) != number for digits, number in find_completed(called, column).items())
+        ]
 
     def _talk_column_guesses(self) -> Iterator[Guess]:
         is_unnamed = "talk" in self.roles.by_content

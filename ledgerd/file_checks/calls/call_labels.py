@@ -23,6 +23,12 @@ AMBIGUOUS_DIRECTION: Final = re.compile("terminating|originating", re.IGNORECASE
 INBOUND_CONTEXT: Final = re.compile(r"from-(?:pstn|trunk|did|ext).*|ext-did.*|public|.*(?:incoming|inbound).*")
 """Dial plan contexts in which a PBX receives calls, but a transit switch all of them."""
 _SIP_CODE: Final = re.compile(r"([1-6][0-9]{2})(?: \D*)?")
+_SIP_FAILURE: Final = r"[4-6][0-9]{2}(?: \D*)?"
+_SIP_LOST_DIALOG: Final = "('408', '481')"
+"""These responses may also end an answered call."""
+_Q850_FAILURE: Final = r"[1-3]|1[7-9]|2[0-278]|3[48]|4[127]"
+"""The causes for a wrong number, a busy or absent user, a rejection and congestion."""
+_Q850_NAME: Final = re.compile(r"850|isdn|isup|cause", re.IGNORECASE)
 _YES_OR_NO: Final = re.compile(r"yes|no|true|false|[ytnf]|ja|nein", re.IGNORECASE)
 _ANSWERED_FLAG: Final = re.compile(r"answer|success|connected", re.IGNORECASE)
 _ANSWERED: Final = (
@@ -62,24 +68,48 @@ def has_answer_status(column: Column, *, is_named: bool, is_given: bool = False)
     return bool(is_answered_sql(column, is_named=is_named, is_given=is_given))
 
 
+def has_zero_for_success(column: Column) -> bool:
+    """Return whether a column has SIP codes for failed calls and 0 for the others, as Sippy writes."""
+    codes = column.values - {"0"}
+    return "0" in column.values and any(map(_is_sip_failure, codes)) and all(map(_is_error_code, codes))
+
+
+def _is_sip_failure(cell: str) -> bool:
+    return re.fullmatch(_SIP_FAILURE, cell) is not None
+
+
+def _is_error_code(cell: str) -> bool:
+    """A switch's own errors are negative."""
+    return _is_sip_failure(cell) or (cell.startswith("-") and cell[1:].isdecimal())
+
+
+def has_failure_sql(column: Column) -> str:
+    """Return SQL that says whether a status or a cause is one that failed calls have."""
+    codes = f"{_SIP_FAILURE}|{_Q850_FAILURE}" if _Q850_NAME.search(column.name) else _SIP_FAILURE
+    return f"regexp_matches(trim({column.sql}), '^(?:{codes})$|{_NOT_ANSWERED}', 'i')"
+
+
 def is_answered_sql(column: Column, *, is_named: bool = True, is_given: bool = True) -> str:
     """Return SQL that says whether a call was answered, or is null; empty if the column does not show it.
 
     is_given: the column is known to be the status, so it counts even if no call was answered.
     """
     text = f"trim({column.sql})"
-    if column.mostly(_SIP_CODE.fullmatch):
+    has_zero = is_named and has_zero_for_success(column)
+    if not has_zero and column.mostly(_SIP_CODE.fullmatch):
         codes = [int(match[1]) for cell in column.filled if (match := _SIP_CODE.fullmatch(cell))]
         # Dial codes and extensions have three digits too, but are not 200 or a failure.
         is_sip = all(code in {200, 202, 302} or code >= 400 for code in codes) and (200 in codes or is_named)
         is_sip = is_sip and (200 in codes or is_given or "sip" in column.name.lower())
-        return f"try_cast(left({text}, 3) AS INTEGER) BETWEEN 200 AND 299" if is_sip else ""
+        code = text if 200 in codes else f"nullif({text}, '0')"
+        return f"try_cast(left({code}, 3) AS INTEGER) BETWEEN 200 AND 299" if is_sip else ""
     is_flag = column.values <= {"0", "1"} and _ANSWERED_FLAG.search(column.name)
     if is_named and column.filled and (is_flag or column.mostly(_YES_OR_NO.fullmatch)):
         return f"CASE WHEN {text} <> '' THEN lower({text}[1]) IN ('y', 't', 'j', '1') END"
-    if not (is_given or any(map(_SUCCESS.fullmatch, column.values))):
+    if not (is_given or has_zero or any(map(_SUCCESS.fullmatch, column.values))):
         return ""
     if not (is_named or any(re.search(_NOT_ANSWERED, cell, re.IGNORECASE) for cell in column.values)):
         return ""
     return f"""CASE WHEN regexp_matches({text}, '{_NOT_ANSWERED}', 'i') THEN FALSE
+        WHEN regexp_full_match({text}, '{_SIP_FAILURE}') AND left({text}, 3) NOT IN {_SIP_LOST_DIALOG} THEN FALSE
         WHEN regexp_full_match({text}, '{_ANSWERED}', 'i') THEN TRUE END"""

@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.file_checks.calls.call_labels import TIMED_OUT, direction_sql, is_answered_sql
+from ledgerd.file_checks.calls.call_labels import TIMED_OUT, direction_sql, has_failure_sql, is_answered_sql
 from ledgerd.file_checks.calls.part_columns import PartColumns, find_part_columns
 from ledgerd.file_checks.calls.side_columns import CHANNEL_SUFFIX, trunk_columns, trunks_sql
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
@@ -48,9 +48,20 @@ if TYPE_CHECKING:
 TALK_MS_MAX: Final = 31 * DAY_MS
 """A longer duration counts as unreadable."""
 TOTAL_ROWS_MAX: Final = 2
+EMPTY_ANSWERS_MIN: Final = 3
+EMPTY_ANSWERS_SHARE: Final = 0.05
+"""Fewer calls than both of these may really end within a second of their answer."""
 WITHOUT_NUMBER: Final = "without a called number"
 NOT_A_CALL: Final = "with neither a time nor a called number"
 """Such rows are totals, titles or repeated headers."""
+
+
+class EmptyAnswers(NamedTuple):
+    """The calls without a duration that count as answered only because they have an answer time."""
+
+    calls: int
+    first_ms: int
+    last_ms: int
 
 
 class CallTable(NamedTuple):
@@ -64,6 +75,8 @@ class CallTable(NamedTuple):
     has_ringing: bool
     """The duration includes ringing: unanswered calls have one as well."""
     parts: PartColumns
+    empty_answers: EmptyAnswers | None
+    """None unless there are so many that they may be failed calls."""
 
     @property
     def sheet(self) -> TableFile:
@@ -103,9 +116,19 @@ def load_call_table(
     is_by_column = file.talk_sources[0].column is not None
     query = f"SELECT median(talk_read) > 0 FROM {name}_text WHERE NOT says_answered"
     has_ringing = is_by_column and "status" in file.columns and db.execute(query).fetchone() == (True,)
+    empty_answers = _find_empty_answers(db, name) if "answer" in file.columns else None
     for column in values:
         db.execute(f"ALTER TABLE {name}_text DROP COLUMN {column}")
-    return CallTable(file, rows, groups, has_ringing, parts)
+    return CallTable(file, rows, groups, has_ringing, parts, empty_answers)
+
+
+def _find_empty_answers(db: DuckDBPyConnection, name: str) -> EmptyAnswers | None:
+    calls, first_ms, last_ms, answered = db.execute(f"""
+        SELECT count(*), min(least(start_ms, answer_ms)), max(answer_ms), (SELECT count(answer_ms) FROM {name})
+        FROM {name} WHERE talk_ms = 0 AND answer_ms IS NOT NULL
+            AND row IN (SELECT rowid FROM {name}_text WHERE says_answered IS NULL)""").fetchall()[0]
+    is_many = calls >= EMPTY_ANSWERS_MIN and calls > EMPTY_ANSWERS_SHARE * answered
+    return EmptyAnswers(calls, first_ms, last_ms) if is_many else None
 
 
 def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], *, has_callers: bool) -> list[str]:
@@ -130,7 +153,7 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         "number": file.numbering.plan.sql("called_digits"),
         "call_key": f"CASE WHEN {call_id} <> '' THEN hash({call_id}) END",
         "caller": last_digits_sql(caller.sql, caller.filled) if caller else null,
-        "says_answered": is_answered_sql(columns["status"]) if "status" in columns else "CAST(NULL AS BOOLEAN)",
+        "says_answered": _says_answered_sql(file),
         "is_timed_out": " OR ".join(causes) or "FALSE",
         "trunks": trunks_sql(trunk_columns(file)),
         "is_time_invalid": _is_time_invalid_sql(file),
@@ -152,6 +175,18 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
             WHERE coalesce({", ".join(used)}) IS NOT NULL)
     """)
     return list(values)
+
+
+def _says_answered_sql(file: CallFile) -> str:
+    """Return the SQL of a row's status. Without a duration, any failure overrides an answer time."""
+    status = is_answered_sql(file.columns["status"]) if "status" in file.columns else "CAST(NULL AS BOOLEAN)"
+    named = dict.fromkeys(column for field in ("status", "cause") for column in file.roles.named_columns(field))
+    # A plain "Code" may be the dial code.
+    failures = [has_failure_sql(column) for column in named if column.name.lower() != "code"]
+    if not failures or "answer" not in file.columns:
+        return status
+    is_empty = "answer_read IS NOT NULL AND coalesce(talk_read, end_read - answer_read, 0) = 0"
+    return f"coalesce({status}, CASE WHEN {is_empty} THEN CASE WHEN {' OR '.join(failures)} THEN FALSE END END)"
 
 
 def _is_time_invalid_sql(file: CallFile) -> str:

@@ -13,7 +13,7 @@ from itertools import pairwise
 from statistics import median
 from typing import Final
 
-from ledgerd.file_checks.calls.call_labels import direction_of, has_answer_status
+from ledgerd.file_checks.calls.call_labels import direction_of, has_answer_status, has_zero_for_success
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.tables.column_names import split_column_name
 
@@ -249,7 +249,7 @@ class ColumnRoles:
         self._assign("call_id", filter(is_identifier, self.named("call_id")))
         self._assign("direction", filter(is_direction, self.named("direction")))
         is_status = partial(has_answer_status, is_named=True, is_given="status" in self._given)
-        self._assign("status", filter(is_status, self.named("status")))
+        self._assign("status", sorted(filter(is_status, self.named("status")), key=has_zero_for_success))
 
     def _assign_unnamed_labels(self) -> None:
         labels = [column for column in self.free() if len(column.values) <= 2 * LABELS_MAX]

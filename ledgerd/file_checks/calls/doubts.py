@@ -57,6 +57,7 @@ def find_doubts(files: RatedCalls) -> Iterator[Guess]:
         if files.price_list.lengths:
             yield from _unrated_calls(files, side)
             yield from _impossible_numbers(files, side)
+            yield from _empty_answers(files, side)
         file, source = side.file, side.file.talk_sources[0]
         if file.name == "ours" and file.choices.ringing:
             continue
@@ -68,6 +69,20 @@ def find_doubts(files: RatedCalls) -> Iterator[Guess]:
             yield Guess("ringing", reading, advice=advice)
         if source.begun == "start" and not _has_same_durations(files):
             yield Guess("ringing", f"{file.file} contains only start and end times, so durations include ringing")
+
+
+def _empty_answers(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
+    if side.empty_answers is None:
+        return
+    name = side.file.name
+    amount, total = files.first_row(f"""SELECT coalesce(sum(price) FILTER (talk_ms = 0), 0), coalesce(sum(price), 0)
+        FROM {name} JOIN {name}_price USING (row)""")
+    if amount > MATERIAL_SHARE * total:
+        cost = f"{format_total(amount)} {files.price_list.currency}".strip()
+        calls = format_count(side.empty_answers.calls, "call")
+        reading = f"{calls} in {side.file.file} have an answer time but no duration, and are rated as answered ({cost})"
+        advice = Text("if a column shows which calls failed, use ", Setting(f"{name}_columns", key="status"))
+        yield Guess("answer status", reading, advice=advice)
 
 
 def _has_same_durations(files: RatedCalls) -> bool:

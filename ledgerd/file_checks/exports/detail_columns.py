@@ -16,6 +16,7 @@ from ledgerd.cdr.platforms.hangup_causes import parse_sip_status
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import have_same_numbers
+from ledgerd.file_checks.calls.full_numbers import find_completed
 from ledgerd.file_checks.calls.talk_sources import spans_ms
 from ledgerd.file_checks.exports.quality_columns import (
     QUALITY_FIELDS,
@@ -161,6 +162,8 @@ class DetailColumns:
             for column in numbers
             if column not in callers
             and (_CALLED.search(self._names[column]) or have_same_numbers(column, chosen["called"]))
+            # Both columns may be of one side, with and without the country code.
+            and not (_side_of(chosen["called"]) is _OUTGOING and find_completed(column, chosen["called"]))
         ]
         call_ids = [column for column in others if _CALL_ID.search(self._names[column])]
         for field, detail, columns in (

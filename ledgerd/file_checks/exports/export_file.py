@@ -46,6 +46,8 @@ from ledgerd.tables.guesses import Alternative, Guess
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 
 BATCH_ROWS: Final = 2_000
+USUAL_MINIMUM_S: Final = 60
+"""Estimates the value of an answered call without a duration."""
 _TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.IGNORECASE)
 _ONE_SIDE: Final = re.compile(
     r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
@@ -191,6 +193,16 @@ class ExportFile(PricedFiles):
         if self.ringing:
             queries["ringing"] = "SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms) FROM ours"
         doubts = [self.unclear_attempts] if self.unclear_attempts else []
+        if empty := self.sides["ours"].empty_answers:
+            doubts.append(
+                CallDoubt(
+                    subject="zero_durations",
+                    calls=empty.calls,
+                    seconds=USUAL_MINIMUM_S * empty.calls,
+                    from_ms=empty.first_ms,
+                    until_ms=empty.last_ms + 1,
+                )
+            )
         for subject, query in queries.items():
             calls, seconds, first_ms, last_ms = self.first_row(f"""SELECT count(*), sum(seconds), min(time), max(time)
                 FROM ({query}) AS call(seconds, time) WHERE seconds > 0""")

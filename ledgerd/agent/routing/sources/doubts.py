@@ -46,13 +46,13 @@ class DoubtLog:
         """Forget the doubts of a file that is read again, or undone."""
         db.execute("DELETE FROM source_doubt WHERE file = ?", (file,))
 
-    def read(self) -> dict[tuple[str, DoubtSubject], list[CallDoubt]]:
-        """Return the open doubts by source and subject, one for each file."""
-        doubts = defaultdict[tuple[str, DoubtSubject], list[CallDoubt]](list)
+    def read(self) -> dict[tuple[str, DoubtSubject], dict[int, CallDoubt]]:
+        """Return the open doubts by source and subject, and then by file."""
+        doubts = defaultdict[tuple[str, DoubtSubject], dict[int, CallDoubt]](dict)
         with self._vault.read_connection() as db:
-            for _, source, subject, from_ms, until_ms, calls, seconds in db.execute("SELECT * FROM source_doubt"):
+            for file, source, subject, from_ms, until_ms, calls, seconds in db.execute("SELECT * FROM source_doubt"):
                 doubt = CallDoubt(subject=subject, calls=calls, seconds=seconds, from_ms=from_ms, until_ms=until_ms)
-                doubts[source, subject].append(doubt)
+                doubts[source, subject][file] = doubt
         return doubts
 
     def accept(self, source: str, subject: DoubtSubject) -> None:

@@ -1,0 +1,102 @@
+"""Imports and file checks agree on which calls were answered, and on where they went."""
+
+import pytest
+
+from ledgerd.file_checks.calls.call_file_pricing import rate_calls
+from ledgerd.file_checks.exports.export_file import ExportFile
+from ledgerd.file_checks.exports.questions import open_questions
+from ledgerd.file_checks.verdict.choices import Choices, add_options
+from tests.ledgerd.file_checks.exports.kit import at, calls_of, write
+
+IN_UTC = Choices(timezone="UTC")
+
+
+def call(serial, seconds=100, **cells):
+    times = {"setup_time": 0, "connect_time": 9, "disconnect_time": 9 + seconds}
+    usual = {"cli": f"+49309018{100 + serial}", "cld": f"+5255123410{serial:02}", "duration": seconds}
+    return {name: at(400 * serial + after) for name, after in times.items()} | usual | cells
+
+
+def check(path):
+    """Return the amount of a file check in cents, and the subjects of its open guesses."""
+    (deck := path.with_name("deck.csv")).write_text("prefix,rate (USD),increment\n52,0.30,60/60\n")
+    with rate_calls(path, deck, IN_UTC) as files:
+        return files.totals().amounts["our amount"] // 100, [g.subject for g in files.guesses() if not g.evidence]
+
+
+def doubts_of(path):
+    with ExportFile(path, IN_UTC) as export:
+        return [(doubt.subject, doubt.calls) for doubt in export.doubts()]
+
+
+@pytest.mark.parametrize(
+    ("name", "success", "failure"),
+    [("result", 0, 487), ("result", "", 408), ("Release cause", 16, 17), ("Reason", "NORMAL_CLEARING", "USER_BUSY")],
+)
+def test_a_failure_overrides_a_connect_time(tmp_path, name, success, failure):
+    rows = [call(n, 100 * (n % 2), **{name: success if n % 2 else failure}) for n in range(20)]
+    path = write(tmp_path / "calls.csv", rows)
+    assert [bool(each.answer_ms) for each in calls_of(path)] == [False, True] * 10
+    assert (doubts_of(path), check(path)) == ([], (600, []))
+
+
+@pytest.mark.parametrize("columns", [{}, {"status": "result"}])
+def test_zero_is_no_failure_among_many_failures(tmp_path, columns):
+    rows = [call(n, 20, duration="", result=487 * (n > 1)) for n in range(20)]
+    calls = calls_of(write(tmp_path / "calls.csv", rows), columns=columns)
+    assert [bool(each.answer_ms) for each in calls] == [True] * 2 + [False] * 18
+
+
+def test_a_call_that_a_timeout_ended_stays_answered(tmp_path):
+    rows = [call(n, result=408 * (n == 3)) for n in range(10)]
+    assert all(each.answer_ms for each in calls_of(write(tmp_path / "calls.csv", rows)))
+
+
+def test_a_failed_row_keeps_the_identity_that_it_had_as_an_answered_one(tmp_path):
+    paths = (write(tmp_path / f"{code}.csv", [call(0, result=0), call(1, 0, result=code)]) for code in (0, 487))
+    answered, failed = ([each.from_tag for each in calls_of(path)] for path in paths)
+    assert answered == failed
+
+
+@pytest.mark.parametrize(
+    ("empty", "cells", "is_doubted"), [(10, {}, True), (1, {}, False), (10, {"status": "ANSWERED"}, False)]
+)
+def test_many_answers_without_a_duration_are_in_doubt(tmp_path, empty, cells, is_doubted):
+    path = write(tmp_path / "calls.csv", [call(n, 100 * (n >= empty), **cells) for n in range(20)])
+    assert doubts_of(path) == [("zero_durations", 10)] * is_doubted
+    assert check(path)[1] == ["answer status"] * is_doubted
+
+
+def with_numbers(folder, names, numbers):
+    rows = [call(n) | dict(zip(names, own, strict=True)) for n, own in enumerate(numbers)]
+    return write(folder / "calls.csv", [{name: row[name] for name in row if name != "cld"} for row in rows])
+
+
+def questions_of(path):
+    with ExportFile(path, IN_UTC) as export:
+        return open_questions(path, export)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "plus"), [("Full Terminating number", "+"), ("International", "")])
+def test_a_column_with_other_country_codes_is_offered(tmp_path, name, plus):
+    numbers = [f"5255123410{n:02}" if n % 2 else f"336123410{n:02}" for n in range(20)]
+    path = with_numbers(tmp_path, ("Terminating number", name), [(own[2:], plus + own) for own in numbers])
+    (question,) = questions_of(path)
+    chosen = add_options(Choices(), question.alternatives[0].options)
+    calls = calls_of(path, ours_columns=chosen.ours_columns)
+    assert [each.callee for each in calls] == [f"+{own}" for own in numbers]
+    assert not any(each.outgoing and each.outgoing.callee for each in calls)
+    assert "column" in check(path)[1]
+
+
+def test_a_column_that_confirms_the_country_is_no_question(tmp_path):
+    numbers = [(f"030901820{n:02}", f"+4930901820{n:02}") for n in range(20)]
+    assert questions_of(with_numbers(tmp_path, ("Terminating number", "Full Terminating number"), numbers)) == []
+
+
+def test_called_from_is_the_caller(tmp_path):
+    numbers = [(f'"John" <49309018{100 + n}>', f"336123410{n:02}", f"7701336123410{n:02}") for n in range(20)]
+    (question,) = questions_of(with_numbers(tmp_path, ("Called From", "Called To", "Destination Number"), numbers))
+    assert question.confirm == {"ours_columns": {"called": "Called To"}}
+    assert question.alternatives[0].options == {"ours_columns": {"incoming_called": "Destination Number"}}
