@@ -66,7 +66,8 @@ function listView({ sources, files, questions }, view) {
       return h("section", { class: "panel", "aria-label": name || "New files" }, h("h3", null, name || "New files"),
         source ? [h("p", { class: "soft" }, totalsText(source)), source.notes.map((note) => h("p", { class: "soft" }, note)), calendar(source, gaps, view)] : null,
         own.length ? fileList(own, view) : null);
-    })];
+    }),
+    files.length ? h("p", { class: "soft" }, "Held rows are waiting for a trunk, a partner or rates. Other rows have no partner, or were joined into longer calls.") : null];
 }
 
 function totalsText({ rows, read_ms: readMs }) {

@@ -186,11 +186,10 @@ class SourceCounts:
             return {source for (source,) in db.execute(query, (1 << FILE_BITS,))}
 
     def read_switch(self, source: str) -> str:
-        """Return the first switch of a source; empty if it is unknown."""
+        """Return the first switch of a source, preferably one behind a watch; empty if it is unknown."""
+        query = "SELECT switch FROM switch_hour WHERE source = ? ORDER BY switch NOT LIKE '%the watch %', hour LIMIT 1"
         with self._vault.read_connection() as db:
-            row = db.execute(
-                "SELECT switch FROM switch_hour WHERE source = ? ORDER BY hour LIMIT 1", (source,)
-            ).fetchone()
+            row = db.execute(query, (source,)).fetchone()
         return str(row[0]) if row else ""
 
     def read_rows(self, file: int | None = None) -> list[FileRows]:

@@ -80,9 +80,12 @@ class SourceLog:
             db.execute(_SCHEMA)
 
     def read_titles(self) -> Callable[[str], str]:
-        """Return a function that names a source for a person: exports by their first file, or by their watch."""
+        """Return a function that names a source for a person: exports by their first file or its watch."""
         files = sorted(self.files.files().values(), key=lambda file: -file.changed_ms)
         first = {file.source: file for file in files if file.name}
+        for watched in self.files.watched():
+            if watched.number and watched.source in first and watched.read_ms < first[watched.source].changed_ms:
+                del first[watched.source]
         titles, taken = dict[str, str](), Counter[str]()
         sources = {file.source for file in files if file.number >> FILE_BITS} | self.counts.read_exports()
         for source in sorted(sources, key=lambda name: (first[name].changed_ms if name in first else 0, name)):

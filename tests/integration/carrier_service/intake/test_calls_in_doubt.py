@@ -202,6 +202,29 @@ def test_charges_that_could_not_be_compared_are_noted_until_the_file_is_imported
         assert ([each["notes"] for each in listed["sources"]], listed["questions"][0]["kind"]) == ([[]], "misread")
 
 
+def test_calls_in_doubt_stop_only_the_partners_of_their_source(tmp_path):
+    rows = export([call._replace(talk_s=0) for call in CALLS[:5]]).splitlines()
+    with carrier(tmp_path) as alpha:
+        text = "".join(row.rsplit(",", 2)[0] + "\n" for row in rows)
+        alpha.import_file(text, "gamma.csv", choices=IN_UTC, partner="gamma")
+        alpha.deliver(CALLS[5:], "live")
+        assert alpha.close_day("beta") == {"beta": amounts_of(CALLS[5:])["beta"]}
+        with pytest.raises(RefusedError, match=r"may be wrong by 5 calls .* in doubt, worth about"):
+            alpha.close_day("gamma")
+        (question,) = list_sources(alpha)["questions"]
+        assert re.search(r"no duration\..* This concerns gamma\.csv\.", question["text"])
+
+
+def test_an_import_does_not_rename_the_source_of_a_watch(tmp_path):
+    inbox, config = watch_exports(tmp_path)
+    with carrier(tmp_path, config) as alpha:
+        put(inbox / "calls.csv", export(CALLS[10:]))
+        until((inbox / "done" / "calls.csv").exists)
+        wait_for_rows(alpha, 10)
+        alpha.import_file(export(CALLS[:10]), "earlier.csv", choices=IN_UTC)
+        assert [each["name"] for each in wait_for_rows(alpha, 20)["sources"]] == ["exports from the watch switch"]
+
+
 def cgrates_table(calls, factor):
     def row(call, run, cost):
         setup, answer, *_ = call.row().split(",")
