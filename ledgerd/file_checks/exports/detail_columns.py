@@ -162,8 +162,7 @@ class DetailColumns:
             for column in numbers
             if column not in callers
             and (_CALLED.search(self._names[column]) or have_same_numbers(column, chosen["called"]))
-            # Both columns may be of one side, with and without the country code.
-            and not (_side_of(chosen["called"]) is _OUTGOING and find_completed(column, chosen["called"]))
+            and not self._is_short_form(column)
         ]
         call_ids = [column for column in others if _CALL_ID.search(self._names[column])]
         for field, detail, columns in (
@@ -172,6 +171,13 @@ class DetailColumns:
             ("outgoing_call_id", "outgoing_call_id", call_ids),
         ):
             self._add(field, detail, self._declared.get(field) or next(iter(columns), None), _parse_text)
+
+    def _is_short_form(self, column: Column) -> bool:
+        """Return whether a column only repeats the called number without its country code, and is no other side."""
+        called = self._file.columns["called"]
+        # A "terminating number" is also simply the called one.
+        may_be_same_side = _side_of(called) is _OUTGOING or "terminating" in self._names[column]
+        return may_be_same_side and bool(find_completed(column, called))
 
     def _add_stated_duration(self) -> None:
         """Read the duration column too, if the calls last from their answer to their end, and it agrees with that."""
