@@ -123,6 +123,7 @@ async def test_the_four_questions(alpha, page, faults, tmp_path):
     )
 
     await click("Calls")
+    await expect(page.get_by_role("link", name="Today")).to_have_attribute("href", re.compile("view=calls"))
     await click("Today")
     await expect(page.get_by_label("First day")).to_have_value(str(TODAY))
     await page.get_by_label("Called or calling number").fill("+44 7700 900003")
