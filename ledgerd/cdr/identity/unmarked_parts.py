@@ -43,11 +43,19 @@ class CutCall(NamedTuple):
     """A call that ends where a switch may have cut it."""
 
     cut: Cut
-    end_ms: int
     part_ms: int = 0
     """When the record that continues it begins; 0 if there is none."""
     part_talk_ms: int = 0
     keeps_call_id: bool = False
+    has_no_pause: bool = False
+
+    @classmethod
+    def of(cls, cdr: Fingerprint, cut: Cut, part: Fingerprint | None) -> CutCall:
+        """Return a call with the record that continues it, if any does. Times without seconds may hide a pause."""
+        if part is None:
+            return cls(cut)
+        has_no_pause = abs(part.setup_ms - end_of(cdr)) <= TOLERANCE_MS and not cdr.has_whole_minutes
+        return cls(cut, part.setup_ms, part.talk_ms, part.call_id == cdr.call_id, has_no_pause)
 
 
 def end_of(cdr: Fingerprint) -> int:
@@ -74,17 +82,17 @@ def select_cut_calls(cdrs: Sequence[Fingerprint]) -> list[tuple[Fingerprint, Cut
     return [(cdr, cut) for cdr, cut in dict(selected).items() if cdr.called][:CUT_CALLS_MAX]
 
 
-def starts_of_next_part(cdr: Fingerprint, cut: Cut) -> range:
+def starts_of_next_part(cdr: Fingerprint) -> range:
     """Return when the record after a cut call may begin."""
     # A CDR with only one time may have that of the setup.
-    ringing_ms = RINGING_MS_MAX if cut.is_usual and may_be_part(cdr) else 0
-    tolerance_ms = TOLERANCE_MS + MINUTE_MS * (cut.is_usual and cdr.has_whole_minutes)
+    ringing_ms = RINGING_MS_MAX if may_be_part(cdr) else 0
+    tolerance_ms = TOLERANCE_MS + MINUTE_MS * cdr.has_whole_minutes
     return range(max(end_of(cdr) - tolerance_ms, cdr.setup_ms + 1), end_of(cdr) + ringing_ms + tolerance_ms + 1)
 
 
-def may_continue(part: Fingerprint, cdr: Fingerprint, cut: Cut) -> bool:
+def may_continue(part: Fingerprint, cdr: Fingerprint) -> bool:
     """Return whether a CDR would continue a cut call if it had its numbers."""
-    is_in_time = part.setup_ms in starts_of_next_part(cdr, cut)
+    is_in_time = part.setup_ms in starts_of_next_part(cdr)
     return is_in_time and may_be_part(part) and layout_of(part.writer) == layout_of(cdr.writer)
 
 
@@ -95,8 +103,11 @@ def find_continued_calls(calls: Iterable[CutCall]) -> Iterator[CutCall]:
         by_cut[call.cut].append(call)
     for cut, own in by_cut.items():
         continued = [call for call in own if call.part_ms]
-        without_pause = sum(abs(call.part_ms - call.end_ms) <= TOLERANCE_MS for call in continued)
-        is_enough = len(continued) >= CONTINUED_MIN or without_pause >= (1 if cut.is_usual else 2)
+        without_pause = sum(call.has_no_pause for call in continued)
+        # In billed minutes, there are many small groups of equal calls, and some are all redialled.
+        may_be_billed = not cut.is_usual and cut.timer_ms % MINUTE_MS == 0
+        has_several = len(continued) >= CONTINUED_MIN * (2 if may_be_billed else 1)
+        is_enough = has_several or without_pause >= (1 if cut.is_usual else 2)
         is_regular = is_enough and len(continued) >= CONTINUED_SHARE_MIN * len(own)
         # Test calls of one length may follow each other too, but have no shorter last part.
         has_last_part = not cut.timer_ms or any(call.part_talk_ms < cut.timer_ms - TOLERANCE_MS for call in continued)

@@ -19,14 +19,16 @@ _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS cut_call (
         end_ms INTEGER, key INTEGER, content INTEGER, writer INTEGER, layout INTEGER,
         timer_ms INTEGER, time_of_day_ms INTEGER,
-        part_writer INTEGER, part_ms INTEGER, part_talk_ms INTEGER, keeps_call_id INTEGER,  -- 0 if nothing continues it
+        part_writer INTEGER, part_ms INTEGER, part_talk_ms INTEGER, keeps_call_id INTEGER,
+        has_no_pause INTEGER,  -- these five are 0 if nothing continues it
         PRIMARY KEY (end_ms, key, content)
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS uncut_source (layout INTEGER PRIMARY KEY)",
 )
-_READ: Final = """SELECT layout, timer_ms, time_of_day_ms, end_ms, part_ms, part_talk_ms, keeps_call_id FROM cut_call
+_READ: Final = """SELECT layout, timer_ms, time_of_day_ms, part_ms, part_talk_ms, keeps_call_id, has_no_pause
+    FROM cut_call
     WHERE (layout, timer_ms, time_of_day_ms) IN (SELECT layout, timer_ms, time_of_day_ms FROM cut_call WHERE part_ms)"""
-_SAVE: Final = """INSERT OR REPLACE INTO cut_call SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11
+_SAVE: Final = """INSERT OR REPLACE INTO cut_call SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12
     WHERE ?5 NOT IN uncut_source"""
 
 
@@ -65,7 +67,7 @@ class CutCalls:
     def save(self, calls: Iterable[tuple[Fingerprint, Cut, Fingerprint | None]]) -> None:
         """Add or replace calls, each with the CDR that continues it, unless their source has been confirmed."""
         rows = [
-            (end_of(cdr), *name_of(cdr), cdr.writer, layout_of(cdr.writer), *cut, *_columns_of(part, cdr))
+            (end_of(cdr), *name_of(cdr), cdr.writer, layout_of(cdr.writer), *cut, *_columns_of(part, cdr, cut))
             for cdr, cut, part in calls
         ]
         with self._vault.transaction() as db:
@@ -82,5 +84,5 @@ class CutCalls:
         db.execute("DELETE FROM cut_call WHERE end_ms < ?", (before_ms,))
 
 
-def _columns_of(part: Fingerprint | None, cdr: Fingerprint) -> tuple[int, int, int, bool]:
-    return (part.writer, part.setup_ms, part.talk_ms, part.call_id == cdr.call_id) if part else (0, 0, 0, False)
+def _columns_of(part: Fingerprint | None, cdr: Fingerprint, cut: Cut) -> tuple[int, ...]:
+    return part.writer if part else 0, *CutCall.of(cdr, cut, part)[1:]

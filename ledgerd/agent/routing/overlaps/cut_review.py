@@ -42,7 +42,7 @@ class CutReview:
             cuts.update(select_cut_calls(by_writer[writer]))
         if not cuts:
             return True
-        following = {cdr: own for cdr, cut in cuts.items() if (own := self._read_following(cdr, cut, leg))}
+        following = {cdr: own for cdr in cuts if (own := self._read_following(cdr, leg))}
         digits, is_final = self._numbers.find(following)
         parts = {cdr: self._select_part(cdr, own, following[cdr]) for cdr, own in digits.items()}
         # A call whose numbers are unknown shows nothing either way.
@@ -57,11 +57,11 @@ class CutReview:
         calls = (call for key, _ in cuts for call in self._delivered.recorded.read(range(key, key + 1), leg))
         return {call.cdr: cuts[name_of(call.cdr)] for call in calls if name_of(call.cdr) in cuts}
 
-    def _read_following(self, cdr: Fingerprint, cut: Cut, leg: Leg) -> list[Fingerprint]:
+    def _read_following(self, cdr: Fingerprint, leg: Leg) -> list[Fingerprint]:
         """Return the CDRs that would continue a call if they had its numbers."""
-        starts_ms = starts_of_next_part(cdr, cut)
+        starts_ms = starts_of_next_part(cdr)
         keys = range(first_key_at(starts_ms.start), first_key_at(starts_ms.stop + (1 << KEY_SLOT_BITS)))
-        return [call.cdr for call in self._delivered.recorded.read(keys, leg) if may_continue(call.cdr, cdr, cut)]
+        return [call.cdr for call in self._delivered.recorded.read(keys, leg) if may_continue(call.cdr, cdr)]
 
     def _select_part(self, cdr: Fingerprint, digits: Digits, following: Sequence[Fingerprint]) -> Fingerprint | None:
         hashes = hash_numbers(self._delivered.keys, [(digits, each.number_slot) for each in following])

@@ -83,7 +83,7 @@ def send(alpha, rows, way):
     [
         ("live", lambda answer_s: answer_s + 1_800, "after 30 minutes"),
         ("export", lambda answer_s: answer_s + 600, "after 10 minutes"),
-        ("export", lambda answer_s: answer_s + 1_190, "after 1,190 seconds"),
+        ("setup times", lambda answer_s: answer_s + 1_190, "after 1,190 seconds"),
         ("setup times", lambda answer_s: answer_s + 900, "after 15 minutes"),
         ("export", lambda answer_s: (answer_s // 3_600 + 1) * 3_600, "at the same time of day"),
     ],
