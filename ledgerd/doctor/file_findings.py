@@ -177,9 +177,9 @@ def _check_accounts(carrier: Carrier, *, reported: Collection[str]) -> Iterator[
             check()
         except LedgerError as error:
             if (where := str(error.where)) not in reported:
-                name = where.removeprefix(f"{folder}/")
-                what = error.summary() if where == str(folder) else f"{name}: {error.summary()}"
-                yield bad("files", str(folder), what, error.hint or RESTORE)
+                is_within = where.startswith(str(folder))
+                what = error.summary() if is_within else f"{where}: {error.summary()}"
+                yield bad("files", where if is_within else str(folder), what, error.hint or RESTORE)
 
 
 def _check_link_keys(chain: Chain) -> Iterator[Finding]:

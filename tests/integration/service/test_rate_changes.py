@@ -108,7 +108,7 @@ def test_amendments_later_increases_corrections_and_undos_reach_the_account(alph
     assert list(examine_files(alpha.carrier)) == []
     for damaged in (older, schedule.read_bytes()[: len(older) // 2], b"", None):
         schedule.unlink() if damaged is None else schedule.write_bytes(damaged)
-        assert any(str(schedule) in finding.what for finding in examine_files(alpha.carrier))
+        assert any(str(schedule) == finding.about for finding in examine_files(alpha.carrier))
 
 
 def test_each_product_has_its_own_rates_and_each_direction_its_own_currency(alpha):
