@@ -39,7 +39,6 @@ from ledgerd.carrier_service.books.entry_routes import BOOKS_ROUTES
 from ledgerd.carrier_service.books.journal_routes import JOURNAL_ROUTES
 from ledgerd.carrier_service.books.period_closing import CLOSING_ROUTE
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.erased_calls import find_unrecognised
 from ledgerd.carrier_service.erasure.requests import ERASURE_ROUTES, add_erasure_requests
 from ledgerd.carrier_service.extensions import api_routes
 from ledgerd.carrier_service.intake.call_source import CALL_SOURCE_ROUTE
@@ -130,7 +129,6 @@ async def get_reconciliation(request: web.Request) -> Reconciliation:
     except msgspec.ValidationError as error:
         raise FieldError(f"invalid request: {error}", where="query") from None
     found = await reconcile(service, scope)
-    found = replace(found, unrecognised=await service.read_router(partial(find_unrecognised, scope.partner)))
     if "settle-read" in (service.tokens.roles_of(request) or ()):
         return found
     return replace(found, items=[replace(item, worth=None) for item in found.items])

@@ -38,7 +38,7 @@ from ledgerd.carrier_service.call_flow import (
 )
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
-from ledgerd.carrier_service.erased_calls import find_erased
+from ledgerd.carrier_service.erased_calls import find_erased, find_unrecognised
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
 from ledgerd.carrier_service.intake.gap_questions import GapQuestions
@@ -130,10 +130,6 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     if scope.partner and any(calls.other_partner for calls in missing):
         missing = await asyncio.to_thread(_without_impossible_sides, service, scope.partner, missing)
     priced = await _read_priced(runners, chains, scope.partner, days, missing)
-    unmatched = [
-        (partner, format_trunk(trunk)) for partner, trunk in await service.read_router(Router.unmatched_trunks)
-    ]
-    unmatched += await service.read_router(Router.unmatched_declared_trunks)
     followers = filter(None, (runner.settlement.follower for runner in runners))
     zones = {partner: zone for follower in followers for partner, zone in follower.billing_zones().items()}
     own_until_ms = {name: each.handovers.get(name, TIME_MS_MAX) for each in runners for name in each.listings}
@@ -146,10 +142,16 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
             *map(as_open_item, ported),
         ],
         topics=read.topics,
-        unmatched_trunks=[
-            UnmatchedTrunk(partner, trunk) for partner, trunk in unmatched if scope.partner in {"", partner}
-        ],
+        unrecognised=await service.read_router(partial(find_unrecognised, scope.partner)),
+        unmatched_trunks=await service.read_router(partial(_find_unmatched_trunks, scope.partner)),
     )
+
+
+def _find_unmatched_trunks(partner: str, router: Router) -> list[UnmatchedTrunk]:
+    """Return the trunks that no recent call has matched. partner: empty for all."""
+    assigned = [(name, format_trunk(trunk)) for name, trunk in router.unmatched_trunks()]
+    trunks = [*assigned, *router.unmatched_declared_trunks()]
+    return [UnmatchedTrunk(name, trunk) for name, trunk in trunks if partner in {"", name}]
 
 
 async def _count_moves(service: CarrierService, partner: str, from_ms: int, until_ms: int) -> list[MoveGroup]:
