@@ -130,7 +130,7 @@ def _describe_cuts(cuts: Collection[Cut]) -> str:
 def _between(missing: Sequence[Missing]) -> str:
     times_ms = min(calls.from_ms for calls in missing), max(calls.until_ms for calls in missing) - 1
     first, last = map(format_minute, times_ms)
-    return f"Between {first} and {last} UTC"
+    return f"At {first} UTC" if first == last else f"Between {first} and {last} UTC"
 
 
 def _advise(router: Router, found: Sequence[ParallelCalls]) -> str:
