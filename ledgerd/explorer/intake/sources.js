@@ -80,7 +80,7 @@ function totalsText({ rows, read_ms: readMs }) {
 const DECISIONS = {
   misread: ["Calls may be billed wrongly", "Periods can then be closed with them."],
   unclear_attempts: ["Answer ratios may be too low", "Periods can then be closed with them."],
-  parallel_sources: ["Calls may be billed twice", "You will not be asked about these two sources again."],
+  parallel_sources: ["Calls may be billed twice", "You will not be asked this about these two sources again."],
 };
 
 function questionView(question, { mayEdit, refresh }) {
