@@ -82,6 +82,7 @@ KEYS = {
         *("wholesale_simple_us", "wholesale_cgrates_us", "wholesale_cgrates_ratio"),
         *("wholesale_partners_cpu_ratio", "wholesale_partners_rss_mb", "wholesale_partners_threads"),
         *("wholesale_partners_idle_percent", "wholesale_partners_start_s", "wholesale_partners_page_ms"),
+        *("wholesale_aged_cpu_ratio", "wholesale_aged_rss_mb"),
         *("wholesale_file_s", "wholesale_file_ratio"),
         *("workers_central_share", "workers_overhead_ratio", "carrier_two_core_speedup"),
         *("workers_central_us", "workers_worker_us", "workers_broker_us", "carrier_one_core_per_s"),

@@ -35,6 +35,7 @@ PARTS = {
     "carrier": {"carrier": 1_200},
     "wholesale": {"wholesale": 1_800},
     "wholesale_partners": {"wholesale_partners": 3_600},
+    "wholesale_aged": {"wholesale_aged": 14_400},
     "wholesale_file": {"wholesale_file": 7_200},
     "wholesale_cgrates": {"wholesale_cgrates": 1_800},
     "carrier_audit": {"carrier_audit": 10_800},

@@ -46,20 +46,13 @@ def run() -> list[Figure]:
 def record_calls(service: WholesaleService) -> None:
     """Spread the calls evenly over the past days, and wait until each batch is priced."""
     first_ms = 1000 * int(datetime.combine(AUDITED_SHAPE.first_day, datetime.min.time(), UTC).timestamp()) + DAY_MS
-    span_ms, answered = AUDITED_SHAPE.days * DAY_MS, sum(call.talk_ms > 0 for call in service.calls)
-
-    def is_priced() -> bool:
-        outcomes = (day["outcomes"] for day in service.api.get("/v1/reconciliation")["days"])
-        return bool(sum(each.get("to_be_billed", {}).get("calls", 0) for each in outcomes) == 2 * answered)
-
+    span_ms = AUDITED_SHAPE.days * DAY_MS
+    until(service.has_started, POLL_S)
     for first in range(0, CALLS, BATCH_CALLS):
-        until(is_priced, POLL_S)
         numbers = range(first, min(first + BATCH_CALLS, CALLS))
-        calls = [service.traffic.call_at(first_ms + span_ms * number // CALLS) for number in numbers]
-        service.post(calls)
-        answered += sum(call.talk_ms > 0 for call in calls)
-        service.calls.clear()
-    until(is_priced, POLL_S)
+        service.post([service.traffic.call_at(first_ms + span_ms * number // CALLS) for number in numbers])
+        service.wait_until_priced()
+        service.forget_calls()
 
 
 def close_periods(service: WholesaleService, partners: Sequence[Partner]) -> None:

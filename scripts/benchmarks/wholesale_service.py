@@ -56,7 +56,7 @@ class WholesaleService:
     """Runs the service, and sends it calls.
 
     Attributes:
-        calls: all that it was sent.
+        calls: all that it was sent since ``forget_calls``.
         send: delivers CDRs; by default, over HTTP.
         pid: of the running service.
         start_s: the CPU time from its latest start until it had read all accounts.
@@ -69,13 +69,14 @@ class WholesaleService:
         self.api = Client(self.carrier.api_url, self.carrier.read_admin_token(), timeout_s=WAIT_S)
         self.traffic, self.pid, self.start_s = Traffic(shape, partners), 0, 0.0
         self._partners, self.calls, self._cdrs = partners, list[Call](), 0
+        self._earlier_sides = 0
         self.send: Callable[[Sequence[bytes]], None] = self._post_cdrs
         # A worker process for each of hundreds of decks would take longer than the measurements.
         with patch(f"{_deck_reader_module()}.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
             until(lambda: self.api.get("/v1/chains"))
             for partner in partners:
                 add_partner(self.request, shape, partner)
-            until(self._has_started)
+            until(self.has_started)
             self.post(self.recent_calls(WARM_UP_CALLS))
             self.wait_until_priced()
 
@@ -83,7 +84,7 @@ class WholesaleService:
     def running(self) -> Iterator[None]:
         """Run the service. Before it stops, every period of every account must equal the model."""
         with serving(self.carrier) as self.pid:
-            until(self._has_started, POLL_S / 3)
+            until(self.has_started, POLL_S / 3)
             self.start_s = self.cpu_s()
             yield
             model = Model(self.calls)
@@ -164,8 +165,15 @@ class WholesaleService:
     def wait_until_priced(self, poll_s: float = POLL_S) -> None:
         """Wait until both sides of each answered call are in an account."""
         until(self._is_recorded, poll_s)
-        sides = 2 * sum(call.talk_ms > 0 for call in self.calls)
+        sides = self._sent_sides()
         until(lambda: self._priced_sides() == sides, poll_s)
+
+    def forget_calls(self) -> None:
+        """Keep only the count of the calls so far, to save memory. ``running`` then cannot compare the amounts."""
+        self._earlier_sides, self.calls = self._sent_sides(), []
+
+    def _sent_sides(self) -> int:
+        return self._earlier_sides + 2 * sum(call.talk_ms > 0 for call in self.calls)
 
     def wait_until_quiet(self) -> None:
         """Wait for the work that follows pricing, such as summing past days, so that the next figure is without it."""
@@ -186,7 +194,8 @@ class WholesaleService:
         is_routed = status["calls"]["delivered"] + status["calls"]["repeated"] == self._cdrs
         return is_routed and not any(chain["backlog"] for chain in status["chains"])
 
-    def _has_started(self) -> bool:
+    def has_started(self) -> bool:
+        """Return whether the service has read all accounts."""
         money, chains = self.api.get("/v1/money"), self.api.get("/v1/chains")["chains"]
         accounts = sum(bool(chain["agreements"]) for chain in chains)
         return accounts == len(self._partners) and not (money["loading"] or money["updating"] or money["problems"])
