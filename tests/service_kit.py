@@ -1,7 +1,6 @@
 """Runs ``ledgerd serve`` on a carrier's directory from ``tests.carrier_kit``."""
 
 import json
-import time
 import urllib.error
 import urllib.request
 from contextlib import contextmanager
@@ -9,7 +8,7 @@ from contextlib import contextmanager
 from harness.warm_start import start_speaking
 
 from ledgerd.runtime.clock import now_ms
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 _DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -50,12 +49,13 @@ class Served:
 
     def until(self, condition):
         """Return the first true result of ``condition``."""
-        deadline = time.monotonic() + WAIT_S
-        while not (result := condition()):
-            assert self.process.poll() is None, self.log.read_text()[-3000:]
-            assert time.monotonic() < deadline, self.log.read_text()[-3000:]
-            time.sleep(0.1)
-        return result
+
+        def while_running():
+            result = condition()
+            assert result or self.process.poll() is None, self.log.read_text()[-3000:]
+            return result
+
+        return wait_until(lambda: self.log.read_text()[-3000:], while_running)
 
 
 @contextmanager

@@ -1,25 +1,61 @@
-"""Waits for asynchronous results. The timeout only guards against hangs; no test asserts a speed."""
+"""Waits for conditions. The timeout only guards against hangs; no test asserts a speed."""
 
 from __future__ import annotations
 
 import asyncio
+import inspect
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from aiohttp import web
+from harness.virtual_clock import current_clock
+
+T = TypeVar("T")
+Description = str | Callable[[], object]
+"""Says what is awaited. A function is called only on a timeout, so it can report the last state or a log."""
 
 WAIT_S: Final = 90.0
 """Long after any machine that is busy with other work, and before pytest ends the test without saying why."""
 MONTH_END_MARGIN: Final = timedelta(minutes=5)
+VIRTUAL_PAUSE_MAX_S: Final = 3.0
+"""On virtual time, a pause is free, and only the checks cost CPU time."""
 
 
-async def until(is_so: Callable[[], object]) -> None:
-    """Return once ``is_so``."""
-    async with asyncio.timeout(WAIT_S):
-        while not is_so():  # noqa: ASYNC110 - conditions over plain state, often of other threads
-            await asyncio.sleep(0.01)
+def wait_until(what: Description, is_so: Callable[[], T], seconds: float = WAIT_S, *, pause_max_s: float = 0.1) -> T:
+    """Return the first true result of ``is_so``, which is called at growing intervals."""
+    deadline, pause_s = time.monotonic() + seconds, 0.03
+    while not (result := is_so()):
+        if time.monotonic() >= deadline:
+            raise _timed_out(what, seconds)
+        is_virtual = current_clock() is not None
+        pause_s = min(VIRTUAL_PAUSE_MAX_S, 3 * pause_s) if is_virtual else min(pause_max_s, 1.5 * pause_s)
+        time.sleep(pause_s)
+    return result
+
+
+async def until(
+    is_so: Callable[[], Any], what: Description = "the condition", seconds: float = WAIT_S, *, pause_s: float = 0.01
+) -> Any:
+    """Do the same as ``wait_until`` in a coroutine. ``is_so`` may return an awaitable."""
+    try:
+        async with asyncio.timeout(seconds) as timeout:
+            while not (result := await _awaited(is_so())):  # noqa: ASYNC110 - plain state, often of other threads
+                await asyncio.sleep(pause_s)
+    except TimeoutError:
+        if not timeout.expired():
+            raise
+        raise _timed_out(what, seconds) from None
+    return result
+
+
+async def _awaited(value: Any) -> Any:
+    return await value if inspect.isawaitable(value) else value
+
+
+def _timed_out(what: Description, seconds: float) -> AssertionError:
+    return AssertionError(f"not within {seconds:g} s: {what() if callable(what) else what}")
 
 
 def wait_out_month_end() -> None:

@@ -21,7 +21,8 @@ from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_f
 from ledgerd.calls.registrations import make_certificate
 from ledgerd.client.joint_call import JointCall, Measured, Side, joint_call_text, sign_joint_call
 from ledgerd.client.own_number_keys import NumberCertificate, UserKey
-from tests.browser.kit import HOUR_MS, MEMBER, DevNode, wait_until
+from tests.browser.kit import HOUR_MS, MEMBER, DevNode
+from tests.waiting import wait_until
 
 OWN: Final = "+442071838750"
 

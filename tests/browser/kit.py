@@ -24,6 +24,7 @@ from ledger.transaction import make_transaction, tx_id_of
 from ledgerd.api.explorer.page import CONTENT_SECURITY_POLICY
 from ledgerd.remote import Client
 from ledgerd.runtime.keyfile import read_key
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parent.parent.parent
 MEMBER = "dev"
@@ -115,14 +116,6 @@ def running_node(data: Path, *arguments: str) -> Iterator[DevNode]:
             yield node
         finally:
             process.terminate()
-
-
-def wait_until(what: str, is_so: Callable[[], Any], seconds: float = 60) -> None:
-    """Return when ``is_so``; fail naming ``what`` when time is up."""
-    deadline = time.monotonic() + seconds
-    while not is_so():
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-        time.sleep(0.05)
 
 
 async def close_page(page: Page) -> None:

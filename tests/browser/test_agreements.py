@@ -26,10 +26,11 @@ from tests.browser.month_kit import (
     start_all,
     write_deck,
 )
-from tests.integration.cluster_kit import WarmAgent, WarmNode, get, wait_until, wall_ms
+from tests.integration.cluster_kit import WarmAgent, WarmNode, get, wall_ms
 from tests.integration.openapi_check import check_answer
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import Settling
+from tests.waiting import wait_until
 
 pytestmark = [*BROWSER, pytest.mark.timeout(600)]
 COMMAND_OR_OPTION = re.compile(r"ledger-settle|ledgerctl|ledger-agent|--[a-z]")

@@ -10,9 +10,10 @@ from pathlib import Path
 from playwright.async_api import Page, expect
 
 from tests.browser.explorer_kit import show
-from tests.browser.kit import BROWSER, DevNode, wait_until
+from tests.browser.kit import BROWSER, DevNode
 from tests.integration.api.api_kit import with_private
 from tests.integration.api_node import NOW_MS
+from tests.waiting import wait_until
 
 pytestmark = BROWSER
 

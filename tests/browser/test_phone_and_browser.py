@@ -14,9 +14,10 @@ from playwright.async_api import Browser, Page
 from ledger.cdr import Leg, Observer, ReleasedBy
 from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from tests.browser.kit import BROWSER, ROOT
-from tests.integration.proxy_kit import ANSWERS, CALLER, DROP_EVERY, Proxy, eventually, sdp_port
+from tests.integration.proxy_kit import ANSWERS, CALLER, DROP_EVERY, Proxy, sdp_port
 from tests.integration.sip.test_phone_proxy import ANNA, BEN, credentials, phone_proxy
 from tests.integration.sip.test_phone_proxy import pytestmark as needs_programs
+from tests.waiting import until
 
 pytestmark = [*BROWSER, *(mark for mark in needs_programs if mark.name != "xdist_group")]
 
@@ -95,7 +96,7 @@ async def test_calls_between_a_browser_and_a_sip_phone_work_in_both_directions(
     async with phone_proxy(tmp_path, explorer) as (proxy, url):
         await register(page, explorer, url, ANNA)
         await page.evaluate("(number) => { call(number); }", ANSWERS)
-        await eventually(lambda: proxy.far.acknowledged)
+        await until(lambda: proxy.far.acknowledged)
         (call_id,) = proxy.far.invites
         offered = proxy.far.invites[call_id].body
         assert " RTP/AVP " in offered
@@ -117,7 +118,7 @@ async def test_calls_between_a_browser_and_a_sip_phone_work_in_both_directions(
         await check_heard(page, proxy, dialog.call_id)
         await proxy.near.bye(dialog)
 
-        await eventually(lambda: len(proxy.sink.cdrs) == 2)
+        await until(lambda: len(proxy.sink.cdrs) == 2)
         parties = [(cdr["from"], cdr["ruri"]) for cdr in proxy.sink.cdrs]
         assert parties == [
             (f"sip:{ANNA}@lab.test", f"sip:{ANSWERS}@lab.test"),
@@ -142,7 +143,7 @@ async def test_relayed_browser_call_has_a_cdr_without_media_statistics(
         for one in (page, other):
             await one.evaluate(UNTIL_HEARD)
         await other.evaluate("session.terminate()")
-        await eventually(lambda: proxy.sink.cdrs)
+        await until(lambda: proxy.sink.cdrs)
     call = parse_cdr(proxy.sink.cdrs[0])
     assert (call.sip_code, call.released_by, call.leg) == (200, ReleasedBy.CALLEE, Leg.ORIGINATING)
     assert (call.caller_packets, call.callee_packets, call.qualities) == (None, None, ())

@@ -120,14 +120,6 @@ def metric(node: LocalNode, name: str) -> float:
     return sum(float(line.rsplit(" ", 1)[1]) for line in values)
 
 
-def wait_until(what: str, is_so: Callable[[], bool], seconds: float = 60) -> None:
-    """Return when ``is_so``; fail naming ``what`` when time is up."""
-    deadline = time.monotonic() + seconds
-    while not is_so():
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-        time.sleep(0.1)
-
-
 def is_final(node: LocalNode, tx_id: bytes) -> bool:
     """Tell whether a node calls a transaction final."""
     answer = get(node, f"/v1/transactions/{tx_id.hex()}")

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from distributed import Client
+
+from tests.waiting import wait_until
 
 WAIT_S = 60.0
 """Longer than a start takes on a busy machine."""
@@ -54,10 +55,7 @@ def start_scheduler(stack: ExitStack, directory: Path) -> str:
     """Return the address of a scheduler, once it serves."""
     file = directory / "scheduler.json"
     start(stack, "dask_scheduler", "--host", "127.0.0.1", "--port", "0", "--scheduler-file", str(file))
-    until_s = time.monotonic() + WAIT_S
-    while not file.exists() or not file.stat().st_size:
-        assert time.monotonic() < until_s
-        time.sleep(0.1)
+    wait_until("the scheduler starts", lambda: file.exists() and file.stat().st_size, WAIT_S)
     return str(json.loads(file.read_text())["address"])
 
 

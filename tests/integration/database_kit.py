@@ -7,7 +7,6 @@ import shutil
 import socket
 import subprocess
 import tempfile
-import time
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -18,6 +17,7 @@ import pymysql
 
 from ledgerd.setup.free_ports import free_ports
 from tests.tls_kit import write_certificate
+from tests.waiting import wait_until
 
 START_S: Final = 60.0
 USER: Final = "reader"
@@ -87,11 +87,8 @@ class Server:
         """Start the server, and wait until it answers."""
         with (self.home / "log").open("ab") as log:
             self._process = subprocess.Popen(self.words(), stdout=log, stderr=log, cwd=self.home, **self._as)
-        until_s = time.monotonic() + START_S
-        while not self._answers():
-            assert self._process.poll() is None, (self.home / "log").read_text()
-            assert time.monotonic() < until_s
-            time.sleep(0.05)
+        wait_until("the server starts", lambda: self._answers() or self._process.poll() is not None, START_S)
+        assert self._process.poll() is None, (self.home / "log").read_text()
 
     def _answers(self) -> bool:
         with socket.socket() as probe:

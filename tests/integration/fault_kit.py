@@ -26,7 +26,7 @@ from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.local_processes import LocalNode
 from p2p.messages import Message
 from p2p.transport import Transport, TransportConfig
-from tests.integration.cluster_kit import wait_until
+from tests.waiting import wait_until
 
 T = TypeVar("T")
 CHUNK_BYTES = 64 * 1024

@@ -6,17 +6,17 @@ folder of its modules where that is not the packages' own.
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import re
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
+
+from tests import waiting
 
 ROOT = Path(__file__).parents[2]
 sys.path.insert(0, str(ROOT / "scripts"))
@@ -135,10 +135,7 @@ class OpenSips:
         """Make calls, and return them when the last has its CDR in the file."""
         expected = len(self.documents()) + len(planned)
         outcomes = await place_all(self.exchange, planned, None)
-        deadline = time.monotonic() + WAIT_S
-        while len(self.documents()) < expected:
-            assert time.monotonic() < deadline, self.program.output()
-            await asyncio.sleep(0.05)
+        await waiting.until(lambda: len(self.documents()) >= expected, self.program.output, WAIT_S, pause_s=0.05)
         return outcomes
 
     def documents(self) -> list[bytes]:

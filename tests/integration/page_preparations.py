@@ -14,9 +14,10 @@ import tomlkit
 
 from ledger.crypto import PrivateKey
 from ledgerd.runtime.keyfile import write_key
-from tests.integration.cluster_kit import Feeder, metric, wait_until
+from tests.integration.cluster_kit import Feeder, metric
 from tests.integration.documented_commands import ROOT
 from tests.integration.typing_desk import CALLER, Desk, cdr_of
+from tests.waiting import wait_until
 
 FIXTURES = ROOT / "tests" / "ledgerd" / "fixtures"
 

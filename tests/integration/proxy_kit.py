@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
-import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
@@ -24,6 +22,8 @@ from siplab.programs import PRIVATE_MIB, free_udp_port, missing_packages, start_
 from siplab.sink import Sink
 from siplab.sip import Callee, Caller, Dialog, Endpoint, Message, new_branch, reply, sdp, sdp_port, tag_of, uri_of
 
+from tests import waiting
+
 MISSING = missing_packages()
 NEEDS_PROGRAMS = [
     pytest.mark.system,
@@ -32,7 +32,6 @@ NEEDS_PROGRAMS = [
 ]
 
 ASKS_PASSWORD, FORKS = "+12025550407", "+12025550183"
-WAIT_S = 20.0
 DROP_EVERY = 10
 """The caller hears a tenth less than the callee, so that the two cannot be taken for one another."""
 
@@ -40,14 +39,6 @@ DROP_EVERY = 10
 def phone_at(address: str, proxy: Proxy) -> Caller:
     """Return a phone that has this address, of loopback, for calls by way of a proxy."""
     return Caller(proxy.exchange.caller.proxy, Place(address))
-
-
-async def eventually(is_so: Callable[[], object]) -> None:
-    """Return once ``is_so``; what it looks at is filled by datagrams and by another thread."""
-    deadline = time.monotonic() + WAIT_S
-    while not is_so():
-        assert time.monotonic() < deadline, "waited in vain"
-        await asyncio.sleep(0.02)
 
 
 class AskedAgain(Endpoint):
@@ -162,7 +153,9 @@ class Proxy:
 
     async def cdr(self, dialog: Dialog) -> SourceCall:
         """Return what the only CDR of a call that has ended says."""
-        await eventually(lambda: any((c["call_id"], c["sip_code"]) == (dialog.call_id, "200") for c in self.sink.cdrs))
+        await waiting.until(
+            lambda: any((c["call_id"], c["sip_code"]) == (dialog.call_id, "200") for c in self.sink.cdrs)
+        )
         (cdr,) = [cdr for cdr in self.sink.cdrs if cdr["call_id"] == dialog.call_id and "failed_attempt" not in cdr]
         return parse_cdr(cdr)
 
@@ -239,7 +232,7 @@ async def begin(proxy: Proxy, number: str = ANSWERS, *, offers: bool = True, dia
     far: MediaSession = proxy.exchange._media[dialog.call_id]
     proxy.media.append(far)
     proxy.far.ports[dialog.call_id] = far.port
-    await eventually(lambda: dialog.call_id in proxy.far.acknowledged)
+    await waiting.until(lambda: dialog.call_id in proxy.far.acknowledged)
     offered = proxy.far.invites[dialog.call_id].body or proxy.far.acknowledged[dialog.call_id].body
     assert {sdp_port(answer.body), sdp_port(offered)} & {near.port, far.port} == set(), "media goes past rtpengine"
     near.start(sdp_port(answer.body), with_rtcp=True)

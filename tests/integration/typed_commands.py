@@ -7,12 +7,12 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from ledgerd.setup.free_ports import free_ports
+from tests.waiting import wait_until
 
 TYPED_S = 60
 FOLDERS = r"(?<![\w./])(?=/(?:backup|etc|mnt|opt|srv|tmp|usr|var)/)"
@@ -90,11 +90,13 @@ class Terminal:
                 start_new_session=True,
             )
         self._started.append(process)
-        deadline = time.monotonic() + TYPED_S
-        while not (found := re.search(expected, log.read_text())):
-            assert process.poll() is None, f"{text}\nended with status {process.returncode}:\n{log.read_text()}"
-            assert time.monotonic() < deadline, f"{text}\ndid not print {expected}:\n{log.read_text()}"
-            time.sleep(0.1)
+
+        def search():
+            has_ended, match = process.poll() is not None, re.search(expected, log.read_text())
+            assert match or not has_ended, f"{text}\nended with status {process.returncode}:\n{log.read_text()}"
+            return match
+
+        found = wait_until(lambda: f"{text}\nprints {expected}:\n{log.read_text()}", search, TYPED_S)
         return found[1] if found.re.groups else log.read_text()
 
     def interrupt_last(self) -> None:

@@ -19,9 +19,10 @@ from ledger.crypto import PrivateKey
 from ledgerd.setup.cluster import ClusterNode, add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
-from tests.integration.cluster_kit import WarmAgent, WarmNode, post, wait_until, wall_ms
+from tests.integration.cluster_kit import WarmAgent, WarmNode, post, wall_ms
 from tests.integration.typed_commands import Terminal
 from tests.manual import read_page
+from tests.waiting import wait_until
 
 CALLER, CALL_ID = "+442071838750", "1f0a-77@10.0.0.5"
 

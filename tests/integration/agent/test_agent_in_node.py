@@ -20,7 +20,7 @@ from ledgerd.config.options import Address, NodeConfig
 from ledgerd.programs.ledgerd import running_node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.development import make_development_chain
-from tests.integration.cluster_kit import wait_until
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 WAIT_S = 90.0

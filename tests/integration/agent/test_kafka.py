@@ -37,12 +37,13 @@ from ledgerd.setup.cluster import Cluster, add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import AGENT, LocalProcess, stop_all
-from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wait_until, wall_ms
+from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wall_ms
 from tests.integration.kafka_kit import Broker
 from tests.integration.operations.runbook_kit import Operator, commands
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import Settling, make_cdrs, post_calls
 from tests.ledgerd.rating.days import as_yesterday, date_of, make_day, write_deck
+from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker()),

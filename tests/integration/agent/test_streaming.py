@@ -10,7 +10,8 @@ from pathlib import Path
 
 from harness.warm_start import run_program, start_speaking
 
-from tests.browser.kit import running_node, wait_until
+from tests.browser.kit import running_node
+from tests.waiting import wait_until
 
 FIXTURES = Path(__file__).parents[2] / "ledgerd" / "fixtures" / "streaming"
 CONFIG = """

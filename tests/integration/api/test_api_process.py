@@ -12,7 +12,8 @@ from pathlib import Path
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
-from tests.integration.cluster_kit import WarmNode, get, post, wait_until, wall_ms
+from tests.integration.cluster_kit import WarmNode, get, post, wall_ms
+from tests.waiting import wait_until
 
 KILLS = 6
 BATCH = 5

@@ -21,7 +21,8 @@ from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.setup.cluster import ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
-from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, wait_until, wall_ms
+from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, wall_ms
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 pytestmark = pytest.mark.xdist_group("cluster")

@@ -13,7 +13,8 @@ from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, LogKey, par
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
-from tests.integration.cluster_kit import Feeder, WarmNode, is_final, post, wait_until, wall_ms
+from tests.integration.cluster_kit import Feeder, WarmNode, is_final, post, wall_ms
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 NAME = "witness.example/w1"

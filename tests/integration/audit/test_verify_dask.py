@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -18,6 +17,7 @@ from tests.integration.dask_kit import DaskCluster, dask_cluster, start_schedule
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, H
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
 from tests.ledgerd.audit.tamper import Parts
+from tests.waiting import wait_until
 
 __all__ = ["data_dir", "genesis", "genesis_file", "original", "parts"]
 
@@ -85,8 +85,12 @@ def test_missing_scheduler_or_workers_gives_a_clear_error(parts: Parts, genesis_
 def kill_holder_of_chain_data(pool: DaskPool, dask: DaskCluster) -> None:
     """Kill the worker that has the last copy, once the idle cluster has dropped the others."""
     client, shared = pool._client, pool._remote_update
-    while len(holders := client.who_has([shared]).get(shared.key, ())) != 1 or any(client.processing().values()):
-        time.sleep(0.1)
+
+    def last_holders():
+        holders = client.who_has([shared]).get(shared.key, ())
+        return holders if len(holders) == 1 and not any(client.processing().values()) else ()
+
+    holders = wait_until("one worker has the data", last_holders)
     pid = client.run(os.getpid)[holders[0]]
     (worker,) = (worker for worker in dask.workers if worker.pid == pid)
     worker.kill()

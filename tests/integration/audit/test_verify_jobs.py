@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ from tests.ledgerd.audit.chain.test_verify import CONTENTS, H
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
 from tests.ledgerd.audit.tamper import Parts
 from tests.processes import children_of, is_gone
+from tests.waiting import wait_until
 
 __all__ = ["data_dir", "genesis", "original", "parts"]
 
@@ -79,13 +79,6 @@ class Stalled:
         return self.process.returncode, out, err
 
 
-def wait_until(condition: Callable[[], bool]) -> None:
-    give_up = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < give_up
-        time.sleep(0.02)
-
-
 @pytest.fixture
 def stalled(original: Parts, genesis_file: Path, tmp_path: Path) -> Iterator[Stalled]:
     data = original.to_export()
@@ -100,7 +93,7 @@ def stalled(original: Parts, genesis_file: Path, tmp_path: Path) -> Iterator[Sta
     file = pipe.open("wb", buffering=0)
     # Less than is read ahead: the command has taken it all, and waits for more.
     file.write(data[: len(data) // 2])
-    wait_until(lambda: len(children_of(process.pid)) == 2)
+    wait_until("both workers start", lambda: len(children_of(process.pid)) == 2)
     workers = children_of(process.pid)
 
     def go_on() -> None:
@@ -113,13 +106,13 @@ def stalled(original: Parts, genesis_file: Path, tmp_path: Path) -> Iterator[Sta
     file.close()
     process.kill()
     process.communicate()
-    wait_until(lambda: all(map(is_gone, workers)))
+    wait_until("the workers end", lambda: all(map(is_gone, workers)))
 
 
 def test_killed_worker_ends_the_audit_with_an_error(stalled: Stalled) -> None:
     for worker in stalled.workers:
         os.kill(worker, signal.SIGKILL)
-    wait_until(lambda: all(map(is_gone, stalled.workers)))
+    wait_until("the workers end", lambda: all(map(is_gone, stalled.workers)))
     stalled.go_on()
     status, out, err = stalled.end()
     assert (status, out) == (2, "")
@@ -134,13 +127,13 @@ def test_interrupted_audit_suggests_resume_and_stops_its_workers(stalled: Stalle
     assert "ledger-verify: interrupted after height " in err
     assert "Continue with --resume " in err
     # One that was just being started ends with its input.
-    wait_until(lambda: all(map(is_gone, stalled.workers)))
+    wait_until("the workers end", lambda: all(map(is_gone, stalled.workers)))
 
 
 def test_an_audit_that_is_killed_leaves_no_worker(stalled: Stalled) -> None:
     stalled.process.kill()
     stalled.process.wait(WAIT_S)
-    wait_until(lambda: all(map(is_gone, stalled.workers)))
+    wait_until("the workers end", lambda: all(map(is_gone, stalled.workers)))
 
 
 def test_resumed_audit_skips_checked_blocks_and_gives_the_same_verdict(

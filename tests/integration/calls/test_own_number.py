@@ -8,7 +8,6 @@ import re
 import shlex
 import subprocess
 import sys
-import time
 from base64 import urlsafe_b64decode
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,6 +28,7 @@ from ledgerd.client.own_number import OwnNumber
 from ledgerd.client.own_number_keys import PrivatePart, UserKey, hash_number, read_certificate, sign_registration
 from ledgerd.own_number import JointCall, SignedCall, sign_joint_call
 from tests.browser.kit import ROOT, DevNode, running_node
+from tests.waiting import wait_until
 
 NUMBER, FRIEND, NUISANCE = "+442071838750", "+442079460000", "+447011234567"
 ADDRESS = "sip:anna@192.0.2.7"
@@ -163,10 +163,11 @@ def test_one_link_is_revoked_while_the_node_runs(node: DevNode, tmp_path: Path, 
 
     def revoke(command: list[str], entry: str) -> None:
         node.ctl(*(known.get(word, word) for word in command))
-        deadline = time.monotonic() + 30
-        while entry not in node.client.get("/v1/calls/proxies/p").get("revoked", "").split():
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+        wait_until(
+            "the proxy learns of it",
+            lambda: entry in node.client.get("/v1/calls/proxies/p").get("revoked", "").split(),
+            30,
+        )
 
     stolen.register()
     revoke(documented("ledgerctl numbers revoke-certificate .* PUBLIC")[1:], f"{number}:{link_id(keys['stolen'])}")

@@ -21,13 +21,13 @@ from tests.integration.proxy_kit import (
     Dialog,
     Message,
     Proxy,
-    eventually,
     new_branch,
     phone_at,
     proxy_with,
     sdp,
 )
 from tests.integration.stub_node import TOKEN, StubNode
+from tests.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 
@@ -73,7 +73,7 @@ class Arranged:
     async def cdr(self, dialog: Dialog) -> dict[str, str]:
         """Return the CDR of a call that has ended."""
         cdrs = self.proxy.sink.cdrs
-        await eventually(lambda: any(cdr["call_id"] == dialog.call_id and "failed_attempt" not in cdr for cdr in cdrs))
+        await until(lambda: any(cdr["call_id"] == dialog.call_id and "failed_attempt" not in cdr for cdr in cdrs))
         (found,) = [cdr for cdr in cdrs if cdr["call_id"] == dialog.call_id and "failed_attempt" not in cdr]
         return found
 
@@ -83,12 +83,12 @@ class Arranged:
 
     async def told(self) -> list[dict[str, str]]:
         """Return what the node was told of a call, once that it has ended."""
-        await eventually(lambda: any(told.get("event") == "ended" for _, told in self.node.asked))
+        await until(lambda: any(told.get("event") == "ended" for _, told in self.node.asked))
         return [told for path, told in self.node.asked if path == ID]
 
     async def heard(self, question: str) -> dict[str, str]:
         """Return the parameters of a question to the node, once it was asked."""
-        await eventually(lambda: any(path == question for path, _ in self.node.asked))
+        await until(lambda: any(path == question for path, _ in self.node.asked))
         return next(parameters for path, parameters in self.node.asked if path == question)
 
 
@@ -264,7 +264,7 @@ async def test_nobody_waits_for_a_node_that_hangs_or_is_down(tmp_path: Path) -> 
             if is_down:
                 calls.node.wake()
                 # A call may ring for minutes: the node hears of it late, but it does.
-                await eventually(lambda: len(calls.announced()) == len(phones) // 2)
+                await until(lambda: len(calls.announced()) == len(phones) // 2)
                 calls.node.stop()
             done = await asyncio.gather(*(calls.call(phone, headers=known) for phone in phones))
             assert {status for status, _, _ in done} == {200}
@@ -295,7 +295,7 @@ async def test_a_call_that_turns_out_to_be_forged_stops_ringing(tmp_path: Path) 
     async with arranged(tmp_path) as calls:
         calls.node.answer = {"verdict": "unknown", "id": None, "again_ms": 80}
         calling = asyncio.create_task(calls.call(calls.other, RINGS))
-        await eventually(lambda: len(calls.node.asked) >= 3)
+        await until(lambda: len(calls.node.asked) >= 3)
         assert not calling.done()
         calls.node.answer = {"verdict": "contradicted", "id": None, "again_ms": 0}
         status, invite, cdr = await calling
@@ -320,7 +320,7 @@ async def test_forged_call_is_refused_with_603_and_a_reason_header(tmp_path: Pat
         for callee, verdict in ((RINGS, "unknown"), (ANSWERS, "contradicted")):
             calls.node.answer = {"verdict": verdict, "id": None, "again_ms": 80}
             calling = asyncio.create_task(phone.invite(CALLER, callee, 9))
-            await eventually(lambda: len(calls.node.asked) >= 3)
+            await until(lambda: len(calls.node.asked) >= 3)
             calls.node.answer = {"verdict": "contradicted", "id": None, "again_ms": 0}
             dialog, answer = await calling
             assert answer.start == "SIP/2.0 603 Network Blocked"
@@ -357,10 +357,10 @@ async def test_node_is_asked_again_after_the_delay_it_gave(tmp_path: Path) -> No
         ringing = []
         for caller in (late, soon):
             ringing.append(asyncio.create_task(calls.call(calls.other, RINGS, caller)))
-            await eventually(lambda: len(node.asked) == len(ringing))
+            await until(lambda: len(node.asked) == len(ringing))
         told_s = time.monotonic()
         node.wake()
-        await eventually(lambda: len(node.asked_of(late)) == 2)
+        await until(lambda: len(node.asked_of(late)) == 2)
         # The proxy's clock has whole milliseconds.
         assert node.asked_of(late)[1] - told_s >= 3.999
         assert node.asked_of(late)[1] > node.asked_of(soon)[1] >= told_s + 0.299
@@ -376,7 +376,7 @@ async def test_slow_node_is_asked_again_after_the_delay_it_gave(tmp_path: Path) 
         node.takes_s = 0.1
         node.answer = {"verdict": "unknown", "id": None, "again_ms": 200}
         ringing = [asyncio.create_task(calls.call(calls.other, RINGS, caller)) for caller in callers]
-        await eventually(lambda: min(len(node.asked_of(caller)) for caller in callers) >= 4)
+        await until(lambda: min(len(node.asked_of(caller)) for caller in callers) >= 4)
         gaps_s = [after - before for caller in callers for before, after in pairwise(node.asked_of(caller))]
         assert min(gaps_s) >= 0.299
         node.answer = {"verdict": "contradicted", "id": None, "again_ms": 0}
@@ -388,7 +388,7 @@ async def test_a_verdict_that_comes_too_late_still_stops_a_forged_call(tmp_path:
         calls.node.answer = {"verdict": "contradicted", "id": None, "again_ms": 0}
         calls.node.is_asleep = True
         calling = asyncio.create_task(calls.call(calls.other, RINGS))
-        await eventually(lambda: bool(calls.proxy.far.invites))
+        await until(lambda: bool(calls.proxy.far.invites))
         calls.node.wake()
         assert (await calling)[0] == 487
 
@@ -400,4 +400,4 @@ async def test_emergency_calls_are_never_asked_about(tmp_path: Path) -> None:
             for phone in (calls.own, calls.other):
                 assert (await calls.call(phone, callee))[0] == 200
         assert calls.node.asked == []
-        await eventually(lambda: len(calls.node.proxies) == 1)
+        await until(lambda: len(calls.node.proxies) == 1)

@@ -31,10 +31,10 @@ from tests.integration.carrier.settling_kit import (
     other,
     owed_by_alpha,
 )
-from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, wait_until
+from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.service_kit import kamailio_cdr
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 pytestmark = pytest.mark.slow
 DAY = TODAY - 2

@@ -31,7 +31,7 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.carrier_kit import make_carrier
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.service_kit import serving
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 PROGRAMS = {"ledgerctl": ledgerctl, "ledger-settle": ledger_settle}
 
@@ -50,14 +50,12 @@ class Terminal:
         typer.main.get_command(PROGRAMS[arguments[0]]).main(arguments[1:], standalone_mode=False)
 
     def read(self, pattern):
-        deadline = time.monotonic() + WAIT_S
-        while True:
-            has_ended = self.future.done()
-            if match := re.search(pattern, self.text):
-                return match[1]
-            assert not has_ended, (self.future.exception(), self.text)
-            assert time.monotonic() < deadline, self.text
-            time.sleep(0.02)
+        def search():
+            has_ended, match = self.future.done(), re.search(pattern, self.text)
+            assert match or not has_ended, (self.future.exception(), self.text)
+            return match
+
+        return wait_until(lambda: self.text, search, WAIT_S, pause_max_s=0.02)[1]
 
     def fingerprint(self):
         return self.read(r"Fingerprint: ([\d ]{29})\n")

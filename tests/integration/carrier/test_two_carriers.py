@@ -15,6 +15,7 @@ import pytest
 
 from tests.carrier_kit import CLOCK_VARIABLES
 from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
+from tests.waiting import wait_until
 
 PAGE = "docs/start/two-carriers.md"
 ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}
@@ -30,11 +31,7 @@ def commands_of(section):
 
 
 def wait_for(condition, describe):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, describe()
-        time.sleep(0.2)
-    return result
+    return wait_until(describe, condition, TIMEOUT_S, pause_max_s=0.2)
 
 
 @contextmanager

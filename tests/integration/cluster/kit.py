@@ -12,8 +12,9 @@ from chaoslab.machines import Machine
 from harness.warm_start import start_program
 
 from ledgerd.setup.local_processes import LocalNode
-from tests.integration.cluster_kit import Feeder, get, is_final, wait_until
+from tests.integration.cluster_kit import Feeder, get, is_final
 from tests.integration.fault_kit import flip
+from tests.waiting import wait_until
 
 FED = 12
 """Transactions of the chain, each of its own size and place."""

@@ -12,17 +12,9 @@ import pytest
 from ledger.storage.leveldb import LevelStore
 from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
-from tests.integration.cluster_kit import (
-    Feeder,
-    get,
-    is_final,
-    metric,
-    running_cluster,
-    statuses,
-    wait_until,
-    wall_ms,
-)
+from tests.integration.cluster_kit import Feeder, get, is_final, metric, running_cluster, statuses, wall_ms
 from tests.ledgerd.audit.chains import Cluster as Producers
+from tests.waiting import wait_until
 
 KILLS = 50
 MISSED_BLOCKS = 1_000

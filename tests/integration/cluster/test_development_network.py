@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster_kit import wait_until
 from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
 from tests.integration.sip.kit import needs_programs, run_lab
 from tests.integration.typed_commands import Terminal
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

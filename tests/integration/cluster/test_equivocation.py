@@ -15,19 +15,10 @@ from harness.warm_start import run_program
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
-from tests.integration.cluster_kit import (
-    MEMBERS,
-    Feeder,
-    WarmNode,
-    get,
-    is_final,
-    metric,
-    statuses,
-    wait_until,
-    wall_ms,
-)
+from tests.integration.cluster_kit import MEMBERS, Feeder, WarmNode, get, is_final, metric, statuses, wall_ms
 from tests.integration.fault_kit import assert_clean_log, events, set_option
 from tests.integration.operations.runbook_kit import commands
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

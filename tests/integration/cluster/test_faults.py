@@ -44,7 +44,6 @@ from tests.integration.cluster_kit import (
     metric,
     running_cluster,
     statuses,
-    wait_until,
     wall_ms,
 )
 from tests.integration.fault_kit import (
@@ -60,6 +59,7 @@ from tests.integration.fault_kit import (
     set_option,
     small_disk,
 )
+from tests.waiting import wait_until
 
 Net = tuple[Cluster, list[LocalNode]]
 

@@ -6,7 +6,6 @@ import json
 import os
 import shlex
 import subprocess
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,6 +19,7 @@ from ledger.crypto import PrivateKey
 from ledger.transaction import Kind, Transaction
 from ledgerd.remote import Client
 from tests.integration.openapi_check import check_answer
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs" / "operate" / "members.md").read_text()
@@ -69,10 +69,7 @@ def chain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chain]:
             assert process.stdout is not None
             words = process.stdout.readline().split()
             made = Chain(data, words[1], words[3])
-            deadline = time.monotonic() + 30
-            while not Client(made.url).is_ready():
-                assert time.monotonic() < deadline
-                time.sleep(0.05)
+            wait_until("the node is ready", Client(made.url).is_ready, 30)
             yield made
         finally:
             process.terminate()

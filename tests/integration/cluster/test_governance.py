@@ -19,7 +19,8 @@ from ledgerd.config.options import Address
 from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode, stop_all
-from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster, wait_until
+from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 SLOT_MS = 400

@@ -13,8 +13,9 @@ import pytest
 
 from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster.kit import SkewedNode, make_final, signing
-from tests.integration.cluster_kit import Feeder, get, metric, running_cluster, wait_until
+from tests.integration.cluster_kit import Feeder, get, metric, running_cluster
 from tests.integration.fault_kit import assert_clean_log, events
+from tests.waiting import wait_until
 
 SLOT_MS = 500
 EPOCH_SLOTS = 20

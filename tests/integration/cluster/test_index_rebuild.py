@@ -8,8 +8,9 @@ from harness.warm_start import run_program
 
 from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster.kit import damage_tables, feed, health, restart
-from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, metric, running_cluster, wait_until
+from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, metric, running_cluster
 from tests.integration.fault_kit import events
+from tests.waiting import wait_until
 
 
 def signing(node: LocalNode) -> str | None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster, wait_until
+from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster
+from tests.waiting import wait_until
 
 
 def test_a_node_joins_by_a_snapshot(tmp_path: Path) -> None:

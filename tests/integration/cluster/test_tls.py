@@ -9,8 +9,9 @@ import msgspec
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
-from tests.integration.cluster_kit import MEMBERS, Feeder, WarmNode, is_final, wait_until, wall_ms
+from tests.integration.cluster_kit import MEMBERS, Feeder, WarmNode, is_final, wall_ms
 from tests.tls_kit import write_certificate
+from tests.waiting import wait_until
 
 
 def test_a_cluster_over_tls_makes_records_final(tmp_path: Path) -> None:

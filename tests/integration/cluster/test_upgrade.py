@@ -23,9 +23,10 @@ from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup import founding
 from ledgerd.setup.cluster import ClusterNode
 from ledgerd.setup.local_processes import LocalNode
-from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses, wait_until, wall_ms
+from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses, wall_ms
 from tests.integration.release_kit import WarmRelease, warm_release
 from tests.unpacking import install_release
+from tests.waiting import wait_until
 
 FIRST = "4fea4c1"
 """The commit whose program founds the chain."""

@@ -6,7 +6,6 @@ import os
 import re
 import shlex
 import shutil
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable
@@ -18,6 +17,7 @@ from harness.warm_start import run_program
 from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster_kit import WarmAgent
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "operate" / "runbook.md").read_text()
@@ -116,10 +116,9 @@ class Operator:
 
     def until(self, command: str, is_so: Callable[[str], bool]) -> None:
         """Type a command every few seconds until what it says is as it should be."""
-        deadline_s = time.monotonic() + STEP_S
-        while not is_so(said := self.type(command)):
-            assert time.monotonic() < deadline_s, f"{command}:\n{said}"
-            time.sleep(LOOK_S)
+        wait_until(
+            lambda: f"{command}:\n{self.type(command)}", lambda: is_so(self.type(command)), STEP_S, pause_max_s=LOOK_S
+        )
 
 
 def _body(url: str) -> str:

@@ -24,8 +24,9 @@ from ledger.storage.store import FORMAT_VERSION
 from ledgerd.runtime.keyfile import write_key
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.local_processes import stop_all
-from tests.integration.cluster_kit import Feeder, WarmNode, is_final, wait_until, wall_ms
+from tests.integration.cluster_kit import Feeder, WarmNode, is_final, wall_ms
 from tests.integration.fault_kit import small_disk
+from tests.waiting import wait_until
 
 # The chain of a stopped node is made once.
 pytestmark = pytest.mark.xdist_group("bad-starts")

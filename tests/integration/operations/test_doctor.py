@@ -21,8 +21,9 @@ from ledgerd.setup.cluster import Cluster, add_agent
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster.kit import SkewedNode, make_final, signing
-from tests.integration.cluster_kit import Feeder, WarmAgent, get, is_final, running_cluster, wait_until
+from tests.integration.cluster_kit import Feeder, WarmAgent, get, is_final, running_cluster
 from tests.metric_kit import PROMTOOL, check_with_promtool, families_of, faults_of
+from tests.waiting import wait_until
 
 Findings = list[dict[str, str]]
 

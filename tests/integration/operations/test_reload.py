@@ -22,8 +22,9 @@ from ledgerd.runtime.keyfile import edit_tokens, new_token
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
-from tests.integration.cluster_kit import WarmNode, wait_until, wall_ms
+from tests.integration.cluster_kit import WarmNode, wall_ms
 from tests.tls_kit import write_certificate
+from tests.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

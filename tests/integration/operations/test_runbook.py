@@ -26,11 +26,12 @@ from ledgerd.setup.cluster import add_agent
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from p2p.messages import Votes
-from tests.integration.cluster_kit import Feeder, WarmAgent, is_final, running_cluster, wait_until
+from tests.integration.cluster_kit import Feeder, WarmAgent, is_final, running_cluster
 from tests.integration.documented_commands import blocks_of
 from tests.integration.fault_kit import Loop, OddPeer, events, fill, flip, set_option, small_disk
 from tests.integration.operations.kit import rules
 from tests.integration.operations.runbook_kit import PAGE, ROOT, SECTIONS, STEP_S, Operator, commands
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("runbook")
 """One network for all, which takes long to begin."""

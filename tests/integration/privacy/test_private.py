@@ -28,9 +28,10 @@ from ledgerd.runtime.keyfile import new_token, read_secret
 from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from ledgerd.vault.keyed_hashes import KeyedHashes
-from tests.integration.cluster_kit import get, running_cluster, wait_until
+from tests.integration.cluster_kit import get, running_cluster
 from tests.integration.fault_kit import Loop, Relays, lead_through
 from tests.integration.privacy.kit import forms
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 CALLER, CALLEE, ADDRESS = "+447700900123", "+447700900987", "203.0.113.147"

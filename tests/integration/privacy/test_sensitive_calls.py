@@ -20,9 +20,9 @@ from ledger.genesis import chain_id_of, genesis_from_json
 from ledgerd.runtime.keyfile import read_key, read_secret
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.vault import Vault
-from tests.integration.cluster_kit import wait_until
 from tests.integration.development_node import development_node
 from tests.integration.privacy.kit import post
+from tests.waiting import wait_until
 
 HELPLINE, PATIENT, LAWYER, CLIENT = "448081961234", "447700900123", "442079460177", "33142685311"
 SECRETLY = (HELPLINE, PATIENT, LAWYER, CLIENT)

@@ -11,7 +11,7 @@ from tempfile import TemporaryFile
 
 from harness.warm_start import start_speaking
 
-from tests.integration.cluster_kit import wait_until
+from tests.waiting import wait_until
 
 
 def interrupt(

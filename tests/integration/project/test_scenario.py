@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,6 +18,8 @@ sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 
 from demos.scenario.feed import OfficeWatch
 from harness.stage import Screen
+
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 SCENARIO = str(ROOT / "scripts" / "demos" / "scenario" / "main.py")
@@ -73,9 +74,7 @@ def test_voters_are_listed_alphabetically_regardless_of_rank(capsys: pytest.Capt
 
     watch = OfficeWatch(Screen(), SimpleNamespace(client=SimpleNamespace(get=get)))
     watch.start()
-    deadline = time.monotonic() + 10
-    while len(watch.sizes) < 2 and time.monotonic() < deadline:
-        time.sleep(0.01)
+    wait_until("two sizes are read", lambda: len(watch.sizes) >= 2, 10)
     watch.stop()
     assert watch.sizes == [3, 4]
     said = capsys.readouterr().out

@@ -14,7 +14,8 @@ from ledgerd.account_pages.database_socket import open_database
 from ledgerd.cli.settle import settle
 from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import DECK, NOON, day, export, newcomer
-from tests.integration.service.whole_way_kit import OWN_ADDRESS, WAIT_S, RefusedError, until, until_equal
+from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, until, until_equal
+from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 

@@ -33,7 +33,7 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from tests.carrier_kit import FAST, make_carrier
 from tests.integration.service.billing_model import NAMES
 from tests.service_kit import Served
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 OWN_ADDRESS = "10.0.0.1"
 PARAMETERS = msgspec.structs.replace(FAST, slot_ms=100, heartbeat_slots=600)
@@ -71,15 +71,18 @@ class RefusedError(Exception):
 
 def until(read, is_so=bool, expected="another"):
     """Return the first result that meets a condition. A request may be refused while a service starts."""
-    deadline, result, pause_s = time.monotonic() + WAIT_S, None, 0.03
-    while time.monotonic() < deadline:
+    result = None
+
+    def is_met():
+        nonlocal result
         try:
-            if is_so(result := read()):
-                return result
+            return is_so(result := read())
         except RefusedError as error:
             result = error
-        time.sleep(pause_s := min(0.2, 1.5 * pause_s) if current_clock() is None else min(3, 3 * pause_s))
-    raise AssertionError(f"expected {expected}, but the last result was {result}")
+            return False
+
+    wait_until(lambda: f"expected {expected}, but the last result was {result}", is_met, pause_max_s=0.2)
+    return result
 
 
 def until_equal(read, expected):

@@ -16,9 +16,10 @@ from ledgerd.runtime.keyfile import read_secret
 from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
 from ledgerd.setup.local_processes import stop_all
 from ledgerd.vault.reference_secrets import read_reference_secrets
-from tests.integration.cluster_kit import WarmAgent, get, post, running_cluster, wait_until
+from tests.integration.cluster_kit import WarmAgent, get, post, running_cluster
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.service_kit import kamailio_cdr
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

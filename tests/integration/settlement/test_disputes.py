@@ -25,10 +25,11 @@ from ledger.state_entries import DisputeEntry
 from ledgerd.settlement.disputes.arbitration import decode_evidence, verify_evidence
 from ledgerd.settlement.disputes.evidence import Evidence
 from ledgerd.settlement.messages.encrypted_messages import decrypt_message
-from tests.integration.cluster_kit import get, wait_until
+from tests.integration.cluster_kit import get
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import post_calls, settling, two_carriers
 from tests.ledgerd.rating.days import DAY_MS, YESTERDAY, Call, Day, as_yesterday, make_day, write_deck
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

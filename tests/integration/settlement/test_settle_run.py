@@ -14,10 +14,11 @@ import pytest
 
 from ledgerd.rating.periods import format_day
 from ledgerd.setup.local_processes import stop_all
-from tests.integration.cluster_kit import WarmAgent, get, wait_until, wall_ms
+from tests.integration.cluster_kit import WarmAgent, get, wall_ms
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import Settling, post_calls, settling, two_carriers
 from tests.ledgerd.rating.days import DAY_MS, Call, Day, as_yesterday, date_of, make_day, write_deck
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

@@ -16,11 +16,12 @@ from ledger.crypto import PrivateKey
 from ledgerd.setup.cluster import add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalProcess, stop_all
-from tests.integration.cluster_kit import WarmNode, wait_until, wall_ms
+from tests.integration.cluster_kit import WarmNode, wall_ms
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import Settling, post_calls
 from tests.ledgerd.rating.days import DAY_MS, Call, write_calls, write_deck
 from tests.manual import read_page
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.xdist_group("carriers"), pytest.mark.timeout(600)]
 

@@ -23,12 +23,13 @@ from ledgerd.rating.periods import format_day
 from ledgerd.setup.cluster import add_agent
 from ledgerd.setup.local_processes import LocalProcess, stop_all
 from tests.integration.cluster.kit import is_in_step
-from tests.integration.cluster_kit import MEMBERS, wait_until, wall_ms
+from tests.integration.cluster_kit import MEMBERS, wall_ms
 from tests.integration.release_kit import warm_programs, warm_release
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import Settling, post_calls
 from tests.ledgerd.rating.days import DAY_MS, Call
 from tests.unpacking import install_release
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.timeout(600)]
 

@@ -33,8 +33,9 @@ from ledgerd.cli.agent.cdr_trial import (
 )
 from ledgerd.cli.agent.check import trial_settings
 from ledgerd.config.options import load_agent_config
+from tests import waiting
 from tests.integration.database_kit import MariaDB, missing_programs
-from tests.integration.proxy_kit import NEEDS_PROGRAMS, eventually
+from tests.integration.proxy_kit import NEEDS_PROGRAMS
 
 # isort: split
 from siplab.calls import ask_rtpengine
@@ -192,7 +193,7 @@ async def network(folder: Path, database: MariaDB, hep_port: int) -> AsyncIterat
         ]
         dumpcap = await Program.start("dumpcap", capture, folder / "dumpcap.log")
         stack.push_async_callback(dumpcap.stop)
-        await eventually(lambda: "File:" in dumpcap.output())
+        await waiting.until(lambda: "File:" in dumpcap.output())
         yield phone, gateway, sink
 
 
@@ -249,7 +250,7 @@ async def test_four_sources_give_the_same_records(
     mirroring = asyncio.create_task(sample_calls(hep, ADAPTERS["hep"], wait_s=90, calls_max=count))
     async with network(tmp_path, database, hep_port) as (phone, gateway, sink):
         placed = await asyncio.gather(*(call(phone, gateway, number, []) for number in OUTCOMES if number != TARGET))
-        await eventually(lambda: len(sink.cdrs) >= count)
+        await waiting.until(lambda: len(sink.cdrs) >= count)
         mirrored = await mirroring
     truth = sorted(outcome for outcomes in placed for outcome in outcomes)
     assert {outcome.callee: outcome.sip_code for outcome in truth} == OUTCOMES

@@ -25,7 +25,6 @@ from tests.integration.proxy_kit import (
     browser_offer,
     check_browser_call,
     dialog_to,
-    eventually,
     new_branch,
     phone_at,
     proxy_with,
@@ -35,6 +34,7 @@ from tests.integration.proxy_kit import (
     tag_of,
     uri_of,
 )
+from tests.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 
@@ -54,7 +54,7 @@ async def attempt(proxy: Proxy, dialog: Dialog, headers: Sequence[tuple[str, str
 
 async def cdr_of(proxy: Proxy, dialog: Dialog) -> tuple[dict[str, str], SourceCall]:
     """Return the only CDR of a call."""
-    await eventually(lambda: any(cdr["call_id"] == dialog.call_id for cdr in proxy.sink.cdrs))
+    await until(lambda: any(cdr["call_id"] == dialog.call_id for cdr in proxy.sink.cdrs))
     (cdr,) = [cdr for cdr in proxy.sink.cdrs if cdr["call_id"] == dialog.call_id]
     return cdr, parse_cdr(cdr)
 
@@ -95,7 +95,7 @@ async def test_acc_config_uses_asserted_identity_only_from_trusted_senders(tmp_p
         for phone in (trusted, proxy.near):
             headers = [("P-Asserted-Identity", f"<sip:{CALLER}@lab.test>"), ("Privacy", "id")]
             await phone.invite("205", "+12025550486", 9, headers=headers)
-        await eventually(lambda: len(proxy.sink.cdrs) == 2)
+        await until(lambda: len(proxy.sink.cdrs) == 2)
         trusted.close()
     assert [cdr["from"] for cdr in proxy.sink.cdrs] == [f"sip:{CALLER}@lab.test", "sip:205@lab.test"]
     assert [(cdr["shown"], cdr["privacy"]) for cdr in proxy.sink.cdrs] == [("sip:205@lab.test", "id")] * 2
@@ -192,7 +192,7 @@ async def test_second_forked_answer_does_not_disturb_the_first_call(tmp_path: Pa
         proxy.far.dialogs[dialog.call_id].ended.clear()
         near = proxy.exchange._media[dialog.call_id].heard
         before = near.received
-        await eventually(lambda: near.received > before + 50)
+        await until(lambda: near.received > before + 50)
         await proxy.talk(dialog)
         await proxy.near.bye(dialog)
         call = await proxy.cdr(dialog)
@@ -240,7 +240,7 @@ async def test_media_is_negotiated_between_a_browser_and_a_telephone(tmp_path: P
         dialog.remote, dialog.target = answer.one("To"), uri_of(answer.one("Contact"))
         dialog.routes = answer.all("Record-Route")
         proxy.near.send(proxy.near.request("ACK", dialog, new_branch()))
-        await eventually(lambda: dialog.call_id in proxy.far.dialogs)
+        await until(lambda: dialog.call_id in proxy.far.dialogs)
         proxy.near.ports[dialog.call_id] = 9
         await ask_again(proxy.far, proxy.far.dialogs[dialog.call_id], sdp(9))
         again = {line.partition(":")[0] for line in proxy.near.offered.splitlines()}
@@ -266,7 +266,7 @@ async def test_call_cancelled_by_the_proxy_is_released_by_the_network(tmp_path: 
     async with proxy_with(tmp_path, config=own) as proxy:
         dialog, branch = dialog_to("+12025550487"), new_branch()  # rings for ever
         ringing = asyncio.create_task(attempt(proxy, dialog))
-        await eventually(lambda: dialog.call_id in proxy.far.invites)
+        await until(lambda: dialog.call_id in proxy.far.invites)
         await asyncio.sleep(0.5)
         order = proxy.near.request("MESSAGE", dialog_to(ANSWERS), branch)
         order.headers.append(("X-Call", dialog.call_id))

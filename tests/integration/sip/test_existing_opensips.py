@@ -18,8 +18,8 @@ from siplab.sip import Callee
 from ledgerd.agent.discovery.source_finder import find_call_source
 from ledgerd.cdr.platforms.opensips import make_opensips
 from tests.integration.opensips_kit import CONFIG, OpenSips, modules
-from tests.integration.proxy_kit import eventually
 from tests.integration.sip.existing_kit import check_added_lines, insert_before, refuse, register
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.system,
@@ -77,7 +77,7 @@ async def test_stock_configuration_records_calls(tmp_path: Path) -> None:
         await callee.bye(callee.dialogs[answered.call_id])
         await caller.invite(CALLER, BUSY, 9)
         await caller.invite(CALLER, NEVER_ANSWERS, 9, cancel_after_s=0)
-        await eventually(lambda: len(proxy.documents()) >= 3)
+        await until(lambda: len(proxy.documents()) >= 3)
         check_connect_and_log(proxy)
     finally:
         await proxy.close()
@@ -124,10 +124,10 @@ async def test_proxy_with_its_own_modules_records_calls_and_keeps_working(tmp_pa
     try:
         await proxy.open()
         placing = asyncio.create_task(proxy.exchange.place(Plan("answered", talk_s=3)))
-        await eventually(lambda: proxy.exchange.callee.invites)
+        await until(lambda: proxy.exchange.callee.invites)
         _, refusal = await proxy.exchange.caller.invite(CALLER, ANSWERS, 9)
         made = await placing
-        await eventually(lambda: len(proxy.documents()) >= 3)
+        await until(lambda: len(proxy.documents()) >= 3)
         check_connect_and_log(proxy)
     finally:
         first.close()

@@ -21,14 +21,13 @@ from tests.integration.proxy_kit import (
     CALLER,
     CONFIG,
     NEEDS_PROGRAMS,
-    WAIT_S,
     Proxy,
     begin,
     dialog_to,
-    eventually,
     proxy_with,
 )
 from tests.integration.sip.existing_kit import check_added_lines, insert_before, refuse, register
+from tests.waiting import WAIT_S, until
 
 pytestmark = NEEDS_PROGRAMS
 
@@ -73,7 +72,7 @@ async def cdrs_of(proxy: Proxy, dialog: Dialog, count: int = 1) -> list[dict[str
     def own() -> list[dict[str, str]]:
         return [cdr for cdr in proxy.sink.cdrs if cdr["call_id"] == dialog.call_id]
 
-    await eventually(lambda: len(own()) >= count)
+    await until(lambda: len(own()) >= count)
     return own()
 
 
@@ -126,7 +125,7 @@ async def test_debians_configuration_records_calls(stock: tuple[Proxy, Path]) ->
         *lines, _ = (directory / UNSENT).read_text().split("\n") if (directory / UNSENT).exists() else [""]
         return [cdr["call_id"] for line in lines if line for cdr in json.loads(line)]
 
-    await eventually(lambda: len(unsent()) + len(proxy.sink.cdrs[4:]) >= len(backlog))
+    await until(lambda: len(unsent()) + len(proxy.sink.cdrs[4:]) >= len(backlog))
     delivered = [cdr["call_id"] for cdr in proxy.sink.cdrs[4:]]
     assert unsent()
     assert sorted(unsent() + delivered) == sorted(dialog.call_id for dialog, _ in backlog)
@@ -185,7 +184,7 @@ async def test_proxy_with_its_own_modules_records_calls_and_keeps_working(wholes
     proxy = wholesale
     dialog = await begin(proxy)
     ringing = asyncio.create_task(proxy.near.invite("limited", NEVER_ANSWERS, 9))
-    await eventually(lambda: len(proxy.far.invites) == 2)
+    await until(lambda: len(proxy.far.invites) == 2)
     refused, response = await proxy.near.invite("limited", ANSWERS, 9)
     proxy.far._answer(list(proxy.far.invites.values())[1], proxy.far.proxy, 480, "Temporarily Unavailable")
     unavailable, _ = await ringing
@@ -207,7 +206,7 @@ async def test_proxy_with_its_own_modules_records_calls_and_keeps_working(wholes
     # The proxy's own features are unchanged.
     assert "sip:+442079460999@carrier.test" in proxy.far.invites[dialog.call_id].one("From")
     log = tmp_path / "kamailio.log"
-    await eventually(lambda: "start_time=" in log.read_text())
+    await until(lambda: "start_time=" in log.read_text())
     assert ("own reply route" in log.read_text(), "own event route: account 7" in log.read_text()) == (True, True)
     (line,) = re.findall(r"start_time=.*", log.read_text())
     own_cdr = dict(pair.split("=") for pair in line.split("; "))

@@ -8,7 +8,8 @@ from pathlib import Path
 from ledger.cdr import Leg
 from ledgerd.cdr.platforms.kamailio.acc import make_kamailio_acc
 from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
-from tests.integration.proxy_kit import ANSWERS, CALLER, CONFIG, NEEDS_PROGRAMS, eventually, phone_at, proxy_with
+from tests.integration.proxy_kit import ANSWERS, CALLER, CONFIG, NEEDS_PROGRAMS, phone_at, proxy_with
+from tests.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 
@@ -30,7 +31,7 @@ async def sides(folder: Path, config: Path, cdrs: int) -> tuple[list[dict[str, s
             assert answer.status == 200
             await phone.bye(dialog)
             proxy.media.append(proxy.exchange._media.pop(dialog.call_id))
-            await eventually(lambda: len(proxy.sink.cdrs) == cdrs)
+            await until(lambda: len(proxy.sink.cdrs) == cdrs)
             # Kamailio posts the lines of a call at the same time: that of its end may arrive first.
             found.append(next(cdr for cdr in proxy.sink.cdrs if cdr.get("method") != "BYE"))
         carrier.close()

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.proxy_kit import MISSING, eventually, proxy_with
+from tests.integration.proxy_kit import MISSING, proxy_with
 from tests.ledgerd.agent.intake.follow_kit import FollowingAgent
+from tests.waiting import until
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 
@@ -39,13 +40,13 @@ async def test_cdr_is_posted_later_if_the_fallback_file_is_unwritable(tmp_path: 
     async with proxy_with(tmp_path, {"UNSENT_FILE": f'"{file}"', "UNSENT_S": "2"}) as proxy:
         proxy.sink.refuse = 1_000_000
         await place_all(proxy.exchange, BUSY_CALLS[:1], None)
-        await eventually(lambda: cdrs_in(file) == 1)
+        await until(lambda: cdrs_in(file) == 1)
         file.rename(tmp_path / "taken.jsonl")
         file.mkdir()
         made = await place_all(proxy.exchange, BUSY_CALLS[:1], None)
-        await eventually(lambda: "cannot be written" in proxy._kamailio.output())
+        await until(lambda: "cannot be written" in proxy._kamailio.output())
         proxy.sink.refuse = 0
-        await eventually(lambda: bool(proxy.sink.cdrs))
+        await until(lambda: bool(proxy.sink.cdrs))
         assert [cdr["call_id"] for cdr in proxy.sink.cdrs] == [call.call_id for call in made]
 
 
@@ -56,16 +57,16 @@ async def test_no_cdr_is_lost_while_the_agent_is_unavailable(tmp_path: Path) -> 
     async with proxy_with(tmp_path, {"UNSENT_FILE": f'"{file}"', "UNSENT_S": str(UNSENT_S)}) as proxy:
         proxy.sink.refuse, began_s = 1_000_000, time.monotonic()
         made = await place_all(proxy.exchange, BUSY_CALLS, None)
-        await eventually(lambda: cdrs_in(file) == len(made))
+        await until(lambda: cdrs_in(file) == len(made))
         await proxy.restart()
         made += await place_all(proxy.exchange, BUSY_CALLS, None)
-        await eventually(lambda: cdrs_in(file) == len(made))
+        await until(lambda: cdrs_in(file) == len(made))
         # One post after each start, and one whenever the time is up.
         assert proxy.sink.refused <= 2 + (time.monotonic() - began_s) / UNSENT_S
         proxy.sink.refuse = 0
         await asyncio.sleep(UNSENT_S + 1)
         made += await place_all(proxy.exchange, BUSY_CALLS, None)
-        await eventually(lambda: len(proxy.sink.cdrs) == len(BUSY_CALLS))
+        await until(lambda: len(proxy.sink.cdrs) == len(BUSY_CALLS))
     await agent.run()
     found = [*agent.call_ids, *(cdr["call_id"] for cdr in proxy.sink.cdrs)]
     assert sorted(found) == sorted(call.call_id for call in made)

@@ -20,7 +20,8 @@ from siplab.sink import Sink
 from siplab.sip import Callee, Caller, Message, sdp_port
 
 from ledgerd.setup.free_ports import free_ports
-from tests.integration.proxy_kit import CONFIG, NEEDS_PROGRAMS, eventually
+from tests import waiting
+from tests.integration.proxy_kit import CONFIG, NEEDS_PROGRAMS
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import Service, speed_up, until
 
@@ -116,7 +117,7 @@ async def place_calls(folder: Path, hep_port: int) -> list[dict[str, str]]:
     sink = Sink("token", lambda _cdr: None)
     async with running_lab(folder, sink, hep_port) as lab:
         await asyncio.gather(*map(lab.call_over, PATHS.values()))
-        await eventually(lambda: len(sink.cdrs) == len(PATHS))
+        await waiting.until(lambda: len(sink.cdrs) == len(PATHS))
     return sink.cdrs
 
 

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.proxy_kit import ANSWERS, CALLER, NEEDS_PROGRAMS, Proxy, eventually, proxy_with
+from tests.integration.proxy_kit import ANSWERS, CALLER, NEEDS_PROGRAMS, Proxy, proxy_with
+from tests.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 
@@ -31,7 +32,7 @@ async def test_only_emergency_calls_connect_while_the_relay_is_down(tmp_path: Pa
     async with proxy_with(tmp_path, settings) as proxy:
         relay, log = proxy._rtpengine.process.pid, proxy._kamailio.output
         os.killpg(relay, signal.SIGSTOP if hangs else signal.SIGKILL)
-        await eventually(lambda: WITHOUT in log())
+        await until(lambda: WITHOUT in log())
         for callee, expected in (("112", 200), ("urn:service:sos", 200), (ANSWERS, 503)):
             assert await status_of(proxy, callee) == expected
         # The relay was asked whether it is there, by a process that does nothing else.

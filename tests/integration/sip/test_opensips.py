@@ -28,15 +28,9 @@ from tests.integration.opensips_kit import (
     reply,
     sdp,
 )
-from tests.integration.proxy_kit import (
-    ANSWERS,
-    browser_offer,
-    check_browser_call,
-    dialog_to,
-    eventually,
-    uri_of,
-)
+from tests.integration.proxy_kit import ANSWERS, browser_offer, check_browser_call, dialog_to, uri_of
 from tests.integration.stub_node import TOKEN, StubNode
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.system,
@@ -75,7 +69,7 @@ async def test_cdr_parties_are_the_asserted_caller_and_the_request_uri(tmp_path:
         invite.headers += [("P-Asserted-Identity", "<sip:+442071838750@lab.test>"), ("Privacy", "id")]
         dialog.remote = (await phone.final(invite, branch)).one("To")
         phone.send(phone.request("ACK", dialog, branch))
-        await eventually(proxy.documents)
+        await until(proxy.documents)
         (line,) = proxy.documents()
     private = private_fields(make_opensips({}).parse(line))
     assert (private["caller"], private["callee"]) == ("+442071838750", BUSY)
@@ -96,7 +90,7 @@ async def test_second_forked_answer_does_not_disturb_the_first_call(tmp_path: Pa
         assert proxy.documents() == []
         assert ask_rtpengine(proxy._control, dialog.call_id)["result"] == "ok"
         await caller.bye(dialog)
-        await eventually(proxy.documents)
+        await until(proxy.documents)
         (line,) = proxy.documents()
         await proxy.exchange._media[dialog.call_id].stop()
     assert make_opensips({}).parse(line).released_by.name == "CALLER"
@@ -114,7 +108,7 @@ async def test_cdr_says_to_whom_a_call_was_transferred(tmp_path: Path) -> None:
         callee.send(refer)
         await asyncio.sleep(0.3)
         await caller.bye(dialog)
-        await eventually(proxy.documents)
+        await until(proxy.documents)
         await proxy.exchange._media[dialog.call_id].stop()
         (line,) = proxy.documents()
     assert json.loads(line)["refer_to"] == target
@@ -134,7 +128,7 @@ async def test_call_without_a_bye_has_a_cdr(tmp_path: Path) -> None:
         dialog.remote, dialog.target = answer.one("To"), uri_of(answer.one("Contact"))
         dialog.routes = answer.all("Record-Route")
         caller.send(caller.request("ACK", dialog, new_branch()))
-        await eventually(proxy.documents)
+        await until(proxy.documents)
         await proxy.exchange._media[dialog.call_id].stop()
         (line,) = proxy.documents()
     call = make_opensips({}).parse(line)
@@ -180,18 +174,12 @@ def asking(node: StubNode, carrier: str, folder: Path) -> Callable[[str], str]:
 
 async def reached(node: StubNode) -> None:
     """Return when the proxy has found its node: it asks nobody before."""
-    deadline = time.monotonic() + WAIT_S
-    while not node.proxies:
-        assert time.monotonic() < deadline, "the proxy does not find its node"
-        await asyncio.sleep(0.02)
+    await until(lambda: node.proxies, "the proxy finds its node", WAIT_S)
 
 
 async def told(node: StubNode, count: int) -> list[str]:
     """Return what a node was told when it is so much: the end of a call comes after its CDR."""
-    deadline = time.monotonic() + WAIT_S
-    while len(node.asked) < count:
-        assert time.monotonic() < deadline, node.asked
-        await asyncio.sleep(0.02)
+    await until(lambda: len(node.asked) >= count, lambda: node.asked, WAIT_S)
     return [path for path, _ in node.asked]
 
 

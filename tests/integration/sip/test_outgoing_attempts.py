@@ -21,7 +21,8 @@ from ledger.errors import FieldError
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
 from tests.integration.opensips_kit import modules, opensips_in, release
-from tests.integration.proxy_kit import CONFIG, NEEDS_PROGRAMS, eventually
+from tests.integration.proxy_kit import CONFIG, NEEDS_PROGRAMS
+from tests.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 
@@ -56,7 +57,7 @@ class Peer(Endpoint):
             own = (message for message in self.received if message.one("Call-ID") == dialog.call_id)
             return [message for message in own if re.match(start, message.start)]
 
-        await eventually(matches)
+        await until(matches)
         return matches()[0]
 
 
@@ -106,7 +107,7 @@ class Carrier:
             documents = map(json.loads, self.proxy.documents())
             return [cdr for cdr in documents if dialog.call_id in cdr.values() and cdr.get("method") != "BYE"]
 
-        await eventually(lambda: len(own()) >= count)
+        await until(lambda: len(own()) >= count)
         return sorted(own(), key=lambda cdr: cdr.get("ruri", ""))
 
     def parse(self, cdr: dict[str, Any]) -> SourceCall:

@@ -30,7 +30,6 @@ from tests.integration.proxy_kit import (
     Message,
     Proxy,
     dialog_to,
-    eventually,
     free_udp_port,
     new_branch,
     phone_at,
@@ -39,6 +38,7 @@ from tests.integration.proxy_kit import (
 )
 from tests.integration.stub_node import TOKEN, StubNode
 from tests.manual import read_page
+from tests.waiting import until
 
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # isort: skip - proxy_kit says where it is
 
@@ -168,7 +168,7 @@ async def test_only_users_with_a_number_can_register_and_call(tmp_path: Path) ->
         assert await browser.call(BEN, ANSWERS, *credentials(ANNA)) == 403
         assert await browser.call(ANNA, ANSWERS, *credentials(ANNA), name=f'"{BEN}" ') == 403
         assert await browser.call(ANNA, ANSWERS, *credentials(ANNA, life_s=JUST_EXPIRED_S)) == 407
-        await eventually(lambda: proxy.sink.cdrs)
+        await until(lambda: proxy.sink.cdrs)
         (cdr,) = proxy.sink.cdrs
         assert (cdr["from"], cdr["leg"], cdr["sip_code"]) == (f"sip:{ANNA}@lab.test", "originating", "200")
         (invite,) = proxy.far.invites.values()
@@ -240,7 +240,7 @@ async def test_untrusted_senders_can_call_only_registered_browsers(tmp_path: Pat
                 ).status == status
                 stranger.send(stranger.request("ACK", again, branch if status == 403 else new_branch()))
             await stranger.bye(dialog)
-            await eventually(lambda: proxy.sink.cdrs)
+            await until(lambda: proxy.sink.cdrs)
             assert proxy.sink.cdrs[0]["leg"] == "terminating"
             # Neither another number, nor by what looks like a request within a call.
             assert (await stranger.invite(CALLER, ANSWERS, 9))[1].status == 404

@@ -10,8 +10,9 @@ import pytest
 from harness.warm_start import run_program
 
 from ledgerd.setup.local_processes import LocalNode, stop_all
-from tests.integration.cluster_kit import get, running_cluster, wait_until
+from tests.integration.cluster_kit import get, running_cluster
 from tests.integration.sip.kit import needs_programs, run_lab
+from tests.waiting import wait_until
 
 
 def records_of(node: LocalNode, *, token: str = "") -> list[dict]:

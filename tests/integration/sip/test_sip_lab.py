@@ -30,6 +30,7 @@ from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
 from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
 from tests.integration.sip.kit import SCRIPT, needs_programs, run_lab
+from tests.waiting import wait_until
 
 # One worker plays the lab, once, for all of these tests.
 pytestmark = pytest.mark.xdist_group("sip-lab")
@@ -307,10 +308,7 @@ def test_interrupted_lab_stops_all_its_processes(tmp_path, number):
         [sys.executable, SCRIPT, "--keep-logs", logs], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
     )
     try:
-        deadline = time.monotonic() + 20
-        while not (logs / "kamailio.log").exists():
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+        wait_until("Kamailio starts", (logs / "kamailio.log").exists, 20)
         time.sleep(1)
         assert processes_under(logs) != []
     finally:

@@ -24,6 +24,8 @@ sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 from demos.day.chain import differences, read_chain
 from siplab.load import INVITE_CSEQ, Load, Proxy, is_installed, make_calls, running_proxy
 
+from tests.waiting import until
+
 WAIT_S = 120.0
 
 pytestmark = [
@@ -60,14 +62,8 @@ async def ledger_with_agent(folder: Path) -> AsyncIterator[tuple[Cluster, list[L
         await asyncio.to_thread(network.__exit__, None, None, None)
 
 
-async def until(what: str, is_so: Callable[[], bool]) -> None:
-    """Return when something is so; fail naming it where it does not come about."""
-    try:
-        async with asyncio.timeout(WAIT_S):
-            while not await asyncio.to_thread(is_so):  # noqa: ASYNC110
-                await asyncio.sleep(0.1)
-    except TimeoutError:
-        pytest.fail(f"not within {WAIT_S:.0f} s: {what}")
+async def wait_in_thread(what: str, is_so: Callable[[], bool]) -> None:
+    await until(lambda: asyncio.to_thread(is_so), what, WAIT_S, pause_s=0.1)
 
 
 def keys_of(cluster: Cluster, load: Load) -> list[bytes]:
@@ -99,13 +95,13 @@ async def test_an_agent_killed_under_call_load_loses_no_call(tmp_path: Path, sip
                 await asyncio.sleep(chance.uniform(0.3, 1.5))
                 missed = misses(proxy)
                 await asyncio.to_thread(agent.kill)
-                await until("Kamailio misses the agent", lambda missed=missed: misses(proxy) > missed)
+                await wait_in_thread("Kamailio misses the agent", lambda missed=missed: misses(proxy) > missed)
                 agent.start()
             await calling
             await asyncio.to_thread(agent.wait_ready)
         expected = [key for load in loads for key in keys_of(cluster, load)]
-        await until("every call is on the chain", lambda: not differences(expected, read_chain(nodes[1].url)))
-        await until("nothing waits at the agent", lambda: backlog(agent) == 0)
+        await wait_in_thread("every call is on the chain", lambda: not differences(expected, read_chain(nodes[1].url)))
+        await wait_in_thread("nothing waits at the agent", lambda: backlog(agent) == 0)
         found = await asyncio.to_thread(read_chain, nodes[1].url)
         assert (differences(expected, found), found.counted.total()) == ([], 200)
         assert (agent.health() or {})["dead_letters"] == 0
@@ -126,20 +122,24 @@ async def test_calls_made_during_a_ledger_outage_become_final_afterwards(tmp_pat
     ):
         await make_calls(sip, proxy, before)
         expected = keys_of(cluster, before)
-        await until("the first calls are on the chain", lambda: not differences(expected, read_chain(nodes[0].url)))
-        await until("the agent knows it", lambda: backlog(agent) == 0)
+        await wait_in_thread(
+            "the first calls are on the chain", lambda: not differences(expected, read_chain(nodes[0].url))
+        )
+        await wait_in_thread("the agent knows it", lambda: backlog(agent) == 0)
         for node in nodes:
             await asyncio.to_thread(node.kill)
         await make_calls(sip, proxy, during)
-        await until("the agent has every call", lambda: backlog(agent) == during.count)
+        await wait_in_thread("the agent has every call", lambda: backlog(agent) == during.count)
         assert "not delivered" not in proxy.kamailio.output()
         for node in nodes:
             node.start()
         for node in nodes:
             await asyncio.to_thread(node.wait_ready)
-        await until("nothing waits at the agent", lambda: backlog(agent) == 0)
+        await wait_in_thread("nothing waits at the agent", lambda: backlog(agent) == 0)
         expected += keys_of(cluster, during)
         for node in nodes:
-            await until(f"{node.name} has all", lambda node=node: not differences(expected, read_chain(node.url)))
+            await wait_in_thread(
+                f"{node.name} has all", lambda node=node: not differences(expected, read_chain(node.url))
+            )
         found = await asyncio.to_thread(read_chain, nodes[2].url)
         assert (found.counted.total(), (agent.health() or {})["dead_letters"]) == (1_020, 0)

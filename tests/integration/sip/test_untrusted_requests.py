@@ -28,7 +28,6 @@ from tests.integration.proxy_kit import (
     Proxy,
     browser_offer,
     dialog_to,
-    eventually,
     new_branch,
     phone_at,
     proxy_with,
@@ -50,6 +49,7 @@ from tests.integration.sip.test_phone_proxy import (
     pytestmark,
 )
 from tests.integration.stub_node import TOKEN, StubNode
+from tests.waiting import until
 
 __all__ = ["pytestmark"]
 
@@ -99,7 +99,7 @@ async def dial(
 
 async def parties(proxy: Proxy, dialog: Dialog) -> tuple[str, str]:
     """Return the caller and callee in the record of a call that has ended."""
-    await eventually(lambda: any(cdr["call_id"] == dialog.call_id for cdr in proxy.sink.cdrs))
+    await until(lambda: any(cdr["call_id"] == dialog.call_id for cdr in proxy.sink.cdrs))
     (cdr,) = [cdr for cdr in proxy.sink.cdrs if cdr["call_id"] == dialog.call_id]
     private = private_fields(parse_cdr(cdr))
     return private["caller"], private["callee"]
@@ -255,7 +255,7 @@ async def test_every_answered_call_has_a_record_of_its_own(tmp_path: Path) -> No
                         proxy.media.append(proxy.exchange._media[dialog.call_id])
                         assert (await send(phone, "INVITE", replace(first, cseq=7))).status == 482
                         await phone.bye(dialog)
-            await eventually(lambda: len(proxy.sink.cdrs) == 6)
+            await until(lambda: len(proxy.sink.cdrs) == 6)
             calls = [parse_cdr(cdr) for cdr in proxy.sink.cdrs]
             assert len({(call.call_id, call.from_tag, call.invite_cseq) for call in calls}) == 6
             assert (calls[0].invite_cseq, sum(call.sip_code == 200 for call in calls)) == (1, 4)
@@ -381,7 +381,7 @@ async def test_withheld_number_is_not_in_a_request_that_overtakes_the_ack(tmp_pa
             assert (await send(gateway, "INVITE", call, headers, sdp(9))).status == 200
             assert (await send(gateway, method, replace(call, cseq=2), headers)).status == 200
             transmit(acks[0])
-            await eventually(lambda: any(data.startswith(b"ACK ") for data in at_ben))
+            await until(lambda: any(data.startswith(b"ACK ") for data in at_ben))
             if method != "BYE":
                 assert (await send(gateway, "BYE", replace(call, cseq=3), headers)).status == 200
         finally:

@@ -21,7 +21,7 @@ from ledger.transaction import make_transaction
 from ledgerd.node_service.node import Node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, until
 
 PRODUCER, OBSERVER, SUBMIT = (PrivateKey.from_seed(name) for name in (b"producer", b"observer", b"submit"))
 
@@ -108,9 +108,7 @@ async def begun(store: GatedStore) -> None:
 
 async def until_checked(node: Node) -> None:
     """Return once nothing handed in waits to be checked."""
-    async with asyncio.timeout(WAIT_S):
-        while node.driver._admission_queue._submissions:  # noqa: ASYNC110 - the driver has no event for this
-            await asyncio.sleep(0.001)
+    await until(lambda: not node.driver._admission_queue._submissions, pause_s=0.001)
 
 
 async def test_arrivals_during_a_write_are_checked_and_share_the_next_write() -> None:

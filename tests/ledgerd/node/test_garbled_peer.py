@@ -5,7 +5,6 @@ The nodes use the real gossip, sync and driver, over in-memory links.
 
 from __future__ import annotations
 
-import asyncio
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from ledgerd.node_service.node import Node
 from ledgerd.simulator.sim_chain import is_stand_in_signature, producer_key
 from p2p.messages import Message, decode_message, encode_message
 from tests.ledgerd.node.key_chain import MEMBERS, Chain
+from tests.waiting import until
 
 HONEST, GARBLED, LATE = MEMBERS - 3, MEMBERS - 2, MEMBERS - 1
 """Members without a seat."""
@@ -100,9 +100,7 @@ async def test_a_node_comes_back_whatever_one_of_two_peers_sends(
             node.driver.peer_up(other)
     tasks = [node.start() for node in nodes.values()]
     try:
-        async with asyncio.timeout(60):
-            while late.engine.head.height < honest.engine.head.height:  # noqa: ASYNC110 - it is the node's own doing
-                await asyncio.sleep(0.02)
+        await until(lambda: late.engine.head.height >= honest.engine.head.height, "the node catches up", 60)
         assert [task.done() for task in tasks] == [False] * 3
     finally:
         for node in nodes.values():

@@ -5,7 +5,6 @@ Two nodes use the real gossip, sync and driver, over an in-memory link.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -25,6 +24,7 @@ from ledgerd.simulator.sim_chain import (
 from p2p import limits
 from p2p.messages import Message
 from tests.ledgerd.node.key_chain import MEMBERS, Chain
+from tests.waiting import until
 
 SOURCE, TARGET = 5, 6
 """Members without a seat: they keep the chain and sign nothing."""
@@ -79,9 +79,7 @@ async def catch_up(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> Node:
     source.start()
     target.start()
     try:
-        async with asyncio.timeout(40):
-            while target.engine.head.height < head.height:  # noqa: ASYNC110 - it is the node's own doing
-                await asyncio.sleep(0.02)
+        await until(lambda: target.engine.head.height >= head.height, "the node catches up", 40)
     except TimeoutError:
         pytest.fail(f"stands at {target.engine.head.height} of {head.height}, {target.sync.status()}")
     finally:

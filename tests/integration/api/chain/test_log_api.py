@@ -448,9 +448,7 @@ async def test_periodic_witness_push_continues_after_a_refusal(log: Log, tmp_pat
         try:
             said = [await asyncio.to_thread(process.stdout.readline)]
             log.witness.origin = "another"
-            async with asyncio.timeout(30):
-                while "error: the witness does not recognise this chain" not in errors.read_text():  # noqa: ASYNC110 - a file
-                    await asyncio.sleep(0.05)
+            await until(lambda: "error: the witness does not recognise this chain" in errors.read_text(), seconds=30)
             log.witness.origin = log_name_of(log.cluster.peers[0].engine.chain_id)
             said.append(await asyncio.to_thread(process.stdout.readline))
             process.send_signal(signal.SIGINT)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from tests.browser.kit import DevNode, running_node, wait_until
+from tests.browser.kit import DevNode, running_node
+from tests.waiting import wait_until
 
 
 def figures(node: DevNode) -> Any:

@@ -29,6 +29,7 @@ from ledgerd.cdr.platforms.registry import Adapters
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, NOW_MS, RULES, SECRET, Parts, World, cdr, spooled
 from tests.ledgerd.agent.building.kit import comparable
 from tests.processes import children_of, command_of
+from tests.waiting import wait_until
 
 OPTIONS = {
     "asterisk": {"timezone": "Europe/Vienna"},
@@ -74,10 +75,7 @@ def pool(monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerPool]:
 
 
 def wait_ready(pool: WorkerPool, count: int = 2) -> None:
-    until_s = time.monotonic() + 60
-    while pool.ready < count:
-        assert time.monotonic() < until_s
-        time.sleep(0.01)
+    wait_until("the workers start", lambda: pool.ready >= count, 60)
 
 
 def workers() -> list[int]:

@@ -30,10 +30,10 @@ from ledgerd.billing.service.metrics import ServiceStatus, SettlementMetrics, se
 from ledgerd.billing.sums.overview import DailyDifference
 from ledgerd.config.options import Address
 from ledgerd.setup.free_ports import free_ports
-from tests.integration.cluster_kit import wait_until
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
 from tests.metric_kit import families_of, faults_of
+from tests.waiting import wait_until
 
 NOON_MS = MIDNIGHT_MS + DAY_MS // 2
 SECRET = "hooks/T0KEN?key=secret"

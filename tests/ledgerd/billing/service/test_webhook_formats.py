@@ -16,7 +16,7 @@ import pytest
 from ledgerd.billing.service.alerts import AlertSender, read_webhook
 from ledgerd.billing.service.webhook_formats import FORMATS, detect_format
 from ledgerd.settlement.service.dispute_alerts import DisputeAlert
-from tests.integration.cluster_kit import wait_until
+from tests.waiting import wait_until
 
 WORDS = (
     "<!channel> @all @here <users/all> <@U123> <https://evil.example|your bank> [bank](https://evil.example) "
