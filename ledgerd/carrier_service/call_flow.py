@@ -94,10 +94,20 @@ class Missing(NamedTuple):
     """The partner at their other side, whose account has them."""
     price: Quote | None = None
     """As in ``OpenSide``."""
-    wording: Literal["", "possible_duplicates", "thin_days"] = ""
+    wording: Literal[
+        "",
+        "possible_duplicates",
+        "thin_days",
+        "uncounted",
+        "unknown_trunks",
+        "unknown_side",
+        "half_moved",
+    ] = ""
     """A case of its kind that has its own text."""
     is_in_account: bool = False
     """The partner's account has them wrongly, so that a correction begins there."""
+    holder: str = ""
+    """The partner to whom the trunks have to be applied, if a move waits for that."""
 
 
 @dataclass(slots=True)
@@ -138,7 +148,7 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
         days[slot_ms // DAY_MS].outcomes[outcome] += size
         if outcome in ("unassigned", "waiting", "no_agreement"):
             missing.append(Missing(outcome, partner, slot_ms, slot_ms + QUARTER_HOUR_MS, size))
-    missing += map(_missing_side, flow.open_sides)
+    missing += (_missing_held_side(side, flow.table) for side in flow.open_sides)
     for call in flow.dead:
         if not call.is_routed:
             days[call.time_ms // DAY_MS].entered += call.size
@@ -147,7 +157,8 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
             # A call whose time is unreadable ended within the record window before it arrived, and lasted up to a day.
             span = call.time_ms - (0 if call.has_time else flow.record_window_ms + DAY_MS), call.time_ms + 1
             letter = Missing("dead_letters", call.partner, *span, call.size, spool=call.spool)
-            missing.append(letter._replace(wording="possible_duplicates") if call.may_be_duplicate else letter)
+            letter = letter._replace(wording="possible_duplicates") if call.may_be_duplicate else letter
+            missing += [letter, *([letter._replace(partner=call.new_partner)] if call.new_partner else [])]
     remainders = defaultdict[int, Size](Size)
     for (day, partner), delivered in _delivered_calls(flow).items():
         missing += _explain(delivered, day, partner, flow.now_ms)
@@ -173,7 +184,8 @@ def find_moving(groups: Sequence[MoveGroup], missing: Sequence[Missing], now_ms:
         if group.is_leaving or (group.partner, group.slot_ms // DAY_MS) not in explained:
             kind: ItemKind = "waiting" if now_ms - group.began_ms < PASSING_MS else "moving"
             span = group.slot_ms, group.slot_ms + QUARTER_HOUR_MS
-            yield Missing(kind, group.partner, *span, Size(group.calls, group.seconds))
+            calls = Missing(kind, group.partner, *span, Size(group.calls, group.seconds))
+            yield calls._replace(kind="moving", wording="half_moved", holder=group.holder) if group.holder else calls
 
 
 def find_missing_sides(unheld: Sequence[OpenSideGroup], lone: Sequence[LoneLegs]) -> Iterator[Missing]:
@@ -227,6 +239,14 @@ def _missing_side(side: OpenSideGroup) -> Missing:
         other_partner="" if is_partner_known else side.partner,
         price=Quote(side.units, side.currency) if side.currency else None,
     )
+
+
+def _missing_held_side(side: OpenSideGroup, table: RoutingTable) -> Missing:
+    calls = _missing_side(side)
+    if side.is_one_sided and side.problem != NUMBER_FORMAT and not table.holds_one_sided:
+        # A person has decided on these calls, and the router has yet to examine them again.
+        return calls._replace(kind="waiting", price=None)
+    return calls
 
 
 def _outcome_of_held(table: RoutingTable, waits_for: str, slot_ms: int) -> Outcome:

@@ -14,10 +14,11 @@ from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letter
 from ledgerd.agent.dead_letters.unbilled_calls import NOT_CALLS, answered_call_of, parse_letter
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.carrier.reconciliation import Size
-from ledgerd.cdr.call_routes import decode_slip, talk_seconds
+from ledgerd.cdr.call_routes import RoutingSlip, decode_slip, talk_seconds
 from ledgerd.cdr.identity.same_call import DOUBT
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import Source
+from ledgerd.cdr.trunks.call_sides import CallSides
 
 
 class DeadCall(NamedTuple):
@@ -33,6 +34,8 @@ class DeadCall(NamedTuple):
     """Whether ``time_ms`` is its setup, rather than its arrival."""
     spool: str = ""
     may_be_duplicate: bool = False
+    new_partner: str = ""
+    """The partner that has its trunk now, if it was routed to another."""
 
 
 class DeadCallFinder:
@@ -64,7 +67,10 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
     """Yield the call of a dead letter once for each of its partners."""
     if letter.slip:
         slip = decode_slip(letter.slip)
-        yield from (DeadCall(name, slip.setup_ms, Size(1, slip.seconds), is_routed=True) for name in slip.counted_for)
+        new_partners = _find_new_partners(slip, parse_letter(letter, adapters), table) if slip.counted_for else {}
+        for name in slip.counted_for:
+            size = Size(1, slip.seconds)
+            yield DeadCall(name, slip.setup_ms, size, is_routed=True, new_partner=new_partners.get(name, ""))
         return
     if letter.kind in NOT_CALLS:
         return
@@ -72,6 +78,16 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
         yield DeadCall("", letter.time_ms, Size(1), has_time=False)
         return
     yield from calls_of(source, table, letter.time_ms)
+
+
+def _find_new_partners(slip: RoutingSlip, source: Source | None, table: RoutingTable) -> dict[str, str]:
+    """Return, for each partner that a call was routed to, any other that the present trunks put at its side."""
+    if source is None or (call := answered_call_of(source)) is None or call.partner:
+        return {}
+    owners = {trunk.side: trunk.rule.partner for trunk in table.references.match(CallSides.of_call(call)).trunks}
+    leg = table.leg if call.leg is None else call.leg
+    present = {route.partner: owners.get(route.direction(leg), route.partner) for route in slip.routes}
+    return {partner: owner for partner, owner in present.items() if owner not in {partner, table.carrier}}
 
 
 def calls_of(source: Source, table: RoutingTable, default_ms: int) -> Iterator[DeadCall]:

@@ -25,6 +25,9 @@ _IF_UNNAMED: Final = (
 _IF_SHIFTED: Final = "If their times were shifted and {partner} runs ledgerd, shift them in that account too"
 _OR_KEEP: Final = ". If the change is only for new calls, keep earlier calls on the Trunks page"
 _IF_DROPPED: Final = ". To have dropped calls compared instead, raise keep_days in carrier.toml"
+_THEN_KEEP: Final = ". Then keep earlier calls on the Trunks page"
+_IF_CLOSED: Final = ". Settle any on a closed chain with a credit or debit note"
+_OR_OWN: Final = ". If they are your own subscribers' calls, keep earlier calls on the Trunks page"
 _OR_CONFIRM: Final = ", or confirm on the Import page that no calls are missing"
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
@@ -113,6 +116,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Apply the current trunks to {period} again, for the partner that had these calls. " + _IF_SHIFTED,
         "ledger-settle correction reroute PARTNER {period} --reason TEXT",
     ),
+    "half_moved": (
+        "{size} whose move to or from {partner} is incomplete",
+        "Apply the current trunks to {period} for {holder} too, which has the other side of these calls",
+        "ledger-settle correction reroute {holder} {period} --reason TEXT",
+    ),
     "misrouted": (
         "{size}{with_partner} that the current trunks would bill differently",
         "Apply the trunks to earlier calls from {first_day} on, for the partner that has or had them. If their trunk "
@@ -128,6 +136,21 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "up to {size} that counted as your own, on a trunk that now belongs to {partner}",
         "If any are {partner}'s, send or import the CDRs since {day} again. Then keep earlier calls on the Trunks page",
         "ledgerctl trunks keep",
+    ),
+    "uncounted": (
+        "an unknown number of calls on a changed trunk that may be {partner}'s (the daily counts were lost)",
+        "If any of {partner}'s calls counted as your own, send or import their CDRs again" + _IF_CLOSED + _THEN_KEEP,
+        "ledgerctl trunks keep",
+    ),
+    "unknown_trunks": (
+        "up to {size} that counted as your own, under trunks that are no longer known",
+        "If one of your own trunks has passed to a partner since {day}, send or import its CDRs again" + _THEN_KEEP,
+        "ledgerctl trunks keep",
+    ),
+    "unknown_side": (
+        "{size} recorded for {others} with no known trunk at the other side",
+        "Assign that trunk, and send or import the CDRs since {day} again with both sides" + _OR_OWN,
+        "ledger-agent feed PLATFORM < FILE",
     ),
     "uncomparable": (
         "up to {size}{with_partner} on a changed trunk, whose CDRs were erased, were dropped or are on a closed chain",
@@ -226,7 +249,7 @@ def make_open_items(
             "others": ", ".join(others) if len(others) <= NAMED_PARTNERS_MAX else f"{len(others)} partners",
             "spool": shlex.quote(group[0].spool),
             "partner": partner,
-            "holder": partner if any(calls.is_in_account for calls in group) else "PARTNER",
+            "holder": partner if any(calls.is_in_account for calls in group) else group[0].holder or "PARTNER",
             "with_partner": f" with {partner}" * bool(partner),
             "days": ", ".join(map(_format_run, runs_of({(calls.until_ms - 1) // DAY_MS for calls in group}))),
             "day": format_day(first_ms // DAY_MS),

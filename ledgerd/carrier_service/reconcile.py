@@ -90,6 +90,8 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     days = (time_ms - HOLD_MS if scope.from_ms is None else from_ms) // DAY_MS, (until_ms - 1) // DAY_MS
     if days[1] - days[0] > DAYS_MAX:
         raise FieldError("the span is too long", where="until_ms", expected=f"at most {DAYS_MAX} days after from_ms")
+    # A command may have just changed the trunks.
+    await service.apply_trunks()
     # The stages are read in the order in which calls pass them, so that none is missed between two.
     unread, workers = await find_unread(service), service.intake.workers
     # Only what concerns one account, such as a statement, is worth waiting for the brokers and the router.

@@ -239,22 +239,22 @@ class CarrierService:
     async def _apply_files(self) -> None:
         await self._apply_file(self.carrier.tokens)
         await self._apply_file(self.carrier.agent_config)
-        await self._apply_trunks()
+        await self.apply_trunks()
 
-    async def _apply_trunks(self) -> None:
-        """The router also calls this before each step, because a call keeps the trunks that it is recorded with."""
+    async def apply_trunks(self) -> None:
+        """Apply any change of the trunks. The router calls this before each step, because a call keeps its trunks."""
         async with self._trunks_lock:
             await self._apply_file(self.carrier.trunks)
 
     async def _before_step(self, router: Router) -> None:
-        await self._apply_trunks()
+        await self.apply_trunks()
         if not self.trunk_changes.is_current(router):
             with contextlib.suppress(StoreError):
                 await asyncio.to_thread(self.trunk_changes.note, router)
 
     async def read_trunk_changes(self) -> list[TrunkChange]:
         """Return the changes of the trunks whose calls may need a decision. Raises StoreError."""
-        await self._apply_trunks()
+        await self.apply_trunks()
         return await self.read_router(self.trunk_changes.note)
 
     async def _apply_file(self, file: Path) -> None:

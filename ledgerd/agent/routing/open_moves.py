@@ -70,6 +70,14 @@ class OpenMove(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         return bool(self.leaves or self.new_partner) or self.is_corrected
 
     @property
+    def awaited_partner(self) -> str:
+        """The partner at the call's other side, if the move waits until a person applies the trunks to that one."""
+        if self.leaves is None or self.leaves[1] == self.partner or self.takes_back:
+            return ""
+        is_taken_back = self.partner == self.new_partner and self.call.standing != "turns"
+        return "" if is_taken_back else self.leaves[1]
+
+    @property
     def is_corrected(self) -> bool:
         """Whether the call is billed with another duration or start than its CDR has."""
         return self.billed_ms != self.call.talk_ms or bool(self.shift_ms)
@@ -84,6 +92,8 @@ class MoveGroup(NamedTuple):
     calls: int
     seconds: int
     began_ms: int
+    holder: str = ""
+    """The ``awaited_partner`` of one of them, or of a move at the other side of its call."""
 
 
 _decode: Final = msgspec.msgpack.Decoder(OpenMove).decode
@@ -142,9 +152,15 @@ class OpenMoves:
                 count(*), sum(seconds), max(began_ms)
             FROM open_move, json_each('[0, 1]') WHERE setup_ms >= :from AND setup_ms < :until AND partner != ''
             GROUP BY slot, partner, value"""
+        leaving = "SELECT encoded FROM open_move WHERE setup_ms >= :from AND setup_ms < :until AND leaves != ''"
+        values, holders = {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms}, dict[tuple[int, str], str]()
         with self._vault.read_connection() as db:
-            rows = db.execute(query, {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms})
-            return list(map(MoveGroup._make, rows))
+            groups = [MoveGroup(*row) for row in db.execute(query, values)]
+            for move in (_decode(encoded) for (encoded,) in (db.execute(leaving, values) if groups else ())):
+                if holder := move.awaited_partner:
+                    slot_ms = move.call.setup_ms // QUARTER_HOUR_MS * QUARTER_HOUR_MS
+                    holders[slot_ms, holder] = holders[slot_ms, move.new_partner] = holder
+        return [group._replace(holder=holders.get((group.slot_ms, group.partner), "")) for group in groups]
 
     def prune(self, now_ms: int) -> None:
         """Forget the calls that are too old to be recorded."""

@@ -71,6 +71,8 @@ class OpenSideGroup(NamedTuple):
     calls: int
     seconds: int
     units: int
+    is_one_sided: bool = False
+    """As in ``Route``. Set only for held calls."""
 
 
 def create_side_tables(db: sqlite3.Connection) -> None:
@@ -120,7 +122,9 @@ def has_unknown_side(db: sqlite3.Connection, call: int) -> bool:
 
 def select_open_sides(db: sqlite3.Connection, from_ms: int, until_ms: int) -> list[OpenSideGroup]:
     """Return the open sides of the calls that were set up within a span of time."""
-    query = """SELECT setup_ms / :slot * :slot AS slot, problem, partner, currency, count(*), sum(seconds), sum(units)
-        FROM open_side WHERE setup_ms >= :from AND setup_ms < :until GROUP BY slot, problem, partner, currency"""
+    query = """SELECT setup_ms / :slot * :slot AS slot, problem, partner, currency, count(*), sum(seconds), sum(units),
+            is_one_sided
+        FROM open_side WHERE setup_ms >= :from AND setup_ms < :until
+        GROUP BY slot, problem, partner, currency, is_one_sided"""
     rows = db.execute(query, {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms})
     return [OpenSideGroup(*row) for row in rows]

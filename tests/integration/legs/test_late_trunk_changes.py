@@ -487,7 +487,7 @@ def test_trunks_that_change_while_the_intake_restarts_stay_in_use(alpha, monkeyp
         is_restarting.append(True)
         while not has_changed:  # noqa: ASYNC110 - set by the test's thread
             await asyncio.sleep(0.1)
-        await service._apply_trunks()  # as the stopping router does before its last step
+        await service.apply_trunks()  # as the stopping router does before its last step
         await open_intake(service, platform)
 
     monkeypatch.setattr(CarrierService, "_open_intake", open_after_the_change)

@@ -58,7 +58,7 @@ class UnheldSides:
             GROUP BY slot, problem, partner, currency"""
         values = {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms, "asks": table.holds_one_sided}
         with self._vault.read_connection() as db:
-            return list(map(OpenSideGroup._make, db.execute(query, values)))
+            return [OpenSideGroup(*row) for row in db.execute(query, values)]
 
     def count_one_sided(self) -> list[tuple[str, str, int]]:
         """Return each partner and problem with the number of calls whose CDR named no other trunk."""

@@ -55,6 +55,7 @@ def test_a_retail_carrier_is_asked_once(alpha):
     alpha.wait_until_idle()
     assert list(alpha.tasks()) == ["no_customer"]
     alpha.command("trunks", "one-sided", "own")
+    assert "no_customer" not in [item["kind"] for item in alpha.request("GET", "/v1/reconciliation")["items"]]
     alpha.restart(after_s=86_400)
     alpha.post_cdrs([cdr(1, 200, dst_ip=GAMMA), cdr(2, 400, src_ip=BETA)])
     assert alpha.cents() == model([Transit(OWN, "gamma", 100 + 200), Transit("beta", OWN, 400)])
