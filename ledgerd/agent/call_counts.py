@@ -95,11 +95,15 @@ class CountChanges:
             for partner in routed.counted_for:
                 self.add(outcome, routed.setup_ms, routed.seconds, partner, calls=calls)
 
+    def as_counts(self, now_ms: int) -> list[CallCount]:
+        """Return the calls as rows of the table."""
+        return [CallCount(*key, calls, self._seconds[key], now_ms) for key, calls in self._calls.items()]
+
     def save(self, db: sqlite3.Connection, now_ms: int) -> None:
         """Add the calls in the open transaction of ``db``."""
         if self._calls:
             db.execute(_SCHEMA)
-            db.executemany(_ADD, [(*key, calls, self._seconds[key], now_ms) for key, calls in self._calls.items()])
+            db.executemany(_ADD, self.as_counts(now_ms))
 
 
 def read_call_counts(vault: Vault, first_day: int, last_day: int) -> list[CallCount]:

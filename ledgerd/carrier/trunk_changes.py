@@ -19,8 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import StoreDamaged, StoreError
-from ledger.util.time_units import DAY_MS
-from ledgerd.agent.call_counts import OWN, CallCount, read_counts_since
+from ledgerd.agent.call_counts import OWN, CallCount
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.recent_deliveries import RECENT_MS
 from ledgerd.agent.routing.router import Router
@@ -33,8 +32,6 @@ from ledgerd.cdr.trunks.specificity import most_specific
 from ledgerd.runtime.clock import now_ms
 from ledgerd.vault.vault import Vault
 
-UNKNOWN_CHANGE_MS: Final = 62 * DAY_MS
-"""How far back calls are compared if the former trunks are unknown."""
 _ROW: Final = "trunk changes"
 """Earlier versions kept the state under this name in the table ``routing``."""
 _HASH_BYTES: Final = 8
@@ -44,6 +41,7 @@ class UnstoredCalls(NamedTuple):
     """The most calls of a day in UTC that a partner may lack, because they counted as the carrier's own."""
 
     partner: str
+    """Empty if it may be any, because the former trunks are unknown."""
     day: int
     calls: int
     seconds: int
@@ -201,8 +199,9 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
     # The platform's clock may be ahead.
     until_ms = time_ms + RECENT_MS
     if state is None:
-        unknown = TrunkChange(time_ms=time_ms, from_ms=time_ms - UNKNOWN_CHANGE_MS, until_ms=until_ms)
-        return _State(present, changes=[unknown])
+        own = router.past_counts.read(0, OWN) if table.owners - {table.carrier} else []
+        unstored = tuple(UnstoredCalls("", count.day, count.calls, count.seconds) for count in own if count.calls > 0)
+        return _State(present, changes=[TrunkChange(time_ms=time_ms, from_ms=0, until_ms=until_ms, unstored=unstored)])
     lost, gained = list(subtract(state.present, present, until_ms)), list(subtract(present, state.present, until_ms))
     # An import declares such a trunk for its own rows, before it delivers them.
     imported = {hash_name(vault, rule.name) for rule in rules if rule.name.startswith(f"{IMPORTED}_")}
@@ -210,8 +209,10 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
     gained = [new for new in gained if new.name not in just_imported]
     pairs = [(old, new) for new in gained for old in (*state.present, *state.removed) if old.overlaps(new)]
     pairs += [(old, new) for old in lost for new in present if old.overlaps(new)]
+    facing = [(old, new) for new in gained for old in (*state.present, *state.removed) if new.may_face(old)]
     rule_of = {outline.digest: rule for outline, rule in zip(present, rules, strict=True)}
-    change = _describe(pairs, lost, _Versions(state.present, present, rule_of, imported), router, time_ms=time_ms)
+    versions = _Versions(state.present, present, rule_of, imported)
+    change = _describe(pairs, lost, versions, router, facing=facing, time_ms=time_ms)
     removed = [*state.removed, *(old.without_personal_data() for old in lost)]
     return _State(
         present=present,
@@ -226,13 +227,18 @@ def _describe(
     versions: _Versions,
     router: Router,
     *,
+    facing: Sequence[tuple[TrunkOutline, TrunkOutline]],
     time_ms: int,
 ) -> TrunkChange | None:
     """Return a change; None if it concerns no recorded call.
 
     pairs: each former trunk with a present one that may have taken over some of its calls.
+    facing: each with a new one that may be at the other side of its calls, which had no trunk there.
     """
     carrier = router.table.carrier
+    won = [(old, new) for old, new in pairs if _may_win(new, old, versions.rule_of, carrier)]
+    facing = [(old, new) for old, new in facing if new.partner != carrier]
+    pairs = [*pairs, *((old, new) for old, new in facing if not old.overlaps(new))]
     lost_by_partners = tuple(old for old in lost if old.partner != carrier)
     spans = [*(_common_span(old, new) for old, new in pairs), *((o.since_ms, o.until_ms) for o in lost_by_partners)]
     if not spans:
@@ -240,9 +246,9 @@ def _describe(
     former = [*(old for old, _ in pairs), *lost_by_partners]
     # An own trunk has no records, and a trunk's number format may also decide the number at a call's other side.
     concerns_all = any((old.partner == carrier != new.partner) or not old.reads_numbers_like(new) for old, new in pairs)
-    won = [(old, new) for old, new in pairs if _may_win(new, old, versions.rule_of, carrier)]
     uses = router.trunk_uses()
     taken = [(old, new) for old, new in won if not _compete_as_before(old, new, versions, carrier)]
+    completed = [(old, new) for old, new in facing if not _compete_as_before(old, new, versions, carrier)]
     taken_own = [
         (old, new)
         for old, new in pairs
@@ -255,11 +261,11 @@ def _describe(
         partners=None if concerns_all else frozenset(old.partner for old in former),
         trunks=frozenset(new.name for _, new in pairs),
         former_trunks=frozenset(old.name for old in former),
-        unstored=tuple(_find_unstored(taken_own, uses, router.vault)),
+        unstored=tuple(_find_unstored(taken_own, uses, router)),
         lost=lost_by_partners,
         takeovers=frozenset(
             Takeover(old.partner, new.partner, *_common_span(old, new), is_likely=bool(find_most_use((old, new), uses)))
-            for old, new in taken
+            for old, new in (*taken, *completed)
             if new.partner not in {old.partner, carrier}
         ),
         alterations=frozenset(_find_alterations(taken, lost_by_partners, versions.present, uses)),
@@ -330,10 +336,10 @@ def _find_alterations(
 
 
 def _find_unstored(
-    pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], uses: Sequence[TrunkUse], vault: Vault
+    pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], uses: Sequence[TrunkUse], router: Router
 ) -> Iterator[UnstoredCalls]:
     """Yield the calls without any partner that may have used an own trunk which is now a partner's."""
-    counts, most = read_counts_since(vault, 0, (OWN,)) if pairs else [], Counter[tuple[str, CallCount]]()
+    counts, most = router.past_counts.read(0, OWN) if pairs else [], Counter[tuple[str, CallCount]]()
     for old, new in pairs if counts else ():
         if (use := find_most_use((old, new), uses)) is not None:
             from_ms, until_ms = _common_span(old, new)

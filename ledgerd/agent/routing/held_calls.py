@@ -276,8 +276,10 @@ class HeldCalls:
         with vault.read_connection() as db:
             return db.execute("SELECT 1 FROM sqlite_master WHERE name = 'held_call'").fetchone() is not None
 
-    def save(self, db: sqlite3.Connection, calls: Iterable[RoutedCall], time_ms: int, ambiguous: int = 0) -> None:
-        """Count calls, and hold, update or release each, in the open transaction of ``db``."""
+    def save(
+        self, db: sqlite3.Connection, calls: Iterable[RoutedCall], time_ms: int, ambiguous: int = 0
+    ) -> CountChanges:
+        """Count calls, and hold, update or release each, in the open transaction of ``db``; return the counts."""
         changes, by_day = Counter({AMBIGUOUS: ambiguous}), CountChanges()
         for call, alike in _merge_delivered(calls):
             state = call.state(self._carrier)
@@ -299,6 +301,7 @@ class HeldCalls:
                     by_day.add_sum(key, times * len(alike), times * sum(alike))
         db.executemany(_COUNT, [(name, change) for name, change in changes.items() if change])
         by_day.save(db, time_ms)
+        return by_day
 
     def _daily_counts(self, call: RoutedCall, outcome: str) -> Iterator[tuple[str, str, str, int]]:
         """Yield what a step did with a call: an outcome, its partner and chain, and how often the call counts for it.

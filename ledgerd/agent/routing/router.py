@@ -40,6 +40,7 @@ from ledgerd.agent.routing.quotes import PriceCalls, without_rates
 from ledgerd.agent.routing.recent_deliveries import RecentDeliveries
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
 from ledgerd.agent.routing.recovery.erased_cdrs import ErasedCdrs
+from ledgerd.agent.routing.recovery.past_counts import PastCounts
 from ledgerd.agent.routing.recovery.table_copies import TableCopies
 from ledgerd.agent.routing.repeats import EarlierCalls, RepeatFinder
 from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
@@ -108,6 +109,7 @@ class Router(SpoolService):
         moves: the calls that are between two accounts.
         single_legs: with ``unheld_sides``, the calls that are not held, and may lack a side.
         copies: keeps open tasks and decisions outside the vault too.
+        past_counts: the daily counts that outlast the vault.
         manifests: what became of the rows of each batch.
         sources: the same by source and file, and the hours that each source covers.
         unjoined: the calls that wait for further documents.
@@ -134,7 +136,7 @@ class Router(SpoolService):
             on_stored=self._note_stored,
         )
         try:
-            self._open_tables(table.carrier)
+            self._open_tables(table)
         except StoreError:
             self._close()
             raise
@@ -157,9 +159,9 @@ class Router(SpoolService):
         self.before_step: Callable[[], Awaitable[None]] | None = None
         self.set_routes(table, {})
 
-    def _open_tables(self, carrier: str) -> None:
+    def _open_tables(self, table: RoutingTable) -> None:
         settings = self._settings
-        self.held, self._seen = HeldCalls(self.vault, carrier), SeenTrunks(self.vault)
+        self.held, self._seen = HeldCalls(self.vault, table.carrier), SeenTrunks(self.vault)
         self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
         vaults = ChainVaults(
             self.vault, settings.vaults, counted_since_ms=self.held.counted_since_ms, now_ms=settings.now_ms()
@@ -169,13 +171,17 @@ class Router(SpoolService):
         self.moves, self.manifests = OpenMoves(self.vault), ManifestLog(self.vault)
         self.single_legs, self.unheld_sides = SingleLegs(self.vault), UnheldSides(self.vault)
         self.sources = SourceLog(self.vault, delivered, self.manifests, settings.now_ms())
-        self.erased_cdrs = ErasedCdrs(self.vault, delivered)
+        self.erased_cdrs, self.past_counts = ErasedCdrs(self.vault, delivered), PastCounts(self.vault, table.own_chain)
         self.copies = TableCopies(self.vault, self.directory.with_name(self.directory.name + COPIES_SUFFIX))
         if self.copies.is_vault_older():
             if read_gap(self.directory) is None:
                 self._report_lost_vault()
             with self.vault.transaction() as db:
                 self._note_gap(db)
+            self.copies.note_manifest()
+        self.past_counts.begin(settings.now_ms(), has_seen_all=vaults.is_counted(vaults.began_ms - 1))
+        if (gap := read_gap(self.directory)) is not None:
+            self._seen.note_gap(gap.until_ms)
         self._forgotten = ForgottenCalls(self.vault, vaults, delivered, recovery, self.erased_cdrs)
         self.review = Review(self.vault, delivered, vaults.party_readers)
         self.earlier = EarlierCalls(
@@ -448,7 +454,7 @@ class Router(SpoolService):
 
         def save(db: sqlite3.Connection) -> None:
             nonlocal change
-            self.held.save(db, result.calls, result.now_ms, result.ambiguous)
+            self.past_counts.add(db, self.held.save(db, result.calls, result.now_ms, result.ambiguous), result.now_ms)
             counts = result.count_rows()
             by_file = self.sources.save(db, result, counts)
             result.repeats.save(db)

@@ -115,6 +115,11 @@ class SeenTrunks:
         with vault.read_connection() as db:
             return db.execute("SELECT 1 FROM sqlite_master WHERE name = 'seen_trunk'").fetchone() is not None
 
+    def note_gap(self, now_ms: int) -> None:
+        """Note that the calls so far may have had any trunk, because the vault lacks some of them."""
+        with self._vault.transaction() as db:
+            db.execute(_ADD_FORMER, (b"", b"", ANY_NUMBER, now_ms))
+
     def names_with(self, finder: MentionFinder) -> list[bytes]:
         """Return the names of the trunks that contain a person's number or address."""
         with self._vault.read_connection() as db:

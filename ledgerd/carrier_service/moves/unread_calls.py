@@ -1,6 +1,7 @@
 """Finds the most calls that a change of the trunks may concern, among those that are known only by their daily counts.
 
-They are on a chain that is stopped or closed, or were dropped from the database.
+They are on a chain that is stopped or closed, or were dropped from the database. If the counts were lost
+too, their number is unknown.
 
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
@@ -10,8 +11,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.call_counts import DELIVERED, CallCount, read_counts_since
-from ledgerd.carrier.reconciliation import Size
+from ledgerd.agent.call_counts import DELIVERED, CallCount
+from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.carrier.reconciliation import ItemKind, Size
 from ledgerd.carrier.trunk_changes import TrunkChange
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.chain_runner import ChainRunner
@@ -36,7 +38,7 @@ def find_unread(
     unread = [count for runner in runners.values() for count in read_dropped(runner, first_day)]
     if not (unread or stopped or closed):
         return
-    delivered, carrier = read_counts_since(router.vault, first_day, (DELIVERED,)), router.table.carrier
+    delivered, carrier = router.past_counts.read(first_day, DELIVERED), router.table.carrier
     busy_days = {(count.partner, count.day) for count in (*delivered, *unread)}
     unread += [count for count in delivered if count.chain in stopped or count.chain in closed]
     for count in (count for count in unread if count.calls > 0):
@@ -48,6 +50,23 @@ def find_unread(
         span, size = (count.day * DAY_MS, (count.day + 1) * DAY_MS), Size(count.calls, count.seconds)
         for partner, change in latest.items():
             yield change, Missing("waiting" if is_stopped else "uncomparable", partner, *span, size)
+
+
+def find_uncounted(service: CarrierService, changes: Sequence[TrunkChange]) -> Iterator[tuple[TrunkChange, Missing]]:
+    """Yield one call for all that a partner may have or lack, among those that have neither a record nor a count."""
+    lost_ms, carrier = service.router.past_counts.complete_since_ms, service.router.table.carrier
+    closed = {partner for chain in dict(service.closed).values() for partner in chain.partners}
+    for change in changes if lost_ms else ():
+        spans: list[tuple[ItemKind, str, int]] = [
+            ("unstored" if each.former_partner == carrier else "uncomparable", each.partner, each.from_ms)
+            for each in change.takeovers
+            if each.is_likely and each.former_partner in {carrier, *closed}
+        ]
+        spans += [("uncomparable", each.partner, each.from_ms) for each in change.alterations if each.partner in closed]
+        for kind, partner, from_ms in set(spans):
+            # Until the change, so that the next statement waits if the earlier periods are closed.
+            if (first_ms := max(from_ms, change.time_ms - KEEP_MS)) < lost_ms:
+                yield change, Missing(kind, partner, first_ms, change.time_ms, Size(1), wording="uncounted")
 
 
 def _find_takers(change: TrunkChange, count: CallCount, carrier: str, *, is_stopped: bool) -> Iterator[str]:

@@ -69,12 +69,18 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         """Return False if no call can match both trunks at one side."""
         if self.addresses and other.addresses and not self.has_any_of(other.addresses):
             return False
-        leads = [(lead, other.leads.get(field, "")) for field, lead in self.leads.items()]
-        return (
-            max(self.since_ms, other.since_ms) < min(self.until_ms, other.until_ms)
-            and len({self.port, other.port} - {0}) < 2
-            and all(a.startswith(b) or b.startswith(a) for a, b in [*leads, (self.tech_prefix, other.tech_prefix)])
-        )
+        has_port = len({self.port, other.port} - {0}) < 2
+        return has_port and _may_begin_alike(self.tech_prefix, other.tech_prefix) and self._may_share_call(other)
+
+    def may_face(self, other: TrunkOutline) -> bool:
+        """Return False if it cannot match the other side of a trunk's calls where their CDRs have no address."""
+        is_same_side = bool(self.direction) and self.direction == other.direction
+        return self.addresses is None and not is_same_side and self._may_share_call(other)
+
+    def _may_share_call(self, other: TrunkOutline) -> bool:
+        """Compare the conditions that apply to a whole call, and not to one of its sides."""
+        has_fields = all(_may_begin_alike(lead, other.leads.get(field, "")) for field, lead in self.leads.items())
+        return has_fields and max(self.since_ms, other.since_ms) < min(self.until_ms, other.until_ms)
 
     def shares_condition(self, other: TrunkOutline) -> bool:
         """Return whether both have an address, a tech prefix, or a pattern for the same field."""
@@ -139,6 +145,10 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         if self.addresses is None:
             return replace(self, leads=leads)
         return replace(self, leads=leads, addresses=without_hosts(*self.addresses))
+
+
+def _may_begin_alike(first: str, second: str) -> bool:
+    return first.startswith(second) or second.startswith(first)
 
 
 def without_hosts(version: int, first: int, last: int) -> tuple[int, int, int]:

@@ -1,5 +1,6 @@
 """A trunk passes to oak while the chain that has its calls is not running, or is closed."""
 
+import shutil
 from decimal import Decimal
 
 import pytest
@@ -77,6 +78,11 @@ def test_a_new_partner_waits_for_a_stopped_chain_and_is_asked_about_a_closed_one
         keep("beta")
         alpha.command("trunks", "remove", "oak", "by-prefix")
         alpha.command("trunks", "keep")
+
+        alpha.stop()
+        shutil.rmtree(alpha.carrier.path / "agent/vault")
+        alpha.start()
+        until(lambda: all(each["state"] != "starting" for each in alpha.request("GET", "/v1/chains")["chains"]))
         alpha.command("trunks", "remove", "beta")
         keep("beta")
         alpha.command("trunks", "assign", "oak", ADDRESSES["gamma"])

@@ -24,11 +24,11 @@ from ledgerd.vault.vault import Vault
 COPIED_TABLES: Final = (
     *("recorded_copy", "source_overlap", "twin_slot", "look_back", "separate_call", "doubtful_side"),
     *("open_move", "withdrawn_side", "unheld_side", "single_leg", "unpaired_leg", "erased_cdr", "expired_call"),
-    "trunk_change",
+    *("trunk_change", "past_count"),
 )
 ROWS_MAX: Final = 1_000_000
 """A larger table is not copied, because each change writes all of it."""
-BUSY_TABLES: Final = ("unpaired_leg",)
+BUSY_TABLES: Final = ("unpaired_leg", "past_count")
 """These may be large and change with every batch, so they are copied in parts, named ``TABLE.NUMBER``."""
 PART_ROWS: Final = 4_096
 MANIFEST_FILE: Final = "last-manifest"
@@ -90,10 +90,10 @@ class TableCopies:
     def is_vault_older(self) -> bool:
         """Return whether the vault lacks manifests that it once had, as when ``agent`` is from a disk snapshot."""
         try:
-            noted = int((self._directory / MANIFEST_FILE).read_bytes())
+            self._noted_manifest = int((self._directory / MANIFEST_FILE).read_bytes())
         except (OSError, ValueError):
             return False
-        return self._last_manifest() < noted
+        return self._last_manifest() < self._noted_manifest
 
     def _last_manifest(self) -> int:
         with self._vault.read_connection() as db:
