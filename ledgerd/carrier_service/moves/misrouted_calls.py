@@ -20,6 +20,7 @@ from ledgerd.carrier.trunk_changes import TrunkChange, hash_name
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.erased_calls import ErasedCalls
 from ledgerd.carrier_service.moves.recorded_sides import CallKey, RecordedSide, read_records, read_sides
+from ledgerd.carrier_service.moves.unknown_sides import UnknownSides
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.cdr.call_routes import CallRoute
@@ -47,6 +48,8 @@ class Difference(NamedTuple):
     currency: str
     change: TrunkChange
     """The latest one that concerns them."""
+    is_unknown_side: bool = False
+    """Whether the partner rightly has them, and their other side has no trunk."""
 
 
 class Total(NamedTuple):
@@ -89,6 +92,7 @@ class SlotComparison:
             self._by_call[side.call].append(side)
             self._by_second[side.partner, side.direction, side.setup_ms // 1000].append(side)
         self._erased = ErasedCalls(self._table, self._hash_name)
+        self._unknown_sides = UnknownSides(self._table, self._by_call)
         self._totals = defaultdict[Difference, Total](Total)
 
     def compare(self, changes: Sequence[TrunkChange]) -> dict[Difference, Total]:
@@ -106,6 +110,7 @@ class SlotComparison:
             own = [change for change in reversed(changes) if change.may_concern(side.partner, side.setup_ms)]
             if side.seconds:
                 self._compare_record(record, own)
+                self._count_unknown_side(record, own)
             for need, trunk in self._unmet_needs(record):
                 if (change := self._change_of([trunk], own)) is not None:
                     needs[need] = side, _as_quoted(record, trunk, self._service.platform.region), change
@@ -127,8 +132,7 @@ class SlotComparison:
         self._totals[key] = Total(total.size + Size(1, seconds), total.units + units)
 
     def _count_wrong(self, kind: _Kind, side: RecordedSide, change: TrunkChange) -> None:
-        quote = None if side.price is None else Quote(int(side.price * _UNITS), side.currency or "")
-        self._count(_difference(kind, side.partner, side, change, is_lacking=False), side.seconds, quote)
+        self._count(_difference(kind, side.partner, side, change, is_lacking=False), side.seconds, _price_of(side))
 
     def _has_moved_out(self, side: RecordedSide) -> bool:
         """Return whether a record was withdrawn because of its trunk, and not by a user."""
@@ -148,6 +152,13 @@ class SlotComparison:
             change = _find_removal(record, changes)
         if change is not None:
             self._count_wrong("misrouted", side, change)
+
+    def _count_unknown_side(self, record: _Record, changes: Sequence[TrunkChange]) -> None:
+        """Count a record whose other side has no trunk, if the router may have no task for it."""
+        side, change = record.side, next((each for each in changes if each.trunks is None), None)
+        if change and record.cdr and self._unknown_sides.may_lack_side(side, record.cdr, record.matched):
+            difference = _difference("unbilled_side", side.partner, side, change, is_lacking=True)
+            self._count(difference._replace(is_unknown_side=True), side.seconds, _price_of(side))
 
     def _change_of(self, trunks: Sequence[MatchedTrunk], changes: Sequence[TrunkChange]) -> TrunkChange | None:
         """Return the first change by which one of some trunks may have gained calls."""
@@ -241,6 +252,10 @@ class SlotComparison:
             quotes = quote_calls(self._service, calls)
         for difference, call, quote in zip(differences, calls, quotes, strict=True):
             self._count(difference, call.talk_ms // 1000, quote)
+
+
+def _price_of(side: RecordedSide) -> Quote | None:
+    return None if side.price is None else Quote(int(side.price * _UNITS), side.currency or "")
 
 
 def _find_removal(record: _Record, changes: Sequence[TrunkChange]) -> TrunkChange | None:

@@ -12,7 +12,7 @@ import asyncio
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from itertools import chain
@@ -24,6 +24,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
 from ledgerd.agent.call_counts import DELIVERED, read_counts_since
 from ledgerd.agent.routing.quotes import Quote
 from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier.trunk_changes import TrunkChange
@@ -31,7 +32,8 @@ from ledgerd.carrier_service.call_flow import SYNC_WAIT_S, Missing
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.misrouted_calls import Difference, SlotComparison, Total
 from ledgerd.carrier_service.moves.recorded_sides import read_checksums
-from ledgerd.carrier_service.moves.unread_calls import find_unread
+from ledgerd.carrier_service.moves.retried_calls import RetriedCalls
+from ledgerd.carrier_service.moves.unread_calls import find_uncounted, find_unread
 from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
@@ -41,6 +43,8 @@ CLOSING_WAIT_S: Final = 10.0
 """How long a statement waits for the comparison, which then continues in the background."""
 SETTLED_MS: Final = HOUR_MS
 """After this time, no call with the former trunks is still in the router."""
+ALWAYS_COMPARED_MS: Final = 62 * DAY_MS
+"""If the former trunks are unknown, calls up to this age are compared even if no partner has an open period."""
 _ON_THEIR_WAY: Final = frozenset({"waiting", "moving", "no_agreement", "number_format"})
 _NEIGHBOURS_MS: Final = (-QUARTER_HOUR_MS, 0, QUARTER_HOUR_MS)
 
@@ -94,10 +98,13 @@ async def find_misrouted(service: CarrierService, known: Sequence[Missing], *, i
         for calls in known
         if calls.kind == "waiting" and calls.from_ms and not calls.partner
     }
+    # The router has its own task for an unknown side of a call that it holds, or has read from a chain again.
+    asked = {(calls.other_partner, calls.from_ms, calls.until_ms) for calls in known if calls.other_partner}
     missing = [
         calls
         for calls, is_lacking in result.undecided
-        if not any(
+        if (calls.other_partner, calls.from_ms, calls.until_ms) not in asked
+        and not any(
             first <= calls.from_ms and calls.until_ms <= after
             for first, after in chain(decided, spans[calls.partner] if is_lacking else ())
         )
@@ -137,18 +144,47 @@ def _find_undecided(
     # A chain that does not run must not stop the statements of all others.
     runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
     stopped = {partner for name, runner in chains.items() if name not in runners for partner in runner.partners}
-    old = _find_old(service.router, chains.values(), changes) if len(runners) == len(chains) else []
+    retried = RetriedCalls(service, runners.values())
+    old = _find_old(service.router, chains.values(), changes, retried) if len(runners) == len(chains) else []
     closed_periods = cache(partial(_read_closed_periods, runners))
+    is_any_unknown = any(change.trunks is None for change in changes)
+    open_ms = _find_first_open(service.router.table, closed_periods) if is_any_unknown else 0
+    first_ms = min(_first_compared_ms(change, open_ms, retried) for change in changes)
     with comparisons.lock:
-        is_complete = _compare(service, comparisons, runners, changes, deadline_s=deadline_s)
+        is_complete = _compare(service, comparisons, runners, changes, from_ms=first_ms, deadline_s=deadline_s)
         differences = [pair for _, totals in comparisons.by_slot.values() for pair in totals.items()]
     undecided, unsettled = list[tuple[Missing, bool]](), set[TrunkChange]()
-    unread = ((*each, False) for each in find_unread(service, runners, changes, chains.keys() - runners.keys()))
+    counted = find_unread(service, runners, changes, chains.keys() - runners.keys())
+    unread = ((*each, False) for each in chain(counted, find_uncounted(service, changes)))
     for change, calls, is_lacking in chain(_list_calls(differences, changes), unread):
-        if calls.partner not in stopped and (until_ms := _stops_until(calls, change, closed_periods(calls.partner))):
+        if calls.partner in stopped or (not calls.partner and calls.until_ms <= open_ms):
+            continue
+        if until_ms := _stops_until(calls, change, closed_periods(calls.partner), retried.last_ms(calls.from_ms)):
             undecided.append((calls._replace(until_ms=until_ms), is_lacking))
             unsettled.add(change)
     return _Result(undecided, [change for change in old if change not in unsettled], is_complete)
+
+
+def _find_first_open(table: RoutingTable, closed_periods: Callable[[str], Sequence[_ClosedPeriod]]) -> int:
+    """Return a time before which no partner has an open period."""
+    first_ms = now_ms()
+    for partner in (table.owners | table.destinations.keys()) - {table.carrier}:
+        destination = table.destinations.get(partner)
+        # The router learns of an account's first day some time after the start.
+        open_ms = min((from_ms for from_ms, _ in destination.cover), default=0) if destination else 0
+        for period in sorted(closed_periods(partner)):
+            open_ms = max(open_ms, period.until_ms) if period.from_ms <= open_ms else open_ms
+        first_ms = min(first_ms, open_ms)
+    return first_ms
+
+
+def _first_compared_ms(change: TrunkChange, open_ms: int, retried: RetriedCalls) -> int:
+    """Return the setup time from which calls are compared for a change. open_ms: from ``_find_first_open``."""
+    if change.trunks is not None:
+        return change.from_ms
+    first_ms = min(open_ms, change.time_ms - ALWAYS_COMPARED_MS, *retried.days_since_ms(change.time_ms))
+    # The results are kept for whole quarters of an hour.
+    return first_ms // QUARTER_HOUR_MS * QUARTER_HOUR_MS
 
 
 def _compare(
@@ -157,12 +193,13 @@ def _compare(
     runners: Mapping[str, ChainRunner],
     changes: Sequence[TrunkChange],
     *,
+    from_ms: int,
     deadline_s: float,
 ) -> bool:
     """Bring the results up to date; return False if there was not enough time. Raises LedgerError."""
     version = service.router.table.assignments, service.trunk_changes.corrected_routes, tuple(changes)
     earlier = comparisons.by_slot if version == comparisons.version else {}
-    span = min(change.from_ms for change in changes), max(change.until_ms for change in changes)
+    span = from_ms, max(change.until_ms for change in changes)
     checksums, wanted = defaultdict[int, int](int), set[int]()
     for runner in runners.values():
         for slot_ms, checksum, partners in read_checksums(runner, *span):
@@ -191,15 +228,20 @@ def _list_calls(
     for each, (size, units) in differences:
         span, price = (each.slot_ms, each.slot_ms + QUARTER_HOUR_MS), Quote(units, each.currency)
         calls = Missing(each.kind, each.partner, *span, size, price=price if each.currency else None)
+        if each.is_unknown_side:
+            calls = calls._replace(partner="", other_partner=each.partner, wording="unknown_side")
         yield each.change, calls._replace(is_in_account=not each.is_lacking), each.is_lacking
     for change in changes:
         for partner, day, count, seconds in change.unstored:
-            yield change, Missing("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds)), False
+            calls = Missing("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds))
+            yield change, calls if partner else calls._replace(wording="unknown_trunks"), False
 
 
-def _find_old(router: Router, runners: Collection[ChainRunner], changes: Sequence[TrunkChange]) -> list[TrunkChange]:
+def _find_old(
+    router: Router, runners: Collection[ChainRunner], changes: Sequence[TrunkChange], retried: RetriedCalls
+) -> list[TrunkChange]:
     """Return the changes after which no further call can reach an account with the former trunks."""
-    old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS]
+    old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS and not retried.may_follow(change)]
     # A held call stays with the partner whose trunk was removed. It is counted when it ceases to wait.
     lost = [trunk for change in old for trunk in change.lost]
     waiting = router.held.waiting() if lost else {}
@@ -208,7 +250,7 @@ def _find_old(router: Router, runners: Collection[ChainRunner], changes: Sequenc
     )
 
     def is_old(change: TrunkChange) -> bool:
-        last_ms = change.time_ms
+        last_ms = max(change.time_ms, retried.last_within_ms(change))
         for partner, from_ms, until_ms in {(each.partner, each.since_ms, each.until_ms) for each in change.lost}:
             if partner in waiting and waiting[partner].oldest_end_ms < until_ms + DAY_MS:
                 return False
@@ -219,16 +261,21 @@ def _find_old(router: Router, runners: Collection[ChainRunner], changes: Sequenc
     return list(filter(is_old, old))
 
 
-def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod]) -> int:
-    """Return until when periods have to wait for a decision on some calls; 0 if it has been taken."""
+def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod], retried_ms: int) -> int:
+    """Return until when periods have to wait for a decision on some calls; 0 if it has been taken.
+
+    retried_ms: when a dead letter of their day was last retried. An earlier closing has not decided on that call.
+    """
     if not all(
         any(period.from_ms <= time_ms < period.until_ms for period in closed)
         for time_ms in (calls.from_ms, calls.until_ms - 1)
     ):
         return calls.until_ms
     # A closed period stays closed, so the adjustment belongs on the next statement.
-    is_accepted = any(period.until_ms > calls.from_ms and period.signed_ms > change.time_ms for period in closed)
-    return 0 if is_accepted or change.trunks is None else now_ms() + DAY_MS
+    known_ms = max(change.time_ms, retried_ms)
+    is_accepted = any(period.until_ms > calls.from_ms and period.signed_ms > known_ms for period in closed)
+    is_history = change.trunks is None and retried_ms <= change.time_ms
+    return 0 if is_accepted or is_history else now_ms() + DAY_MS
 
 
 def _read_closed_periods(runners: Mapping[str, ChainRunner], partner: str) -> list[_ClosedPeriod]:
