@@ -25,7 +25,7 @@ from tests.integration.legs.test_late_trunk_changes import (
     tasks,
 )
 from tests.integration.service.virtual_kit import virtual_carrier
-from tests.integration.service.whole_way_kit import RefusedError
+from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError
 
 AGE_DAYS = 100
 OLD_DAY = DAY - timedelta(AGE_DAYS)
@@ -186,6 +186,8 @@ def test_a_new_trunk_is_noticed_at_the_other_side_of_one_with_another_tech_prefi
 
     alpha.command("trunks", "one-sided", "own")
     alpha.command("trunks", "remove", "gamma")
+    # Any trunk without a tech prefix would have all calls compared.
+    alpha.command("trunks", "remove", "alpha", OWN_ADDRESS)
     replace(alpha, partner=customer, tech_prefix="7701")
     alpha.command("trunks", "keep")
     send()
