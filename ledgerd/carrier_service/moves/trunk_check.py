@@ -21,7 +21,7 @@ from weakref import WeakKeyDictionary
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
-from ledgerd.agent.call_counts import DELIVERED, read_counts_since
+from ledgerd.agent.call_counts import DELIVERED, CallCount, read_counts_since
 from ledgerd.agent.routing.quotes import Quote
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import RoutingTable
@@ -145,7 +145,11 @@ def _find_undecided(
     runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
     stopped = {partner for name, runner in chains.items() if name not in runners for partner in runner.partners}
     retried = RetriedCalls(service, runners.values())
-    old = _find_old(service.router, chains.values(), changes, retried) if len(runners) == len(chains) else []
+    delivered = _read_deliveries_after_removals(service.router, changes)
+    old = _find_old(service.router, chains.values(), changes, retried, delivered) if len(runners) == len(chains) else []
+    delivered_ms = defaultdict[tuple[str, int], int](int)
+    for count in delivered:
+        delivered_ms[count.partner, count.day] = max(delivered_ms[count.partner, count.day], count.changed_ms)
     closed_periods = cache(partial(_read_closed_periods, runners))
     is_any_unknown = any(change.trunks is None for change in changes)
     open_ms = _find_first_open(service.router.table, closed_periods) if is_any_unknown else 0
@@ -159,7 +163,10 @@ def _find_undecided(
     for change, calls, is_lacking in chain(_list_calls(differences, changes), unread):
         if calls.partner in stopped or (not calls.partner and calls.until_ms <= open_ms):
             continue
-        if until_ms := _stops_until(calls, change, closed_periods(calls.partner), retried.last_ms(calls.from_ms)):
+        recorded_ms = retried.last_ms(calls.from_ms)
+        if any(trunk.partner == calls.partner for trunk in change.lost):
+            recorded_ms = max(recorded_ms, delivered_ms[calls.partner, calls.from_ms // DAY_MS])
+        if until_ms := _stops_until(calls, change, closed_periods(calls.partner), recorded_ms):
             undecided.append((calls._replace(until_ms=until_ms), is_lacking))
             unsettled.add(change)
     return _Result(undecided, [change for change in old if change not in unsettled], is_complete)
@@ -237,17 +244,25 @@ def _list_calls(
             yield change, calls if partner else calls._replace(wording="unknown_trunks"), False
 
 
+def _read_deliveries_after_removals(router: Router, changes: Sequence[TrunkChange]) -> list[CallCount]:
+    """Return the daily counts that may include calls of a removed trunk.
+
+    A held call stays with the partner whose trunk was removed. It is counted when it ceases to wait.
+    """
+    starts_ms = [trunk.since_ms for change in changes for trunk in change.lost]
+    return read_counts_since(router.vault, min(starts_ms) // DAY_MS, (DELIVERED,)) if starts_ms else []
+
+
 def _find_old(
-    router: Router, runners: Collection[ChainRunner], changes: Sequence[TrunkChange], retried: RetriedCalls
+    router: Router,
+    runners: Collection[ChainRunner],
+    changes: Sequence[TrunkChange],
+    retried: RetriedCalls,
+    counts: Sequence[CallCount],
 ) -> list[TrunkChange]:
     """Return the changes after which no further call can reach an account with the former trunks."""
     old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS and not retried.may_follow(change)]
-    # A held call stays with the partner whose trunk was removed. It is counted when it ceases to wait.
-    lost = [trunk for change in old for trunk in change.lost]
-    waiting = router.held.waiting() if lost else {}
-    counts = (
-        read_counts_since(router.vault, min(each.since_ms for each in lost) // DAY_MS, (DELIVERED,)) if lost else []
-    )
+    waiting = router.held.waiting() if any(change.lost for change in old) else {}
 
     def is_old(change: TrunkChange) -> bool:
         last_ms = max(change.time_ms, retried.last_within_ms(change))
@@ -261,10 +276,11 @@ def _find_old(
     return list(filter(is_old, old))
 
 
-def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod], retried_ms: int) -> int:
+def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod], recorded_ms: int) -> int:
     """Return until when periods have to wait for a decision on some calls; 0 if it has been taken.
 
-    retried_ms: when a dead letter of their day was last retried. An earlier closing has not decided on that call.
+    recorded_ms: when a held call or a dead letter of their day may last have been recorded with the former trunks. An
+    earlier closing has not decided on that call.
     """
     if not all(
         any(period.from_ms <= time_ms < period.until_ms for period in closed)
@@ -272,9 +288,9 @@ def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPe
     ):
         return calls.until_ms
     # A closed period stays closed, so the adjustment belongs on the next statement.
-    known_ms = max(change.time_ms, retried_ms)
+    known_ms = max(change.time_ms, recorded_ms)
     is_accepted = any(period.until_ms > calls.from_ms and period.signed_ms > known_ms for period in closed)
-    is_history = change.trunks is None and retried_ms <= change.time_ms
+    is_history = change.trunks is None and recorded_ms <= change.time_ms
     return 0 if is_accepted or is_history else now_ms() + DAY_MS
 
 

@@ -392,6 +392,20 @@ def test_calls_that_are_held_when_their_trunk_is_removed_are_a_task_once_they_ar
     assert_stopped(alpha, "oak", day=eve)
 
 
+def test_a_closing_without_held_calls_does_not_accept_the_removal_of_their_trunk(alpha):
+    eve = DAY - timedelta(1)
+    replace(alpha, partner="oak")
+    calls = [call._replace(setup_s=call.setup_s - 86_400) for call in CALLS]
+    alpha.deliver([*calls[1:], CALLS[0]], "live")
+    alpha.command("trunks", "remove", "oak")
+    alpha.wait_until_idle()
+    assert close(alpha, "oak", f"{eve}..{DAY}", missing=4) == amounts_of(CALLS[:1], OAK)["oak"]
+    alpha.request("POST", "/v1/partners/oak/rates", {"prices": deck(OAK["oak"]), "first_day": str(eve)})
+    alpha.wait_until_idle()
+    assert tasks(alpha) == misrouted(calls[1:], "oak")
+    assert_stopped(alpha, "oak", day=NEXT_DAY)
+
+
 def test_an_erased_call_whose_trunk_has_moved_stops_the_closing_until_a_person_keeps_it(alpha):
     alpha.deliver(CALLS, "live")
     alpha.command("erase", CALLS[0].called, "--reason", "On request")
