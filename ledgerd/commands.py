@@ -47,6 +47,11 @@ def reorder(path: list[str]) -> None:
         path[:] = [*(folder for folder in path if folder not in behind), HOME, *behind]
 
 
+def is_interrupted_query(error: Exception) -> bool:
+    """Return whether this is the error with which DuckDB ends a query after Ctrl-C."""
+    return isinstance(error, RuntimeError) and str(error) == "Query interrupted"
+
+
 def _run(module: str) -> None:
     reorder(sys.path)
     # What modules are made of stays: by default a tenth of a start goes into looking for cycles in it.
@@ -56,8 +61,7 @@ def _run(module: str) -> None:
     except KeyboardInterrupt:
         sys.exit(INTERRUPTED)
     except RuntimeError as error:
-        # DuckDB ends a query in this way when somebody presses Ctrl-C.
-        if str(error) != "Query interrupted":
+        if not is_interrupted_query(error):
             raise
         sys.exit(INTERRUPTED)
 

@@ -1,4 +1,4 @@
-"""``ledgerctl``: shows and changes the chain through a node, and creates the files that a node needs.
+"""``ledgerctl``: sets up and runs a carrier, settles with its partners, and shows and changes a chain.
 
 Source: docs/operate/operations.md, "Commands".
 """
@@ -11,6 +11,7 @@ import sys
 from ledger.errors import LedgerError
 from ledgerd.cli.common.command_groups import Program, make_program, run_program
 from ledgerd.cli.common.output import print_error
+from ledgerd.commands import is_interrupted_query
 
 RENAMED_OPTIONS = {
     "with-key": "node-key",
@@ -32,18 +33,43 @@ class LedgerctlCommands(Program):
     sections = {  # noqa: RUF012 - nothing changes it
         "Getting started": {
             "init": ("carrier.init:init", "Create your carrier's keys, tokens and configuration."),
+            "connect": ("agent.connect:connect", "Locate your platform's CDRs, and configure them as a source."),
+            "partner": ("carrier.partner:partner_app", "Add a supplier or customer that does not run ledgerd."),
             "invite": ("carrier.invite:invite", "Invite a partner that runs ledgerd to a chain with you."),
             "join": ("carrier.join:join", "Accept a partner's invitation."),
-            "partner": ("carrier.partner:partner_app", "Add a supplier or customer that does not run ledgerd."),
             "trunks": ("ctl.trunks:trunks_app", "List, assign and remove the trunks of your partners."),
+        },
+        "Billing": {
+            "account": ("settle.balance:account_command", "Show who owes what, by period or by destination."),
+            "traffic": ("carrier.traffic:traffic", "Show quality, margin and energy across all partners."),
+            "rates": ("carrier.rates:rates_app", "Change, list and look up rates."),
+            "statement": ("carrier.statement:statement_app", "Review, send, agree to and export a statement."),
+            "note": ("settle.note:app", "Issue, enter and answer credit and debit notes."),
+            "correction": ("settle.correction:app", "Correct, withdraw, shift or reroute your recorded calls."),
+            "books": ("carrier.books:books_app", "Show a statement of account, enter fees, and close the period."),
+            "payments": ("carrier.payments:payments_app", "Record and list payments, and export the journal."),
+        },
+        "Partners that run ledgerd": {
+            "agreement": ("settle.agreement:app", "Agree with a partner on rates and terms."),
+            "differences": ("settle.run:differences", "List the calls that the two sides recorded differently."),
+            "dispute": ("settle.dispute:app", "Claim an amount from a partner, and respond to its claims."),
+            "arbiter": ("settle.arbiter:arbiter", "As the arbiter, verify evidence and sign an award."),
+        },
+        "Checking files (no service required)": {
+            "invoice": ("settle.invoice:invoice", "Check a supplier's invoice against your calls."),
+            "compare": ("settle.compare:compare", "Compare your call file with another carrier's."),
+            "web": ("settle.web:web", "Serve a web page for both checks."),
+        },
+        "Sources of CDRs": {
+            "sources": ("carrier.sources:sources_app", "List the sources of calls, import a file, or undo an import."),
+            "feed": ("agent.run:feed", "Send CDRs in a platform's own format from standard input."),
+            "dead": ("agent.dead_letters:dead_app", "Inspect, correct, retry or drop undeliverable CDRs."),
+            "check": ("agent.check:check", "Preview the records for a CDR file. Nothing is sent or stored."),
+            "map": ("agent.mapping:map_app", "Test a mapping for a custom platform."),
         },
         "Running a carrier": {
             "status": ("ctl.show:status", "Show whether nodes are in sync."),
             "doctor": ("ctl.doctor:doctor", "Diagnose problems, and suggest fixes."),
-            "books": ("carrier.books:books_app", "Enter notes and fees, show an account, and close the period."),
-            "payments": ("carrier.payments:payments_app", "Record and list payments, and export the journal."),
-            "sources": ("carrier.sources:sources_app", "List the sources of calls, import a file, or undo an import."),
-            "traffic": ("carrier.traffic:traffic", "Show quality, margin and energy across all partners."),
             "token": ("ctl.tokens:token_app", "Create, list and revoke access tokens."),
             "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),
             "restore": ("ctl.backup:restore", "Restore a backup."),
@@ -69,6 +95,8 @@ class LedgerctlCommands(Program):
             ),
             "erase": ("carrier.erase:erase", "Erase a person from all your chains, and verify the result."),
             "erasures": ("ctl.erasures:erasures", "Show which private fields members have erased."),
+            "vault": ("agent.vault:app", "Show, disclose or delete private fields, or place them on hold."),
+            "copy-database": ("settle.run:copy_database", "Copy the settlement database for your own queries."),
         },
         "Blocks": {
             "show": ("ctl.show:show_app", "Show blocks, transactions, records and peers."),
@@ -106,9 +134,9 @@ class LedgerctlCommands(Program):
 
 app = make_program(
     LedgerctlCommands,
-    "Set up and run a carrier, search call records, and govern a chain.",
+    "Set up and run a carrier, bill its partners, search call records, and govern a chain.",
     RENAMED_OPTIONS,
-    "For statements, rates, invoices and disputes, see ledger-settle --help. To read CDRs, see ledger-agent --help.",
+    "Start the service with ledgerd serve. To audit it, see ledger-verify --help.",
 )
 
 
@@ -117,7 +145,7 @@ def main() -> None:
     try:
         run_program(app)
     except Exception as error:
-        if os.environ.get("LEDGERCTL_DEBUG"):
+        if os.environ.get("LEDGERCTL_DEBUG") or is_interrupted_query(error):
             raise
         what = f"internal error: {type(error).__name__}: {error}"
         print_error(

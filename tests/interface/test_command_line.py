@@ -12,7 +12,6 @@ import typer
 
 from ledgerd.cli.common.command_groups import Command
 from ledgerd.cli.ledgerctl import LedgerctlCommands
-from ledgerd.cli.settle.settle import SECTIONS
 from tests.interface.snapshot import all_commands
 
 RELEASED = json.loads((Path(__file__).parent / "released.json").read_text())
@@ -65,15 +64,24 @@ def test_every_example_parses(helps, parse):
 
 
 def test_the_help_of_every_everyday_command_ends_with_an_example(commands, helps):
-    names = [name for title in ("Getting started", "Running a carrier") for name in LedgerctlCommands.sections[title]]
+    sections = list(LedgerctlCommands.sections.items())
+    titles = [title for title, _ in sections]
+    names = [name for _, section in sections[: titles.index("Running a carrier") + 1] for name in section]
+    names.append("copy-database")
     everyday = ("ledger-settle ", "ledger-verify ", "ledgerd serve", *(f"ledgerctl {name} " for name in names))
     leaves = [words for words in helps if f"{words} ".startswith(everyday) and not hasattr(commands[words], "commands")]
     assert [words for words in leaves if not helps[words].splitlines()[-1].startswith(f"  {words}")] == []
 
 
-def test_ledger_settle_lists_each_of_its_commands_once(commands, helps):
-    leaves = [words for words in helps if words.startswith("ledger-settle") and isinstance(commands[words], Command)]
-    assert sorted(f"ledger-settle {name}" for section in SECTIONS.values() for name in section) == sorted(leaves)
+@pytest.mark.parametrize("program", ["ledger-settle", "ledger-agent"])
+def test_the_separate_services_list_only_their_run_command(helps, program):
+    assert [words for words in helps if words.startswith(f"{program} ")] == [f"{program} run"]
+    assert re.findall(r"^  (\w[\w-]*)  ", helps[program].partition("Commands:")[2], re.MULTILINE) == ["run"]
+
+
+def test_ledgerctl_lists_each_of_its_commands_once(helps):
+    listed = [f"ledgerctl {name}" for section in LedgerctlCommands.sections.values() for name in section]
+    assert sorted(listed) == sorted(words for words in helps if re.fullmatch(r"ledgerctl \S+", words))
 
 
 def test_no_help_shows_a_python_type_or_a_former_name(helps):
@@ -84,9 +92,9 @@ def test_no_help_shows_a_python_type_or_a_former_name(helps):
 
 
 def test_connection_options_stand_apart(helps):
-    own, _, connection = helps["ledger-settle dispute accept"].partition("\nConnection options")
+    own, _, connection = helps["ledgerctl dispute accept"].partition("\nConnection options")
     assert re.findall(r"^  (-[\w-]+)", own, re.MULTILINE) == ["--amount", "--comment", "--json", "-h"]
-    assert len(re.findall(r"^  --", connection, re.MULTILINE)) == 9
+    assert len(re.findall(r"^  --", connection, re.MULTILINE)) == 10
 
 
 def test_a_partner_is_always_the_first_argument(helps):

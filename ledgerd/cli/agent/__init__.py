@@ -1,1 +1,1 @@
-"""The command ``ledger-agent``: receives CDRs, and delivers them to the ledger as records."""
+"""The commands that receive and inspect CDRs, and deliver them to the ledger as records."""

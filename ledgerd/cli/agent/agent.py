@@ -13,22 +13,17 @@ class LedgerAgentCommands(Program):
     """The commands of ``ledger-agent``."""
 
     sections = {  # noqa: RUF012 - nothing changes it
-        "Collect CDRs": {
-            "connect": ("agent.connect:connect", "Locate a platform's CDRs and write the agent configuration."),
+        "Commands": {
             "run": ("agent.run:run", "Run the agent: receive CDRs from proxies, files and topics, and deliver them."),
-            "feed": ("agent.run:feed", "Send CDRs from standard input to an agent."),
-            "dead": (
-                "agent.dead_letters:dead_app",
-                "Inspect, correct, retry or drop undeliverable CDRs.",
-            ),
         },
-        "Test files": {
-            "check": ("agent.check:check", "Preview the records for a CDR file. Nothing is sent or stored."),
-            "map": ("agent.mapping:map_app", "Test a mapping for a custom platform."),
-        },
-        "Private fields": {
-            "vault": ("agent.vault:app", "Show, disclose or delete private fields, or place them on hold.")
-        },
+    }
+    aliases = {  # noqa: RUF012 - nothing changes it
+        "connect": "agent.connect:connect",
+        "feed": "agent.run:feed",
+        "dead": "agent.dead_letters:dead_app",
+        "check": "agent.check:check",
+        "map": "agent.mapping:map_app",
+        "vault": "agent.vault:app",
     }
 
 
@@ -36,6 +31,7 @@ app = make_program(
     LedgerAgentCommands,
     "Collect CDRs from a SIP platform, store them on disk, and deliver them to ledger nodes.",
     {**RENAMED_AGENT_OPTIONS, "with": "record", "who": "by", "bill-stands": "billed"},
+    "ledgerd serve includes an agent. To connect a platform or inspect CDRs, see ledgerctl --help.",
 )
 
 

@@ -1,4 +1,4 @@
-"""Reads sample calls for ``ledger-agent connect`` from a file, folder, database or Kafka topic, or from a port.
+"""Reads sample calls for ``ledgerctl connect`` from a file, folder, database or Kafka topic, or from a port.
 
 Nothing is stored or changed.
 

@@ -1,4 +1,4 @@
-"""``ledger-agent check``: shows the records that the agent would build from a file of CDRs.
+"""``ledgerctl check``: shows the records that the agent would build from a file of CDRs.
 
 Source: docs/connect/agent.md, "Try a file".
 """
@@ -63,7 +63,7 @@ def check(
 ) -> None:
     """Preview the records for a CDR file. Nothing is sent or stored.
 
-    Example: ledger-agent check Master.csv --source asterisk
+    Example: ledgerctl check Master.csv --source asterisk
 
     The exit status is 0 if there are calls and all of them can be recorded. Unless the output is a terminal or --json
     is given, numbers and names are masked: digits become 0 and letters become x.
@@ -148,7 +148,7 @@ def choose_adapter(source: str, options: AgentConfig, begin: bytes) -> tuple[str
         columns = ", ".join(find_column_names(begin))
         hint = f"Its columns are {columns}. " if columns else ""
         hint += (
-            "Specify the platform with --source. For a table of calls, try ledger-agent connect. "
+            "Specify the platform with --source. For a table of calls, try ledgerctl connect. "
             "Other formats need a mapping: see docs/connect/mapping.md"
         )
         raise UnknownPlatform("cannot detect the platform", where="FILE", expected=f"CDRs from {known}", hint=hint)

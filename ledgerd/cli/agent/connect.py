@@ -1,4 +1,4 @@
-"""``ledger-agent connect``: finds a platform's calls, shows them as records, and writes the agent's configuration.
+"""``ledgerctl connect``: finds a platform's calls, shows them as records, and writes the agent's configuration.
 
 Source: docs/connect/connect.md.
 """
@@ -100,7 +100,7 @@ def connect(
 ) -> None:
     """Locate a platform's CDRs, preview the first ten as records, and write the agent configuration.
 
-    Example: ledger-agent connect /var/log/asterisk/cdr-csv/Master.csv --region GB --site-country GB
+    Example: ledgerctl connect /var/log/asterisk/cdr-csv/Master.csv --region GB --site-country GB
 
     Nothing is sent, and the platform is not modified.
     """
@@ -172,10 +172,8 @@ def _print_next_step(config: Path, settings: Mapping[str, Any], *, is_service: b
     elif "submit_key" in settings:
         print_line(f"To start the agent: ledger-agent run --config {config}")
     else:
-        print_line(
-            "The agent needs keys for a chain. To try it out, start a chain in this directory with: ledgerd --dev"
-        )
-        print_line("Then run this command again. For a production chain, see docs/connect/agent.md")
+        print_line("There is no carrier yet. Create one with ledgerctl init NAME, then run this command again.")
+        print_line("A standalone agent needs keys for a chain, e.g. from ledgerd --dev; see docs/connect/agent.md")
 
 
 def _remove_time_zones(sources: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""``ledger-agent dead``: shows CDRs that could not be recorded (dead letters), and retries or deletes them.
+"""``ledgerctl dead``: shows CDRs that could not be recorded (dead letters), and retries or deletes them.
 
 Source: docs/connect/agent.md, "Dead letters".
 """
@@ -62,7 +62,7 @@ class _Queue(NamedTuple):
 def list_dead_letters(spool: SpoolOption = None, as_json: Json = False, home: Home = None) -> None:
     """List undeliverable CDRs, oldest first, with ID, time, stage and reason.
 
-    Example: ledger-agent dead list
+    Example: ledgerctl dead list
     """
     queues = _open_queues(spool, home)
     width = max((len(queue.place) for queue in queues if len(queue.letters)), default=0)
@@ -91,7 +91,7 @@ def show(
 ) -> None:
     """Show an undeliverable CDR and the reason it failed.
 
-    Example: ledger-agent dead show 17
+    Example: ledgerctl dead show 17
     """
     (queue, _), *_ = _select(_open_queues(spool, home), [id_], is_all=False)
     letter = queue.letters.get(id_)
@@ -110,7 +110,7 @@ def retry(
 ) -> None:
     """Retry delivering CDRs. A running agent retries within seconds; a stopped agent retries when it next starts.
 
-    Example: ledger-agent dead retry --all
+    Example: ledgerctl dead retry --all
     """
     selected = _select(_open_queues(spool, home), ids, is_all=is_all)
     data = _read_corrected_cdr(document, selected) if document else None
@@ -157,7 +157,7 @@ def _check_corrected_cdr(kind: int, data: bytes) -> None:
 def drop(spool: SpoolOption = None, ids: Ids = None, is_all: All = False, home: Home = None) -> None:
     """Drop CDRs permanently, so that they are never recorded. Discard possible duplicates on the start page instead.
 
-    Example: ledger-agent dead drop 17
+    Example: ledgerctl dead drop 17
     """
     selected = _select(_open_queues(spool, home), ids, is_all=is_all)
     for queue, chosen in selected:
@@ -199,11 +199,11 @@ def _select(queues: list[_Queue], ids: list[str] | None, *, is_all: bool) -> lis
     """
     if is_all == bool(ids):
         raise ConfigError(
-            "specify either dead letter IDs or --all", where="ID", hint="To see the IDs, run ledger-agent dead list"
+            "specify either dead letter IDs or --all", where="ID", hint="To see the IDs, run ledgerctl dead list"
         )
     for id_ in ids or ():
         if not any(id_ in queue.letters for queue in queues):
-            raise ConfigError("no such dead letter", where=id_, hint="List them with: ledger-agent dead list")
+            raise ConfigError("no such dead letter", where=id_, hint="List them with: ledgerctl dead list")
     selected = []
     for queue in queues:
         wanted = dict.fromkeys(ids or (letter.id for letter in queue.letters))

@@ -1,4 +1,4 @@
-"""The options with which ``ledger-agent connect`` is told how to read a call export."""
+"""The options with which ``ledgerctl connect`` is told how to read a call export."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the time zone that the call IDs of sample calls imply, for ``ledger-agent connect``."""
+"""Finds the time zone that the call IDs of sample calls imply, for ``ledgerctl connect``."""
 
 from __future__ import annotations
 

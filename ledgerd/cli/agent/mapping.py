@@ -1,4 +1,4 @@
-"""``ledger-agent map``: checks a mapping, the file that describes a platform's CDRs, and tries it on a sample.
+"""``ledgerctl map``: checks a mapping, the file that describes a platform's CDRs, and tries it on a sample.
 
 Source: docs/connect/mapping.md, "Try it".
 """
@@ -32,7 +32,7 @@ def check(
 ) -> None:
     """Check a mapping and preview the records for sample CDRs, with private values masked.
 
-    Example: ledger-agent map check our-pbx.toml sample.csv
+    Example: ledgerctl map check our-pbx.toml sample.csv
 
     The exit status is 1 if the mapping is invalid or a row is refused.
     """

@@ -64,7 +64,7 @@ def feed(
     config: Annotated[
         Path | None, typer.Option(help="Agent configuration file (TOML) with the spool and platform settings.")
     ] = None,
-    url: Annotated[str, typer.Option(help="URL of a running agent (http://HOST:PORT).")] = "",
+    url: Annotated[str, typer.Option("--url", "--node", help="URL of a running agent (http://HOST:PORT).")] = "",
     token_file: Annotated[
         Path | None, typer.Option(help="File containing one of the agent's ingest tokens; used with --url.")
     ] = None,
@@ -75,7 +75,7 @@ def feed(
 ) -> None:
     """Send CDRs from standard input to an agent.
 
-    Example: ledger-agent feed asterisk --url http://127.0.0.1:8090 --token-file token < Master.csv
+    Example: ledgerctl feed asterisk --url http://127.0.0.1:8090 --token-file token < Master.csv
 
     Without --url, --spool or --config, the CDRs are sent to the service in the carrier's directory, if there is one.
 

@@ -1,4 +1,4 @@
-"""``ledger-agent vault``: shows, discloses and deletes private fields of records, or protects them by a legal hold.
+"""``ledgerctl vault``: shows, discloses and deletes private fields of records, or protects them by a legal hold.
 
 Only one process can open a vault, so stop the node or agent that uses it before these commands.
 
@@ -198,7 +198,7 @@ def shred(
 ) -> None:
     """Permanently delete the private fields and dead letters of a person or a month.
 
-    Example: ledger-agent vault shred --subject +442071838750 --reason "request 17" --dry-run --vault vault
+    Example: ledgerctl vault shred --subject +442071838750 --reason "request 17" --dry-run --vault vault
     --member-secret secret
 
     Records under a hold are deleted when the hold is released.
@@ -246,7 +246,7 @@ def shred(
     if party and config.partners and not as_json:
         print_line(
             "the link keys shared with your partners can still reveal whether a call involved this number; "
-            "to delete them, run ledger-settle agreement forget (see docs/operate/privacy.md)"
+            "to delete them, run ledgerctl agreement forget (see docs/operate/privacy.md)"
         )
 
 

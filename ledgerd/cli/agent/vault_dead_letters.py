@@ -1,4 +1,4 @@
-"""Finds the spool that belongs to a vault, and prints what ``ledger-agent vault`` has deleted.
+"""Finds the spool that belongs to a vault, and prints what ``ledgerctl vault`` has deleted.
 
 Source: docs/operate/privacy.md, "Erase personal data".
 """
@@ -110,7 +110,7 @@ def describe_dead_letters(
     if report.undecided:
         lines.append(
             f"{format_count(len(report.undecided), 'dead letter')} left for you to review: inspect them "
-            "with ledger-agent dead show ID, and drop them if necessary"
+            "with ledgerctl dead show ID, and drop them if necessary"
         )
         lines += _id_lines(report.undecided)
     if spooled:

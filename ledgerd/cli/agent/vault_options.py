@@ -1,4 +1,4 @@
-"""Options of ``ledger-agent vault``, and how its commands open the vault."""
+"""Options of ``ledgerctl vault``, and how its commands open the vault."""
 
 from __future__ import annotations
 

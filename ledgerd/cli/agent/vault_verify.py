@@ -1,4 +1,4 @@
-"""``ledger-agent vault verify``: checks that deleted fields are gone, and that the remaining ones match the chain.
+"""``ledgerctl vault verify``: checks that deleted fields are gone, and that the remaining ones match the chain.
 
 Source: docs/operate/privacy.md, "Verify an erasure".
 """
@@ -42,7 +42,7 @@ def verify_forgotten(
     backups: Annotated[
         list[Path] | None, typer.Option("--backup", help="Also search this unpacked backup; may be repeated.")
     ] = None,
-    url: Annotated[str, typer.Option("--url", help="Compare the vault with this node's chain.")] = "",
+    url: Annotated[str, typer.Option("--url", "--node", help="Compare the vault with this node's chain.")] = "",
     subject: Annotated[
         str,
         typer.Option(

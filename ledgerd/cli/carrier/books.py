@@ -24,7 +24,11 @@ if TYPE_CHECKING:
     from ledger.crypto import PrivateKey
     from ledgerd.carrier.directory import Carrier
 
-books_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Enter notes and fees, and close the period.")
+books_app = typer.Typer(
+    cls=CommandGroup,
+    no_args_is_help=True,
+    help="Show a statement of account, enter fees and invoices, and close the period.",
+)
 
 Partner = Annotated[str, typer.Argument(help="Partner name.")]
 Amount = Annotated[str, typer.Argument(help="The amount without tax, e.g. 12.50.")]
@@ -43,7 +47,8 @@ def _enter(home: Path | None, partner: str, day: str, *, period: str = "", **fie
     print_entry(post(home, "/v1/books/entries", partner=partner, period=period, date=date, **fields))
 
 
-@books_app.command()
+@books_app.command("statement", hidden=True)
+@books_app.command("show")
 def statement(
     partner: Partner,
     period: Annotated[str, typer.Argument(help="A month, or a range such as 2027-01..2027-03. [default: all]")] = "",
@@ -53,7 +58,7 @@ def statement(
 ) -> None:
     """Show the statement of account with a partner. A negative balance is owed by you.
 
-    Example: ledgerctl books statement beta 2027-01..2027-03
+    Example: ledgerctl books show beta 2027-01..2027-03
     """
     path, query = f"/v1/books/accounts/{quote(partner, safe='')}", parse_range(period) if period else {}
     if out is not None:
@@ -88,7 +93,7 @@ def _print_fees(result: dict[str, Any]) -> None:
     print_rows(result["monthly_fees"], empty="none")
 
 
-@books_app.command()
+@books_app.command(hidden=True)
 def credit_note(
     partner: Partner,
     amount: Amount,
@@ -116,7 +121,7 @@ def credit_note(
     )
 
 
-@books_app.command()
+@books_app.command(hidden=True)
 def debit_note(
     partner: Partner,
     amount: Amount,

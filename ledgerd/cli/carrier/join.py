@@ -57,7 +57,7 @@ def join(
     typer.echo(
         f"{offer.inviter.name} has proposed you as a member of {chain.name}. Your service connects "
         "automatically once members with two thirds of the voting weight have approved. Then open your "
-        f"mailbox for offers:\n  ledger-settle agreement mailbox --chain {chain.name}"
+        f"mailbox for offers:\n  ledgerctl agreement mailbox --chain {chain.name}"
     )
 
 

@@ -1,6 +1,6 @@
 """``ledgerctl mail``: tests the carrier's mail server.
 
-Source: docs/operate/notifications.md, "Set up e-mail".
+Source: docs/operate/alarms.md, "Set up e-mail".
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def send_test(home: Home = None) -> None:
     """
     carrier = Carrier.open(home)
     if (server := read_mail_server(carrier)) is None:
-        hint = "Add a [mail] table; see docs/operate/notifications.md"
+        hint = "Add a [mail] table; see docs/operate/alarms.md"
         raise ConfigError("no mail server is configured", where=str(carrier.settings_file), hint=hint)
     body = f"This address receives the notifications of {carrier.name}. They link to:\n\n{carrier.page_url}\n"
     mail, recipients = Mail(secrets.token_hex(), now_ms(), "Test message", body), server.settings.recipients

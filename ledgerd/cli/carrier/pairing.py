@@ -38,7 +38,7 @@ They cannot read phone numbers, Call-IDs, addresses, prices or amounts.
 A private chain, which ledgerctl invite creates without --shared, shows your calls to that one partner only.
 """
 
-NO_TRUNKS: Final = "trunks on a shared chain are assigned with ledgerctl trunks assign"
+NO_TRUNKS: Final = "trunks on a shared chain are assigned with ledgerctl trunks add"
 
 Trunks = Annotated[
     list[str] | None,
@@ -116,7 +116,7 @@ def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None
     if not key.exists():
         typer.echo(
             "Partners cannot send you offers until you open your mailbox, which requires the governance "
-            f"key:\n  ledger-settle agreement mailbox --chain {chain.name} --governance-key FILE"
+            f"key:\n  ledgerctl agreement mailbox --chain {chain.name} --governance-key FILE"
         )
         return
     typer.echo("Waiting for the first final block...")
@@ -128,7 +128,7 @@ def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None
         raise LedgerError(what, where=chain.name, actual=error.sentence(), hint=hint) from None
     typer.echo(
         f"The chain {chain.name} is running. Agree on rates at {chain.api_url}/#/settlement/agreements, or with:\n"
-        f"  ledger-settle agreement propose {partner or 'PARTNER'} --prices FILE --their-prices FILE\n"
+        f"  ledgerctl agreement propose {partner or 'PARTNER'} --prices FILE --their-prices FILE\n"
         "--prices is what you charge, and --their-prices what the partner charges you. Either can be omitted."
     )
 

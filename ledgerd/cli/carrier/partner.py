@@ -14,6 +14,7 @@ import typer
 from ledger.errors import ConfigError
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.trunks_file import direction_warnings, parse_trunk
+from ledgerd.cli.carrier.deck_upload import Preview, Prices, Product, TheirPrices, UploadOptions, upload_decks
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
@@ -23,15 +24,9 @@ from ledgerd.cli.common.output import print_line
 from ledgerd.cli.settle.file_options import DeckOptions
 from ledgerd.runtime.file_owner import keep_owner
 
-partner_app = command_group("Add a partner that does not run ledgerd, change its rates, or write its statement.")
+partner_app = command_group("Add a partner that does not run ledgerd, or resume its account.")
 CYCLES = ("month", "half-month", "week", "day")
 Name = Annotated[str, typer.Argument(metavar="PARTNER", help="The partner's name, e.g. beta.")]
-Prices = Annotated[Path | None, typer.Option(metavar="FILE", help="The rate deck by which you charge the partner.")]
-TheirPrices = Annotated[
-    Path | None, typer.Option(metavar="FILE", help="The rate deck by which the partner charges you.")
-]
-Preview = Annotated[bool, typer.Option("--preview", help="Show how the decks are read, and store nothing.")]
-Product = Annotated[str, typer.Option(metavar="NAME", help="The product that the decks are for, e.g. premium.")]
 
 
 @partner_app.command()
@@ -102,7 +97,7 @@ def add(
         print_line(note)
 
 
-@partner_app.command()
+@partner_app.command(hidden=True)
 @expand_option_classes
 def rates(
     name: Name,
@@ -114,55 +109,17 @@ def rates(
             "--from", metavar="DATE", help="The day on which the rates take effect, e.g. 2027-02-01 or today."
         ),
     ],
-    prices: Prices = None,
-    their_prices: TheirPrices = None,
-    product: Product = "",
-    currency: Annotated[
-        str, typer.Option(metavar="CURRENCY", help="The currency of a direction's first deck, if it does not state it.")
-    ] = "",
-    is_amendment: Annotated[bool, typer.Option("--amend", help="Keep the rates of unlisted codes.")] = False,
-    is_complete: Annotated[bool, typer.Option("--replace", help="Close unlisted codes without asking.")] = False,
-    notice_days: Annotated[
-        int | None, typer.Option(min=0, max=366, help="Notice period for increases. [default: as before, or 7]")
-    ] = None,
-    is_preview: Preview = False,
-    is_confirmed: Annotated[
-        bool, typer.Option("--yes", help="Store the decks even if the result is implausible.")
-    ] = False,
+    options: UploadOptions,
     home: Home = None,
 ) -> None:
     """Replace or amend rates from a day on, which may be in the past.
 
-    Example: ledgerctl partner rates beta --from 2027-02-01 --their-prices february.xlsx
+    Example: ledgerctl rates change beta --from 2027-02-01 --their-prices february.xlsx
     """
-    from ledgerd.carrier_service.own_rates import OwnRates
-    from ledgerd.carrier_service.rate_drafts import RateRequest, check_answered
-    from ledgerd.carrier_service.rate_review.preview import refuse_implausible
-    from ledgerd.cli.carrier.rate_output import show_previews
-    from ledgerd.rating.decks.deck_choices import DeckChoices
-
-    if is_amendment and is_complete:
-        raise ConfigError("--amend and --replace are mutually exclusive")
-    carrier, first_day = Carrier.open(home), resolve_partner_days(first_day, home, name)
-    answers = DeckChoices(**deck.given(currency=currency))
-    request = RateRequest(first_day, (prices, their_prices), product, answers=answers, notice_days=notice_days)
-    if is_amendment or is_complete:
-        request = request._replace(mode="amend" if is_amendment else "replace")
-    with keep_owner(carrier.path):
-        account = OwnRates(carrier, name)
-        with account.draft(request) as drafts:
-            warnings = show_previews(drafts, carrier)
-            if is_preview:
-                typer.echo("This is a preview. Nothing was stored.")
-                return
-            check_answered(drafts)
-            refuse_implausible([] if is_confirmed else warnings)
-            saved = account.save(request, drafts, actor=getpass.getuser())
-    for note in saved.notes:
-        print_line(note)
+    upload_decks(home, name, first_day, options, deck)
 
 
-@partner_app.command(short_help="Show a number's rate with every partner.")
+@partner_app.command(hidden=True)
 def lookup(
     number: Annotated[str, typer.Argument(metavar="NUMBER", help="A number or prefix with its country code.")],
     day: Annotated[str, typer.Option(metavar="DATE", help="The day in UTC, e.g. 2027-02-01.")] = "today",
@@ -171,7 +128,7 @@ def lookup(
 ) -> None:
     """Show a number's rate at every supplier and for every customer. The service must be running.
 
-    Example: ledgerctl partner lookup +442079460123 --day 2027-02-01
+    Example: ledgerctl rates lookup +442079460123 --day 2027-02-01
     """
     import msgspec
 
@@ -190,13 +147,13 @@ def lookup(
         print_number_rates(msgspec.convert(result, NumberRates))
 
 
-@partner_app.command()
+@partner_app.command(hidden=True)
 def uploads(
     name: Name, as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False, home: Home = None
 ) -> None:
     """List a partner's rate decks, newest first.
 
-    Example: ledgerctl partner uploads beta
+    Example: ledgerctl rates list beta
     """
     import msgspec
 
@@ -225,15 +182,15 @@ def uploads(
     print_rows(rows, empty="no rate decks")
 
 
-@partner_app.command(short_help="Undo the upload of a rate deck.")
+@partner_app.command(hidden=True)
 def undo(
     name: Name,
-    upload: Annotated[int, typer.Argument(metavar="UPLOAD", help="Its number, as listed by partner uploads.")],
+    upload: Annotated[int, typer.Argument(metavar="UPLOAD", help="Its number, as shown by rates list.")],
     home: Home = None,
 ) -> None:
-    """Undo the upload of a rate deck. Later uploads stay in place.
+    """Undo the upload of a rate deck for a partner without ledgerd. Later uploads stay in place.
 
-    Example: ledgerctl partner undo beta 2
+    Example: ledgerctl rates undo beta 2
     """
     from ledgerd.carrier_service.own_rates import OwnRates
 
@@ -245,7 +202,7 @@ def undo(
     )
 
 
-@partner_app.command("rate-by", short_help="Rate ported calls by their LRN or by the dialled number.")
+@partner_app.command("rate-by", hidden=True)
 def rate_by(
     name: Name,
     number: Annotated[str, typer.Argument(metavar="lrn|number", help="The number that the rates apply to.")],
@@ -257,7 +214,7 @@ def rate_by(
 ) -> None:
     """Rate ported calls by their LRN or by the dialled number, where a rate deck does not say.
 
-    Example: ledgerctl partner rate-by beta lrn --direction outgoing
+    Example: ledgerctl rates rate-by beta lrn --direction outgoing
     """
     from ledgerd.carrier_service.own_rates import OwnRates
 
@@ -273,16 +230,18 @@ def rate_by(
     typer.echo("For closed periods, the next statement has the difference.")
 
 
-@partner_app.command(short_help="Write the statement of a closed period, with its proof.")
+@partner_app.command(hidden=True)
 def statement(
     name: Name,
     period: Annotated[str, typer.Argument(metavar="PERIOD", help="A closed period, e.g. 2027-01.")],
     file: Annotated[Path, typer.Argument(metavar="FILE", help="The ZIP file to write.")],
     home: Home = None,
 ) -> None:
-    """Write the statement of a closed period, with every call and the proof.
+    """Write a closed period's statement for a partner without ledgerd, with every call and the proof.
 
-    Example: ledgerctl partner statement beta 2027-01 statement.zip
+    A partner that runs ledgerd already has the statement and the calls. For a PDF, use statement show.
+
+    Example: ledgerctl statement export beta 2027-01 statement.zip
     """
     from ledgerd.carrier_service.own_partners import require_own_chain
     from ledgerd.cli.common.output import write_new_file

@@ -1,6 +1,6 @@
 """``ledgerctl payments``: lists, records and reverses payments, and exports the journal, through the running service.
 
-Source: docs/settle/payments.md.
+Source: docs/settle/books.md.
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from copy import copy
 from functools import cache
 from importlib import import_module
 from typing import Annotated, Any, ClassVar
@@ -56,12 +57,12 @@ class CommandGroup(_Group):
 class LazyCommands(Mapping[str, Any]):
     """The commands of a group, each of which is imported only when it is used, for a faster start."""
 
-    def __init__(self, import_paths: Mapping[str, str]) -> None:
+    def __init__(self, import_paths: Mapping[str, str], hidden: Collection[str] = ()) -> None:
         """import_paths: for each command, the module and name of its function or group, as ``module:name``."""
-        self._import_paths = import_paths
+        self._import_paths, self._hidden = import_paths, hidden
 
     def __getitem__(self, name: str) -> Any:
-        return _load_command(name, self._import_paths[name])
+        return _load_command(name, self._import_paths[name], is_hidden=name in self._hidden)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._import_paths)
@@ -71,17 +72,24 @@ class LazyCommands(Mapping[str, Any]):
 
 
 @cache
-def _load_command(name: str, import_path: str) -> Any:
+def _load_command(name: str, import_path: str, *, is_hidden: bool) -> Any:
     module, _, attribute = import_path.partition(":")
     found = getattr(import_module(f"ledgerd.cli.{module}"), attribute)
     app = typer.Typer(rich_markup_mode=None)
     if isinstance(found, typer.Typer):
-        app.add_typer(found, name=name)
+        app.add_typer(copy_group(found), name=name, hidden=is_hidden)
     else:
-        app.command(name)(found)
+        app.command(name, hidden=is_hidden)(found)
     add_ca_file_option(app)
     complete_commands(app)
     return typer.main.get_group(app).commands[name]
+
+
+def copy_group(group: typer.Typer) -> typer.Typer:
+    """Return a copy of a group without subgroups, which a program can change without affecting other programs."""
+    result = copy(group)
+    result.registered_commands = [copy(info) for info in group.registered_commands]
+    return result
 
 
 def complete_commands(app: typer.Typer) -> None:
@@ -104,14 +112,16 @@ class Program(_Group):
 
     Attributes:
         sections: by title, the commands, each with its import path (as in LazyCommands) and description.
+        aliases: the import paths of commands that still work, but that the help omits.
     """
 
     sections: ClassVar[Mapping[str, Mapping[str, tuple[str, str]]]] = {}
+    aliases: ClassVar[Mapping[str, str]] = {}
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         places = {name: place for section in self.sections.values() for name, (place, _) in section.items()}
-        self.commands = LazyCommands(places)  # type: ignore[assignment]
+        self.commands = LazyCommands({**places, **self.aliases}, self.aliases)  # type: ignore[assignment]
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002 - as typer calls it
         """Write the list of commands to the help text, by section."""

@@ -160,7 +160,7 @@ def _next_steps(result: ClosingResult, *, can_invite: bool) -> list[str]:
     return [
         f"Make a new backup now. To continue with {result.partner} on a successor chain:",
         f"  {pairing}",
-        f"  ledger-settle agreement propose {result.partner} --from {format_day(first_day)} --prices ...",
+        f"  ledgerctl agreement propose {result.partner} --from {format_day(first_day)} --prices ...",
         "  ledgerctl carry-over",
     ]
 

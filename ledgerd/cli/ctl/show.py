@@ -161,7 +161,7 @@ def record(
         print_line(f"\n{describe_flag(flag)}")
 
 
-show_app.command()(members.producers)
+show_app.command(hidden=True)(members.producers)
 
 
 @show_app.command()

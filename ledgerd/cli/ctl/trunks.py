@@ -5,6 +5,7 @@ Source: docs/operate/service.md, "Assign trunks".
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Literal
 
 import msgspec
@@ -49,6 +50,7 @@ _FORMAT_HELP = "international, 00, 011, or national:COUNTRY, e.g. national:DE. [
 _TIME_HELP = "a date or a time, by default in UTC, e.g. 2027-01-15T00:00+01:00"
 _UNDECIDED_KINDS = ("misrouted", "unbilled_side", "unstored", "uncomparable")
 _OR_KEEP = "If the change is only for new calls, run: ledgerctl trunks keep"
+_ADDRESS_OR_PATTERN = re.compile(r"[.:=]")
 _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
 
 
@@ -105,7 +107,7 @@ def propose(home: Home = None, as_json: Json = False) -> None:
 @trunks_app.command()
 def add(
     partner: Partner,
-    name: Annotated[str, typer.Argument(help="A name for the trunk.")],
+    trunks: Annotated[list[str], typer.Argument(help=f"{_TRUNKS_HELP} With options, a name for the trunk.")],
     *,
     direction: Annotated[
         Literal["incoming", "outgoing", "both"], typer.Option(help="Incoming calls come from the partner.")
@@ -132,16 +134,21 @@ def add(
     ] = False,
     home: Home = None,
 ) -> None:
-    """Assign a named trunk, all of whose conditions must hold. Calls that are held for it are delivered too.
+    """Assign trunks to a partner. Calls that are held for them are delivered too.
+
+    Specify addresses or field patterns, each of which is a trunk, or one name with conditions that must all hold.
+
+    Example: ledgerctl trunks add beta 203.0.113.0/24 'outgoing:dstchannel=PJSIP/beta-*'
 
     Example: ledgerctl trunks add beta beta-in --direction incoming --address 203.0.113.7 --tech-prefix 9901
     """
-    carrier = Carrier.open(home)
-    patterns = {key: pattern for key, _, pattern in (text.partition("=") for text in field or ())}
-    if len(patterns) < len(field or ()):
-        raise ConfigError(
-            "each field can have only one pattern", where=Setting("field"), hint="Assign a trunk for each"
-        )
+    has_options = any((direction != "both", product, address, port, tech_prefix, field, number_format, since, until))
+    if not (has_options or replace or preview) and _ADDRESS_OR_PATTERN.search(trunks[0]):
+        assign(partner, trunks, home)
+        return
+    if len(trunks) > 1:
+        raise typer.BadParameter("specify one name with options, or addresses and patterns without options")
+    carrier, name = Carrier.open(home), trunks[0]
     former = read_declared_trunks(carrier).get(name)
     trunk = TrunkDeclaration(
         partner=partner,
@@ -150,33 +157,52 @@ def add(
         address=address or [],
         port=port or 0,
         tech_prefix=tech_prefix,
-        fields=patterns,
+        fields=_parse_fields(field or []),
         number_format=number_format,
         since=since,
         until=until,
         was_assigned=former is not None and former.was_assigned,
     )
     if preview:
-        check_declaration(carrier, name, trunk)
-        client, body = Client(carrier.api_url, carrier.read_admin_token()), msgspec.json.encode(trunk)
-        found = client.post(f"/v1/declared-trunks/{name}/preview", body, content_type="application/json")
-        print_preview(msgspec.convert(found, TrunkPreview))
-        return
+        _preview(carrier, name, trunk)
+    else:
+        _declare(carrier, name, trunk, former, may_replace=replace)
+
+
+def _parse_fields(texts: list[str]) -> dict[str, str]:
+    patterns = {key: pattern for key, _, pattern in (text.partition("=") for text in texts)}
+    if len(patterns) < len(texts):
+        raise ConfigError(
+            "each field can have only one pattern", where=Setting("field"), hint="Assign a trunk for each"
+        )
+    return patterns
+
+
+def _preview(carrier: Carrier, name: str, trunk: TrunkDeclaration) -> None:
+    check_declaration(carrier, name, trunk)
+    client, body = Client(carrier.api_url, carrier.read_admin_token()), msgspec.json.encode(trunk)
+    found = client.post(f"/v1/declared-trunks/{name}/preview", body, content_type="application/json")
+    print_preview(msgspec.convert(found, TrunkPreview))
+
+
+def _declare(
+    carrier: Carrier, name: str, trunk: TrunkDeclaration, former: TrunkDeclaration | None, *, may_replace: bool
+) -> None:
     with keep_owner(carrier.path):
-        declare_trunk(carrier, name, trunk, may_replace=replace)
+        declare_trunk(carrier, name, trunk, may_replace=may_replace)
     print_declared({name: trunk})
     if former is not None and former != trunk:
         _warn_of_earlier_calls(carrier, former.partner)
-    _warn_of_unknown_partner(carrier, partner)
+    _warn_of_unknown_partner(carrier, trunk.partner)
 
 
-@trunks_app.command()
+@trunks_app.command(hidden=True)
 def assign(
     partner: Partner, trunks: Annotated[list[str], typer.Argument(help=_TRUNKS_HELP)], home: Home = None
 ) -> None:
     """Assign addresses or field patterns to a partner. Calls that are held for them are delivered too.
 
-    Example: ledgerctl trunks assign beta 203.0.113.0/24 'outgoing:dstchannel=PJSIP/beta-*'
+    Example: ledgerctl trunks add beta 203.0.113.0/24 'outgoing:dstchannel=PJSIP/beta-*'
     """
     carrier, parsed = Carrier.open(home), [parse_trunk(text) for text in trunks]
     before, named = read_trunks(carrier), {(trunk.field, trunk.value) for trunk in parsed}
@@ -212,7 +238,7 @@ def transfer(
     if parse_time_ms(since) < now_ms():
         warning = (
             "Calls that are already in an account stay there. To move them, run this for the partner that has "
-            f"them: ledger-settle correction reroute PARTNER PERIOD --reason TEXT\n{_OR_KEEP}"
+            f"them: ledgerctl correction reroute PARTNER PERIOD --reason TEXT\n{_OR_KEEP}"
         )
         typer.echo(warning, err=True)
     _warn_of_unknown_partner(carrier, partner)
@@ -302,7 +328,7 @@ def _warn_of_earlier_calls(carrier: Carrier, former: str) -> None:
     else:
         warning = (
             f"Earlier calls stay with {former}, as they were recorded. If that is wrong, correct the trunks, "
-            f"then run: ledger-settle correction reroute {former} PERIOD --reason TEXT"
+            f"then run: ledgerctl correction reroute {former} PERIOD --reason TEXT"
         )
     typer.echo(escape_unprintable(warning), err=True)
     typer.echo(_OR_KEEP, err=True)

@@ -1,1 +1,1 @@
-"""The command ``ledger-settle``: compares the calls of two carriers, and settles what they owe each other."""
+"""The commands that compare the calls of two carriers, and settle what they owe each other."""

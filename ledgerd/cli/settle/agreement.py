@@ -1,4 +1,4 @@
-"""``ledger-settle agreement``: offers, accepts, shows and ends agreements with other carriers.
+"""``ledgerctl agreement``: offers, accepts, shows and ends agreements with other carriers.
 
 Source: docs/settle/partners.md, "Agree with a partner".
 """
@@ -44,7 +44,7 @@ _STATES = {
 
 @dataclass(frozen=True, slots=True)
 class SettlementOptions:
-    """Options for the member's keys, the folder of ledger-settle, and the node."""
+    """Options for the member's keys, the settlement directory, and the node."""
 
     submit_key: Annotated[
         Path, typer.Option(envvar="LEDGER_SETTLE_SUBMIT_KEY", help="Your submit key file (PEM), used to sign messages.")
@@ -94,6 +94,17 @@ class SettlementOptions:
         govern_signer = TransactionSubmitter(clients, govern, member_id=member_id)
         return open_accounts(govern_signer, submit_signer, self.folder, read_secret(self.member_secret))
 
+    def find_home(self) -> Path:
+        """Return the carrier's directory, in which the folder is ``chains/NAME/settlement``. Raises ConfigError."""
+        from ledger.errors import ConfigError
+        from ledgerd.carrier.location import is_initialised
+
+        home = self.folder.absolute().parent.parent.parent
+        if not is_initialised(home):
+            hint = "Separate services have no books, and no partners without ledgerd"
+            raise ConfigError("this command requires a carrier's directory", where=str(self.folder), hint=hint)
+        return home
+
 
 @dataclass(frozen=True, slots=True)
 class SettlementOptionsWithJson(SettlementOptions):
@@ -129,7 +140,7 @@ def _add_command(function: Any) -> Any:
 def mailbox(at: SettlementOptionsWithJson) -> None:
     """Publish a mailbox, so that others can send you offers. The propose command does this automatically.
 
-    Example: ledger-settle agreement mailbox
+    Example: ledgerctl agreement mailbox
     """
     settlement = at.open(signs=True)
     is_new = settlement.publish_mailbox_key()
@@ -177,7 +188,7 @@ def propose(
 ) -> None:
     """Offer terms and rates to another carrier. Only the two of you can read the offer.
 
-    Example: ledger-settle agreement propose beta --prices rates.csv --from yesterday
+    Example: ledgerctl agreement propose beta --prices rates.csv --from yesterday
     """
     from dataclasses import asdict
 
@@ -234,7 +245,7 @@ def _send_offer(at: SettlementOptionsWithJson, settlement: SettlementClient, dra
         (f"Offered to {member}: agreement {offer.number} starting {format_day(offer.first_day)}, terms {name}."),
         *describe_charges(describe_draft(settlement, draft)),
         f"The offer is valid for {draft.valid_days} days. {member} can accept it in the browser, or with:",
-        f"  ledger-settle agreement accept {settlement.member_id} {name}",
+        f"  ledgerctl agreement accept {settlement.member_id} {name}",
     )
 
 
@@ -246,7 +257,7 @@ def accept(
 ) -> None:
     """Accept another carrier's offer. This records the agreement on the chain.
 
-    Example: ledger-settle agreement accept beta 5d01c2a7
+    Example: ledgerctl agreement accept beta 5d01c2a7
     """
     from ledgerd.settlement.agreements.views import describe_charges, describe_offer
 
@@ -271,7 +282,7 @@ def decline(
 ) -> None:
     """Decline another carrier's offer, and notify that carrier.
 
-    Example: ledger-settle agreement decline beta 5d01c2a7 --comment "The mobile rates are too high"
+    Example: ledgerctl agreement decline beta 5d01c2a7 --comment "The mobile rates are too high"
     """
     from ledgerd.settlement.agreements.offers import decline_offer
 
@@ -285,7 +296,7 @@ def decline(
 def end(member: Partner, at: SettlementOptionsWithJson) -> None:
     """End an agreement today. It still applies to calls up to the end date.
 
-    Example: ledger-settle agreement end beta
+    Example: ledgerctl agreement end beta
     """
     settlement = at.open(signs=True)
     entry = settlement.end_agreement(member)
@@ -306,7 +317,7 @@ def show(
 ) -> None:
     """Show the agreement with another carrier, and all offers with their terms.
 
-    Example: ledger-settle agreement show beta
+    Example: ledgerctl agreement show beta
     """
     from ledgerd.cli.common.output import print_json
     from ledgerd.runtime.count_format import format_count
@@ -354,7 +365,7 @@ def forget(
 ) -> None:
     """Delete the link keys for past days, and ask partners to do the same. This cannot be undone.
 
-    Example: ledger-settle agreement forget --before 2026-07-01 --dry-run
+    Example: ledgerctl agreement forget --before 2026-07-01 --dry-run
     """
     import sys
 
@@ -397,7 +408,7 @@ def export_keys(
 ) -> None:
     """Write your link keys to a file for a partner that has lost them. Only that partner can decrypt it.
 
-    Example: ledger-settle agreement export-keys beta beta.keys
+    Example: ledgerctl agreement export-keys beta beta.keys
     """
     from ledgerd.runtime.keyfile import write_private
     from ledgerd.settlement.agreements.key_transfer import export_link_keys
@@ -415,7 +426,7 @@ def import_keys(
 ) -> None:
     """Recover lost link keys from a file that the partner wrote with export-keys.
 
-    Example: ledger-settle agreement import-keys beta alpha.keys
+    Example: ledgerctl agreement import-keys beta alpha.keys
     """
     from ledgerd.runtime.keyfile import read_small_file
     from ledgerd.settlement.agreements.key_transfer import import_link_keys
@@ -437,7 +448,7 @@ def _check_keys_are_unused(links: list[ReferenceSecret], day: int, before: str) 
             where="--before",
             expected=f"{format_day(today_in())} or earlier, while there is an agreement with {', '.join(going_on)}",
             actual=before,
-            hint="To end an agreement, run ledger-settle agreement end",
+            hint="To end an agreement, run ledgerctl agreement end",
         )
 
 

@@ -1,4 +1,4 @@
-"""``ledger-settle arbiter``: verifies the evidence of a dispute, and signs an award.
+"""``ledgerctl arbiter``: verifies the evidence of a dispute, and signs an award.
 
 It needs no node, only the genesis file.
 
@@ -23,7 +23,7 @@ SHOWN_MAX: Final = 50
 
 def arbiter(
     file: Annotated[
-        Path, typer.Argument(help="Evidence file from one of the carriers, written by ledger-settle dispute evidence.")
+        Path, typer.Argument(help="Evidence file from one of the carriers, written by ledgerctl dispute evidence.")
     ],
     genesis: Annotated[
         Path | None,
@@ -48,7 +48,7 @@ def arbiter(
 ) -> None:
     """Verify and show the evidence in a dispute. With --award, decide the dispute.
 
-    Example: ledger-settle arbiter evidence.json --award 0.80 --arbiter-key arbiter.pem --comment "Half each"
+    Example: ledgerctl arbiter evidence.json --award 0.80 --arbiter-key arbiter.pem --comment "Half each"
     """
     from ledger.errors import ConfigError
     from ledgerd.billing.formats.comments import normalize_comment
@@ -76,7 +76,7 @@ def arbiter(
     write_new_file(str(place), encode_award(signed), force=False)
     name = verified.dispute.dispute_id.hex()[:8]
     typer.echo(f"Wrote your award to {place}. Send it to both carriers; either can submit it with:")
-    typer.echo(f"  ledger-settle dispute submit-award {name} {place.name}")
+    typer.echo(f"  ledgerctl dispute submit-award {name} {place.name}")
 
 
 def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""``ledger-settle statement`` and ``account``: review, send and agree to statements, and show the running account.
+"""``ledgerctl statement`` and ``account``: review, send and agree to statements, and show the running account.
 
 Source: docs/settle/balances.md, "Agree on a balance".
 """
@@ -14,6 +14,7 @@ import typer
 
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptions, SettlementOptionsWithJson, add_settlement_options
+from ledgerd.cli.settle.traffic import traffic
 from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
@@ -48,11 +49,26 @@ AcceptUnexplained = Annotated[
 ]
 
 
-def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
+def account(
+    partner: Partner,
+    at: SettlementOptionsWithJson,
+    period: Annotated[str, typer.Argument(help="Show this period's calls instead, e.g. 2027-01 or yesterday.")] = "",
+) -> None:
     """Show the running account with a partner: its periods, and the adjustments for the next statement.
 
-    Example: ledger-settle account beta
+    With a period, show its calls by destination, as each side recorded them, before disputes and adjustments.
+
+    Example: ledgerctl account beta
+
+    Example: ledgerctl account beta 2027-01
     """
+    if period:
+        traffic(partner, period, at.folder, at.as_json)
+    else:
+        _print_account(partner, at)
+
+
+def _print_account(partner: str, at: SettlementOptionsWithJson) -> None:
     import msgspec
 
     from ledgerd.billing.accounts.lines import describe_payments
@@ -110,7 +126,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
 
     A statement covers the calls in both directions. The review lists its lines, and anything that prevents signing it.
 
-    Example: ledger-settle statement review beta 2027-01
+    Example: ledgerctl statement review beta 2027-01
     """
     import msgspec
 
@@ -159,7 +175,7 @@ def send(
 
     If the account is based on your records alone, nothing is sent, and this closes the period.
 
-    Example: ledger-settle statement send beta 2027-01
+    Example: ledgerctl statement send beta 2027-01
     """
     from ledgerd.billing.accounts.views import DOUBT_KINDS, Approval
     from ledgerd.billing.formats.balance import describe_balance, statement_gaps, statement_lines
@@ -179,10 +195,10 @@ def send(
         gaps = [*doubts, *statement_gaps(sent.details), *read_left_out(tables, days)]
     if settlement.allows(Step.APPROVE):
         done = "Sent to"
-        next_step = f"{partner} can agree to it with:\n  ledger-settle statement agree {settlement.member_id} {period}"
+        next_step = f"{partner} can agree to it with:\n  ledgerctl statement agree {settlement.member_id} {period}"
     else:
         done = "Closed with"
-        next_step = f"Write the statement with:\n  ledgerctl partner statement {partner} {period} FILE"
+        next_step = f"Write the statement with:\n  ledgerctl statement export {partner} {period} FILE"
     typer.echo(f"{done} {partner}: {describe_balance(sent.statement, sent.details)}")
     _print_lines(statement_lines(sent.statement, sent.details))
     for gap in gaps:
@@ -207,7 +223,7 @@ def agree(
 ) -> None:
     """Agree to a partner's statement if it matches the records. This closes the period.
 
-    Example: ledger-settle statement agree beta 2027-01
+    Example: ledgerctl statement agree beta 2027-01
     """
     from ledgerd.billing.accounts.views import Approval
     from ledgerd.billing.formats.balance import describe_balance, statement_gaps, statement_lines
@@ -248,7 +264,7 @@ def show(
 
     The exit status is 1 if there is none.
 
-    Example: ledger-settle statement show beta 2027-01 --pdf statement.pdf
+    Example: ledgerctl statement show beta 2027-01 --pdf statement.pdf
     """
     import msgspec
 
@@ -272,7 +288,7 @@ def show(
         raise ConfigError(
             "no balance has been agreed",
             where=f"{partner}, {period}",
-            hint=f"To see the statement so far, run: ledger-settle statement review {partner} {period}",
+            hint=f"To see the statement so far, run: ledgerctl statement review {partner} {period}",
         )
     if pdf is not None:
         from ledgerd.billing.service.statement_files import render_statement_pdf
@@ -378,5 +394,6 @@ def open_tables(folder: Path, settlement: SharedAccounts | None = None) -> Itera
         yield tables
 
 
+account_command = add_settlement_options(account)
 for _command in (review, send, agree, show):
     app.command(_command.__name__)(add_settlement_options(_command))

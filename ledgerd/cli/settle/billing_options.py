@@ -1,4 +1,4 @@
-"""The options of ``ledger-settle agreement propose`` that say how calls are billed.
+"""The options of ``ledgerctl agreement propose`` that say how calls are billed.
 
 Source: docs/settle/partners.md, "Agree with a partner".
 """

@@ -1,4 +1,4 @@
-"""``ledger-settle correction``: withdraws, corrects, shifts and reassigns our own records.
+"""``ledgerctl correction``: withdraws, corrects, shifts and reassigns our own records.
 
 Source: docs/settle/balances.md, "Correct your records".
 """
@@ -37,7 +37,7 @@ def withdraw(
 ) -> None:
     """Withdraw calls, so that your records of them are treated as unanswered.
 
-    Example: ledger-settle correction withdraw beta 2027-01 calls.csv --reason "Test calls"
+    Example: ledgerctl correction withdraw beta 2027-01 calls.csv --reason "Test calls"
     """
     _send(at, partner, period, file, "withdraw", reason)
 
@@ -53,7 +53,7 @@ def correct(
 ) -> None:
     """Correct the durations of calls.
 
-    Example: ledger-settle correction correct beta 2027-01 calls.csv --reason "The switch missed the BYE"
+    Example: ledgerctl correction correct beta 2027-01 calls.csv --reason "The switch missed the BYE"
     """
     _send(at, partner, period, file, "correct", reason)
 
@@ -79,7 +79,7 @@ def shift(
 ) -> None:
     """Shift the times of your records after a wrong time zone. This replaces earlier shifts of the same calls.
 
-    Example: ledger-settle correction shift beta 2027-01 --by -1h --reason "Wrong time zone"
+    Example: ledgerctl correction shift beta 2027-01 --by -1h --reason "Wrong time zone"
     """
     from ledgerd.billing.corrections.time_shifts import ShiftRequest, send_shift
 
@@ -104,7 +104,7 @@ def reroute(
 ) -> None:
     """Apply your current trunks to the calls of a period, after you have corrected a direction or a partner.
 
-    Example: ledger-settle correction reroute beta 2027-01 --reason "The trunk is incoming"
+    Example: ledgerctl correction reroute beta 2027-01 --reason "The trunk is incoming"
     """
     import msgspec
 
@@ -163,7 +163,7 @@ def reassign(
 ) -> None:
     """Assign calls to a partner that your agents did not recognise when they recorded them.
 
-    Example: ledger-settle correction reassign beta 2027-01 --reason "New trunk" --dry-run
+    Example: ledgerctl correction reassign beta 2027-01 --reason "New trunk" --dry-run
     """
     from ledger.errors import ConfigError
     from ledgerd.billing.corrections.corrections import check_size, read_changes
@@ -199,7 +199,7 @@ def reassign(
 def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     """List your corrections and those of a partner. With --json, the affected records are included.
 
-    Example: ledger-settle correction list beta
+    Example: ledgerctl correction list beta
     """
     settlement = at.open()
     settlement.check_member(partner)

@@ -1,4 +1,4 @@
-"""``ledger-settle dispute``: opens, shows and answers disputes.
+"""``ledgerctl dispute``: opens, shows and answers disputes.
 
 Source: docs/settle/disputes.md, "Open a dispute".
 """
@@ -65,7 +65,7 @@ def open_(
     To claim an --amount without selecting calls, use rate, time-zone, shortfall, declaration, double-count, commitment
     or reverse-charge.
 
-    Example: ledger-settle dispute open beta 2027-01 --reason duration --comment "Late BYE"
+    Example: ledgerctl dispute open beta 2027-01 --reason duration --comment "Late BYE"
     """  # noqa: D301 - the backspace keeps Click from rewrapping the list
     from ledgerd.rating.periods import parse_period_days
     from ledgerd.runtime.count_format import format_count
@@ -89,7 +89,7 @@ def list_(
 ) -> None:
     """List all disputes and the actions available to you in each.
 
-    Example: ledger-settle dispute list beta
+    Example: ledgerctl dispute list beta
     """
     import msgspec
 
@@ -115,7 +115,7 @@ def show(
 ) -> None:
     """Show a dispute, including both carriers' actions and comments.
 
-    Example: ledger-settle dispute show dcf5228d --calls
+    Example: ledgerctl dispute show dcf5228d --calls
     """
     import msgspec
 
@@ -146,7 +146,7 @@ def accept(
 ) -> None:
     """Accept the partner's claim or latest offer. This ends the dispute.
 
-    Example: ledger-settle dispute accept dcf5228d --comment "Confirmed in our traces"
+    Example: ledgerctl dispute accept dcf5228d --comment "Confirmed in our traces"
     """
     _answer(dispute_id, at, "accept", comment, amount)
 
@@ -154,7 +154,7 @@ def accept(
 def reject(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comment = "") -> None:
     """Reject a claim. The partner may then make another offer, withdraw the claim, or refer it to the arbiter.
 
-    Example: ledger-settle dispute reject dcf5228d --comment "Our traces confirm the durations"
+    Example: ledgerctl dispute reject dcf5228d --comment "Our traces confirm the durations"
     """
     _answer(dispute_id, at, "reject", comment)
 
@@ -169,7 +169,7 @@ def counter(
 ) -> None:
     """Make a counter-offer for a different amount.
 
-    Example: ledger-settle dispute counter dcf5228d 12.50
+    Example: ledgerctl dispute counter dcf5228d 12.50
     """
     _answer(dispute_id, at, "counter", comment, amount)
 
@@ -177,7 +177,7 @@ def counter(
 def withdraw(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comment = "") -> None:
     """Withdraw one of your claims.
 
-    Example: ledger-settle dispute withdraw dcf5228d
+    Example: ledgerctl dispute withdraw dcf5228d
     """
     _answer(dispute_id, at, "withdraw", comment)
 
@@ -185,7 +185,7 @@ def withdraw(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comm
 def refer(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comment = "") -> None:
     """Refer a rejected claim to the arbiter named in your agreement.
 
-    Example: ledger-settle dispute refer dcf5228d
+    Example: ledgerctl dispute refer dcf5228d
     """
     _answer(dispute_id, at, "refer", comment)
 
@@ -202,7 +202,7 @@ def evidence(
 ) -> None:
     """Write an evidence file for the arbiter. It contains no phone numbers, unrelated calls or unrelated messages.
 
-    Example: ledger-settle dispute evidence dcf5228d --out evidence.json
+    Example: ledgerctl dispute evidence dcf5228d --out evidence.json
     """
     from ledgerd.cli.common.output import print_json, write_new_file
     from ledgerd.runtime.count_format import format_count
@@ -220,7 +220,7 @@ def evidence(
     links = f"the link keys for {', '.join(days) or 'no days'}"
     typer.echo(f"{file}: {format_count(len(found.receipts))} with receipts, and {links}.")
     typer.echo("The arbiter can read it with:")
-    typer.echo(f"  ledger-settle arbiter {file.name} --genesis genesis.json")
+    typer.echo(f"  ledgerctl arbiter {file.name} --genesis genesis.json")
 
 
 def submit_award(
@@ -230,7 +230,7 @@ def submit_award(
 ) -> None:
     """Submit the arbiter's award. This ends the dispute.
 
-    Example: ledger-settle dispute submit-award dcf5228d award.json
+    Example: ledgerctl dispute submit-award dcf5228d award.json
     """
     from ledgerd.cli.common.output import read_file
     from ledgerd.settlement.disputes.arbitration import decode_award

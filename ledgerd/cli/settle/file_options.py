@@ -1,4 +1,4 @@
-"""The options that ``ledger-settle compare`` and ``ledger-settle invoice`` share, and how both write their results."""
+"""The options that ``ledgerctl compare`` and ``ledgerctl invoice`` share, and how both write their results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``ledger-settle invoice``: checks a supplier's invoice against our own calls and the rate deck.
+"""``ledgerctl invoice``: checks a supplier's invoice against our own calls and the rate deck.
 
 Source: docs/settle/invoices.md.
 """
@@ -54,7 +54,7 @@ def invoice(
 ) -> None:
     """Check a supplier's invoice against our calls, and explain each overcharge. Does not require a node.
 
-    Example: ledger-settle invoice --invoice invoice.pdf --ours calls.csv --prices rates.xlsx
+    Example: ledgerctl invoice --invoice invoice.pdf --ours calls.csv --prices rates.xlsx
     """
     from ledgerd.file_checks.calls.report import PAGE_ROWS
     from ledgerd.file_checks.invoices.invoice_check import check_invoice

@@ -1,16 +1,19 @@
-"""``ledger-settle note``: proposes, answers and lists credit and debit notes.
+"""``ledgerctl note``: proposes, answers and lists credit and debit notes.
 
 Source: docs/settle/balances.md, "Credit and debit notes".
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Literal
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import typer
 
+from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.day_names import billing_today, resolve_days
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user
 from ledgerd.rating.periods import format_day, parse_period_days
@@ -21,49 +24,64 @@ if TYPE_CHECKING:
 
     from ledgerd.billing.accounts.views import NoteView
 
-app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on a credit or debit note.")
+app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Issue, enter and answer credit and debit notes.")
 
-Period = Annotated[str, typer.Argument(help="Period that the note applies to, e.g. 2027-01. It may already be closed.")]
+NO_PERIOD: Final = "none"
+Period = Annotated[
+    str,
+    typer.Argument(
+        help=f"The note's period, e.g. 2027-01, which may be closed; or {NO_PERIOD} for an entry without a period."
+    ),
+]
 Amount = Annotated[str, typer.Argument(help="The amount, such as 12.50.")]
-Reason = Annotated[str, typer.Option(help="Reason shown to the partner. Do not include phone numbers.")]
+Reason = Annotated[str, typer.Option(help="Reason or document number, shown to the partner. Omit phone numbers.")]
 Currency = Annotated[str, typer.Option(help="One of the agreement's currencies. [default: the one that you charge in]")]
 NoteId = Annotated[str, typer.Argument(metavar="ID", help="Note ID, as shown by note list.")]
 
 
-def credit(
-    partner: Partner,
-    period: Period,
-    amount: Amount,
-    at: SettlementOptionsWithJson,
-    reason: Reason,
-    currency: Currency = "",
-) -> None:
-    """Propose a credit note: you owe the partner this amount.
+@dataclass(frozen=True, slots=True)
+class NoteOptions:
+    """The options of a new note."""
 
-    Example: ledger-settle note credit beta 2027-01 12.50 --reason "Outage on 4 January"
+    reason: Reason
+    currency: Currency = ""
+    issued_by: Annotated[
+        Literal["us", "partner"], typer.Option(help="Who issued it. A partner's note is only entered in your books.")
+    ] = "us"
+    is_books_only: Annotated[
+        bool, typer.Option("--books-only", help="Only enter it in your books, even if the partner runs ledgerd.")
+    ] = False
+    day: Annotated[
+        str, typer.Option("--date", metavar="DATE", help="The date of the entry in your books. [default: today]")
+    ] = ""
+
+
+def credit(partner: Partner, period: Period, amount: Amount, at: SettlementOptionsWithJson, note: NoteOptions) -> None:
+    """Issue or enter a credit note: its issuer owes this amount.
+
+    A partner that runs ledgerd has to accept your note. Any other note is entered in your books at once.
+
+    Example: ledgerctl note credit beta 2027-01 12.50 --reason "Outage on 4 January"
+
+    Example: ledgerctl note credit gamma 2027-01 30 --issued-by partner --reason CN-4
     """
-    _propose(at, partner, period, "credit", amount=amount, reason=reason, currency=currency)
+    _issue(at, note, "credit", partner=partner, period=period, amount=amount)
 
 
-def debit(
-    partner: Partner,
-    period: Period,
-    amount: Amount,
-    at: SettlementOptionsWithJson,
-    reason: Reason,
-    currency: Currency = "",
-) -> None:
-    """Propose a debit note: the partner owes you this amount.
+def debit(partner: Partner, period: Period, amount: Amount, at: SettlementOptionsWithJson, note: NoteOptions) -> None:
+    """Issue or enter a debit note: its issuer is owed this amount.
 
-    Example: ledger-settle note debit beta 2027-01 12.50 --reason "Port fee"
+    A partner that runs ledgerd has to accept your note. Any other note is entered in your books at once.
+
+    Example: ledgerctl note debit beta 2027-01 12.50 --reason "Port fee"
     """
-    _propose(at, partner, period, "debit", amount=amount, reason=reason, currency=currency)
+    _issue(at, note, "debit", partner=partner, period=period, amount=amount)
 
 
 def accept(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
     """Accept a partner's note. It becomes a line on the next statement.
 
-    Example: ledger-settle note accept beta 7be01c44
+    Example: ledgerctl note accept beta 7be01c44
     """
     _answer(at, partner, note_id, "accept")
 
@@ -71,7 +89,7 @@ def accept(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> 
 def reject(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
     """Reject a partner's note.
 
-    Example: ledger-settle note reject beta 7be01c44
+    Example: ledgerctl note reject beta 7be01c44
     """
     _answer(at, partner, note_id, "reject")
 
@@ -79,7 +97,7 @@ def reject(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> 
 def withdraw(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
     """Withdraw one of your notes before the partner has responded to it.
 
-    Example: ledger-settle note withdraw beta 7be01c44
+    Example: ledgerctl note withdraw beta 7be01c44
     """
     _answer(at, partner, note_id, "withdraw")
 
@@ -87,7 +105,7 @@ def withdraw(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -
 def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     """List the credit and debit notes exchanged with a partner.
 
-    Example: ledger-settle note list beta
+    Example: ledgerctl note list beta
     """
     import msgspec
 
@@ -101,48 +119,68 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     if at.as_json:
         print_json(msgspec.to_builtins(notes))
     elif not settlement.allows(Step.PROPOSE):
-        typer.echo(f"The notes with {partner} are in your books:\n  ledgerctl books statement {partner}")
+        typer.echo(f"The notes with {partner} are in your books:\n  ledgerctl books show {partner}")
     else:
         _print_notes(notes)
 
 
-def _propose(
+def _issue(
     at: SettlementOptionsWithJson,
-    partner: str,
-    period: str,
+    note: NoteOptions,
     kind: Literal["credit", "debit"],
     *,
+    partner: str,
+    period: str,
     amount: str,
-    reason: str,
-    currency: str,
 ) -> None:
     from ledgerd.settlement.disputes.notes import propose_note
     from ledgerd.settlement.messages.steps import Step
 
-    days, actor = parse_period_days(period), current_user()
+    days = None if period == NO_PERIOD else parse_period_days(period)
+    entry = {"kind": f"{kind}_note", "partner": partner, "period": "" if days is None else period, "amount": amount}
+    if note.is_books_only or note.issued_by == "partner":
+        _enter_in_books(at, note, entry)
+        return
     settlement = at.open()
     if not settlement.allows(Step.PROPOSE):
         settlement.check_member(partner)
-        _enter_in_books(
-            at, kind=f"{kind}_note", partner=partner, period=period, amount=amount, reference=reason, currency=currency
-        )
+        _enter_in_books(at, note, entry)
         return
-    note = propose_note(
-        settlement, partner, days, kind=kind, amount=amount, comment=reason, currency=currency, actor=actor
+    hint = "To enter it in your books without the partner's consent, add --books-only"
+    if days is None:
+        raise ConfigError("a note that the partner has to accept requires a period", where="PERIOD", hint=hint)
+    if note.day:
+        raise ConfigError("a note that the partner has to accept cannot be dated", where="--date", hint=hint)
+    sent = propose_note(
+        settlement,
+        partner,
+        days,
+        kind=kind,
+        amount=amount,
+        comment=note.reason,
+        currency=note.currency,
+        actor=current_user(),
     )
-    _print_note(note, at)
+    _print_note(sent, at)
     if not at.as_json:
-        typer.echo(f"{partner} can accept it with:\n  ledger-settle note accept {note.proposed_by} {note.id[:8]}")
+        typer.echo(f"{partner} can accept it with:\n  ledgerctl note accept {sent.proposed_by} {sent.id[:8]}")
 
 
-def _enter_in_books(at: SettlementOptionsWithJson, **fields: str) -> None:
-    """Enter our note for a partner that does not run ledgerd, and so cannot accept it."""
-    from ledgerd.cli.common.books_client import post, print_entry
+def _enter_in_books(at: SettlementOptionsWithJson, note: NoteOptions, fields: dict[str, str]) -> None:
+    from ledgerd.cli.common.books_client import parse_day, post, print_entry
     from ledgerd.cli.common.output import print_json
 
-    # Such an account is always in HOME/chains/NAME/settlement.
-    home, today = at.folder.absolute().parents[2], format_day(now_ms() // DAY_MS)
-    entry = post(home, "/v1/books/entries", creditor="us", date=today, **fields)
+    home = at.find_home()
+    day = resolve_days(note.day, lambda: billing_today(at.open(), fields["partner"]))
+    entry = post(
+        home,
+        "/v1/books/entries",
+        creditor=note.issued_by,
+        date=parse_day(day or format_day(now_ms() // DAY_MS), "--date"),
+        reference=note.reason,
+        currency=note.currency,
+        **fields,
+    )
     (print_json if at.as_json else print_entry)(entry)
 
 

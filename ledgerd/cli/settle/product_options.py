@@ -1,4 +1,4 @@
-"""The options of ``ledger-settle agreement propose`` that name the decks of each product.
+"""The options of ``ledgerctl agreement propose`` that name the decks of each product.
 
 Source: docs/settle/rates.md, "Products".
 """

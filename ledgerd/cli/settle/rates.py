@@ -1,4 +1,4 @@
-"""``ledger-settle rates``: sends rate notices, and shows what those of partners change.
+"""Sends rate notices, and shows what those of partners change.
 
 Source: docs/settle/rates.md.
 """
@@ -27,8 +27,6 @@ app = typer.Typer(
 CHANGES_SHOWN: Final = 50
 
 
-@app.command("send")
-@add_settlement_options
 def send(
     partner: Partner,
     at: SettlementOptionsWithJson,
@@ -66,15 +64,13 @@ def send(
         raise typer.Exit(1)
 
 
-@app.command("list")
-@add_settlement_options
 def list_(
     at: SettlementOptionsWithJson,
     partner: Annotated[str, typer.Argument(help="Only notices to and from this partner.")] = "",
 ) -> None:
     """List the rate notices that you have sent and received, newest first.
 
-    Example: ledger-settle rates list beta
+    Example: ledgerctl rates list beta
     """
     import msgspec
 
@@ -94,15 +90,13 @@ def list_(
     print_rows(rows, empty="no rate notices")
 
 
-@app.command("show")
-@add_settlement_options
 def show(
     notice_id: Annotated[str, typer.Argument(metavar="ID", help="Notice ID, or a unique prefix of it.")],
     at: SettlementOptionsWithJson,
 ) -> None:
     """Show the changes in a rate notice, and their cost impact based on the previous month's calls.
 
-    Example: ledger-settle rates show 3f21c0d9
+    Example: ledgerctl rates show 3f21c0d9
     """
     from ledger.errors import ConfigError
     from ledgerd.settlement.agreements.rates import describe_notice, list_notices
@@ -110,7 +104,7 @@ def show(
     matches = [each for each in list_notices(at.open().list_terms()) if each.sent.id.startswith(notice_id.lower())]
     if len(matches) != 1:
         what = "several rate notices match" if matches else "no such rate notice"
-        raise ConfigError(what, where="ID", actual=notice_id, hint="List them with: ledger-settle rates list")
+        raise ConfigError(what, where="ID", actual=notice_id, hint="List them with: ledgerctl rates list")
     with open_tables(at.folder) as tables:
         _print_details(describe_notice(tables, matches[0]), as_json=at.as_json)
 
@@ -155,3 +149,7 @@ def _format_rate(rate: RateView | None) -> str:
 
 def _format_minute(time_ms: int) -> str:
     return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%d %H:%M}"
+
+
+for _command in (send, list_, show):
+    app.command(_command.__name__.rstrip("_"))(add_settlement_options(_command))

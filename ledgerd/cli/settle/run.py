@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
 
-from ledgerd.cli.settle.agreement import SettlementOptions, add_settlement_options
+from ledgerd.cli.settle.agreement import SettlementOptions
 from ledgerd.runtime.structlog_import import import_structlog
 
 if TYPE_CHECKING:
@@ -44,9 +44,7 @@ AgentTokenFile = Annotated[
     str,
     typer.Option(envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File containing an agent token with the private role."),
 ]
-Folder = Annotated[
-    Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Data directory used by the ledger-settle run command.")
-]
+Folder = Annotated[Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Data directory of the settlement service.")]
 AgreementKey = Annotated[
     Path | None,
     typer.Option(
@@ -154,7 +152,7 @@ def differences(
 ) -> None:
     """Show the most recent calls that you and your partners recorded differently.
 
-    Example: ledger-settle differences beta --last 20
+    Example: ledgerctl differences beta --last 20
     """
     import time
 
@@ -183,7 +181,7 @@ def copy_database(
 ) -> None:
     """Copy the settlement database to a file that you can query while the service is running.
 
-    Example: ledger-settle copy-database calls.duckdb
+    Example: ledgerctl copy-database calls.duckdb
     """
     import shutil
 
@@ -231,11 +229,3 @@ def _table_row(row: dict[str, Any]) -> dict[str, Any]:
         "theirs": seconds("theirs"),
         "amount": no_amount if row["worth"] is None else f"{row['worth']} {row['currency']}",
     }
-
-
-def add_commands(app: typer.Typer) -> None:
-    """Add the commands ``run``, ``differences`` and ``copy-database`` to ``ledger-settle``."""
-    app.command("run")(add_settlement_options(run))
-    app.command("differences")(differences)
-    app.command("copy-database")(copy_database)
-    app.command("copy", hidden=True)(copy_database)

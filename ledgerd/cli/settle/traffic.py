@@ -1,4 +1,4 @@
-"""``ledger-settle traffic``: shows a partner's calls and their charges by destination.
+"""``ledgerctl account PARTNER PERIOD``: shows a partner's calls and their charges by destination.
 
 Source: docs/settle/balances.md, "See what is owed".
 """

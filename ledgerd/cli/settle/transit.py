@@ -1,6 +1,6 @@
 """``ledger-settle transit``: shows the margin on calls that went from one partner to another.
 
-Source: docs/settle/transit.md, "The margin".
+Source: docs/operate/separate-services.md, "Transit calls".
 """
 
 from __future__ import annotations

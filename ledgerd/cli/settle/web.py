@@ -1,4 +1,4 @@
-"""``ledger-settle web``: serves a page on which to check an invoice or compare two call files.
+"""``ledgerctl web``: serves a page on which to check an invoice or compare two call files.
 
 Source: docs/settle/browser-check.md.
 """
@@ -47,7 +47,7 @@ def web(
 ) -> None:
     """Serve a web page that checks an invoice or compares two call files. Requires no node, and stores no files.
 
-    Example: ledger-settle web
+    Example: ledgerctl web
     """
     import asyncio
 

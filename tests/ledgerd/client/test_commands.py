@@ -71,3 +71,14 @@ def test_an_interrupted_command_ends_without_a_traceback(error: BaseException, m
     with pytest.raises(SystemExit) as ended:
         commands.ledger_settle()
     assert ended.value.code == 130
+
+
+def test_ledgerctl_does_not_report_an_interrupted_query_as_a_bug(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_app: object) -> None:
+        raise RuntimeError("Query interrupted")
+
+    monkeypatch.setattr("ledgerd.cli.ledgerctl.run_program", fail)
+    monkeypatch.setattr(commands.gc, "set_threshold", lambda _count: None)
+    with pytest.raises(SystemExit) as ended:
+        commands.ledgerctl()
+    assert ended.value.code == 130

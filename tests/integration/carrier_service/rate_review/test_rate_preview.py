@@ -41,7 +41,7 @@ def review(alpha, text, **more):
 def command(alpha, text, *options):
     path = alpha.inbox.parent / "deck.csv"
     path.write_text(text)
-    return alpha.command("partner", "rates", "beta", "--from", DAYS[0], "--their-prices", path, *options)
+    return alpha.command("rates", "change", "beta", "--from", DAYS[0], "--their-prices", path, *options)
 
 
 def test_the_preview_lists_the_currency_column_as_used(alpha):
@@ -86,12 +86,12 @@ def test_the_preview_predicts_the_account_and_each_question_is_asked_once(alpha)
     assert (again["questions"], again["preview"]["changes"]["notice_days"]) == ([], 3)
 
     def look_up(number, day):
-        rates = json.loads(alpha.command("partner", "lookup", number, "--day", DAYS[day], "--json"))["rates"]
+        rates = json.loads(alpha.command("rates", "lookup", number, "--day", DAYS[day], "--json"))["rates"]
         return [(each["rate"] and each["rate"]["rate"], each["upload"], each["row"]) for each in rates]
 
     assert look_up("0033 1 99 00 12 34", 3) == [("0.0200", 1, 4), ("0.0300", 2, 4)]
     assert look_up("+4930", 1) == [(None, None, None)]
-    assert "blocked" in alpha.command("partner", "lookup", "+53")
+    assert "blocked" in alpha.command("rates", "lookup", "+53")
     with pytest.raises(RefusedError, match="country code"):
         alpha.request("POST", "/v1/rates/lookup", {"number": "020 7946 0100"})
 

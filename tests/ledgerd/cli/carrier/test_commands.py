@@ -70,6 +70,17 @@ def test_trunk_with_an_unambiguous_direction_gets_no_warning(tmp_path, words):
     assert (result.exit_code, result.stderr) == (0, "")
 
 
+def test_trunks_add_takes_addresses_and_patterns_as_well_as_a_name(tmp_path):
+    home = two_carriers(tmp_path)[0].carrier.path
+    added = run("trunks add beta 203.0.113.0/24 'outgoing:trunk=beta-*' 2001:db8::1", home)
+    assert added.exit_code == 0
+    assert run("trunks add beta gold --address 192.0.2.7", home).exit_code == 0
+    assert run("trunks add beta 192.0.2.8 192.0.2.9 --direction incoming", home).exit_code == 2
+    assert run("trunks add beta silver", home).exit_code == 1
+    listed = run("trunks add beta 192.0.2.10", home).stdout.removeprefix("beta: ").strip().split(", ")
+    assert set(listed) == {"gold", "203.0.113.0/24", "outgoing:trunk=beta-*", "2001:db8::1", "192.0.2.10"}
+
+
 def test_an_assumed_direction_is_stated_with_the_command_that_changes_it(tmp_path, capsys):
     chain = two_carriers(tmp_path)[0]
 

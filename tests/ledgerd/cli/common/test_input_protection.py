@@ -21,6 +21,10 @@ NEVER_REPLACED = {
     ("ledgerctl records", "receipt"),
     ("ledgerctl partner statement", "file"),
     ("ledger-verify statement-page", "file"),
+    ("ledgerctl statement export", "file"),
+    ("ledgerctl dispute evidence", "file"),
+    ("ledgerctl agreement export-keys", "file"),
+    ("ledgerctl agreement show", "save"),  # a directory
     ("ledger-settle dispute evidence", "file"),
     ("ledger-settle agreement export-keys", "file"),
     ("ledger-settle agreement show", "save"),  # a directory
@@ -51,6 +55,8 @@ def inputs(tmp_path, monkeypatch):
         (verify, "chain chain.export --json genesis.json"),
         (verify, "chain.export --save-checkpoint chain.export"),
         (agent, "connect ours.csv --config ours.csv --yes"),
+        (ledgerctl, "connect ours.csv --config ours.csv --yes"),
+        (ledgerctl, "compare --ours ours.csv --theirs theirs.csv --differences ours.csv"),
         (ledgerctl, "receipt ab/0 --token-file ours.csv --out ours.csv --force"),
     ],
 )
