@@ -336,7 +336,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Agent {{ $labels.instance }} has {{ $value }} dead letters"
-          description: "Run ledger-agent dead list to see why each CDR was refused. See docs/operate/runbook.md, CDRs were refused."
+          description: "Run ledgerctl dead list to see why each CDR was refused. See docs/operate/runbook.md, CDRs were refused."
           runbook_url: "https://wiki.example/ledgerd/runbook#cdrs-were-refused"
 
       - alert: LedgerAgentFileFailed
@@ -395,7 +395,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizeDuration }} left to respond to a dispute"
-          description: "Run ledger-settle dispute list to find the dispute, and ledger-settle dispute show to see what happens if you do not respond. See docs/operate/runbook.md, Settlement stands still."
+          description: "Run ledgerctl dispute list to find the dispute, and ledgerctl dispute show to see what happens if you do not respond. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleAlertLost

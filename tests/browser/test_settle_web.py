@@ -99,7 +99,7 @@ async def press(page, name):
     async with running_check(page, name):
         pass
     await expect(page.get_by_role("progressbar")).to_be_hidden(timeout=CHECK_MS)
-    assert not re.search(r"--[a-z]|ledger-settle", await page.inner_text("body"))
+    assert not re.search(r"--[a-z]|ledger-settle|ledgerctl", await page.inner_text("body"))
 
 
 async def download(page, name):

@@ -19,6 +19,11 @@ OTHERS: Final = (
     r"|kamailio|kamcmd|opensips|asterisk|fs_cli"
 )
 """What else people type. Blocks without a line of either kind show files, answers and drawings."""
+SETTLEMENT_COMMAND: Final = (
+    r"ledger-settle |ledgerctl (account|agreement|arbiter|compare|copy-database|correction|differences|dispute|note"
+    r"|statement (agree|review|send|show))\b"
+)
+"""The commands that need two carriers with an agreement, or their files."""
 COMMAND: Final = re.compile(rf"^(\$ )?(?:{TYPED}|{OTHERS})(?:\s|$)", re.MULTILINE)
 LOGICAL_LINE: Final = re.compile(
     r"^.*<<'?(?P<end>\w+).*\n(?s:.*?)^(?P=end)$|^(?:.*(?:[\\|]|; do)\n)*.*\S.*$",

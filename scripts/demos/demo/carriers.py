@@ -50,8 +50,8 @@ class Terminal:
         raise NotImplementedError
 
     def settle(self, *arguments: object) -> str:
-        """Run ``ledger-settle`` and return what it said; show both."""
-        return self.run_shown("ledger-settle", "ledgerd.cli.settle.settle", *arguments)
+        """Run a settlement command of ``ledgerctl``, and return what it said; show both."""
+        return self.run_shown("ledgerctl", "ledgerd.cli.ledgerctl", *arguments)
 
     def run_shown(self, program: str, module: str, *arguments: object, status: int = 0) -> str:
         """Run a command that must exit with a status, and return its output; show both."""

@@ -150,7 +150,7 @@ class Settlement:
             # Of a record that only beta has, only beta knows where the call went.
             rows = theirs if kind is ONLY_BETA else ours
             self.screen.say(_line(kind, [row for row in rows if _kind_of(row) == (kind.outcome, kind.why)]))
-        self.screen.say("to list these calls at any time, run: ledger-settle differences")
+        self.screen.say("to list these calls at any time, run: ledgerctl differences")
         beta, repeats = self.carriers[1], self.day.kinds[TWICE]
         until(lambda: beta.get("/v1/chains")["calls"]["repeated"] == repeats, f"{beta.name} to count its repeated CDRs")
         self.screen.say(f"calls that {beta.name} received twice, and recorded once: {repeats}")
@@ -171,7 +171,7 @@ class Settlement:
         self.screen.title("alpha disputes beta's statement")
         ours, theirs = self.carriers
         theirs.settle("statement", "send", ours.name, self.date)
-        ours.settle("statement", theirs.name, self.date)
+        ours.settle("account", theirs.name, self.date)
         words = "Your switch missed the end of these calls"
         opened = ours.settle("dispute", "open", theirs.name, self.date, "--reason", "duration", "--comment", words)
         name = opened.split()[1]

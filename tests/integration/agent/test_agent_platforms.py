@@ -363,7 +363,7 @@ async def test_documented_manual_submission_commands_deliver_the_records(tmp_pat
         (folder / name).write_bytes(data)
     text = read_page(document)
     (commands,) = re.findall(
-        r"^```\n([^`]*for file in [^`]*?done|ledger-agent feed [^`]*)\n```$", text, flags=re.MULTILINE
+        r"^```\n([^`]*for file in [^`]*?done|ledgerctl feed [^`]*)\n```$", text, flags=re.MULTILINE
     )
     (tmp_path / "agent.toml").write_text("")
     (tmp_path / "ingest-token").write_text(TOKEN)
@@ -372,7 +372,7 @@ async def test_documented_manual_submission_commands_deliver_the_records(tmp_pat
         ("/etc/ledger-agent/agent.toml", str(tmp_path / "agent.toml")),
         ("--token-file token", f"--token-file {tmp_path}/ingest-token"),
         ("TOKEN", TOKEN),
-        ("ledger-agent feed", f"{sys.executable} -m ledgerd.cli.agent.agent feed"),
+        ("ledgerctl feed", f"{sys.executable} -m ledgerd.cli.ledgerctl feed"),
     ):
         commands = commands.replace(there, here)
     world = World(tmp_path, ledger_ms=LEDGER_MS)

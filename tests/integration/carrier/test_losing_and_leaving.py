@@ -113,9 +113,9 @@ def test_both_sides_close_alone_and_bill_every_call_once_across_two_chains(parti
     agree_on_rates(alpha, beta, FIRST)
     carried = alpha.run("ledgerctl", "carry-over")
     assert "6 records (2 were not final)" in carried
-    (note,) = re.findall(r"alpha pays beta 8.00 EUR. beta can accept it with: ledger-settle (.*)", carried)
+    (note,) = re.findall(r"alpha pays beta 8.00 EUR. beta can accept it with: ledgerctl (.*)", carried)
     assert note in beta.run("ledgerctl", "carry-over")
-    beta.run("ledger-settle", *note.split())
+    beta.run("ledgerctl", *note.split())
     assert "is accepted" in alpha.run("ledgerctl", "carry-over")
 
     beta.wait_for_calls("alpha-2", (FIRST, THIRD), 6, 6)

@@ -53,6 +53,7 @@ class Machine:
         self.folder, self.prefix, self.stack, self.logs = folder, prefix, stack, {}
         path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"], "/usr/sbin"])
         self.environment = {"HOME": str(folder), "PATH": path, "TZ": "UTC", "LANG": "C.UTF-8", **CLOCK_VARIABLES}
+        self.environment["PYTHONPATH"] = str(ROOT)  # this working copy, even if another one is installed
 
     def start(self, command):
         with (self.folder / f"{len(self.logs)}.log").open("w") as log:
@@ -164,7 +165,7 @@ def start_of_yesterday():
 def wait_until_compared(machine, partner):
     """Wait as the page says, until the calls of both sides are there."""
     agreed = re.compile(r"According to our records, .* 1\.03 EUR\.\nAccording to theirs, .* 1\.03 EUR")
-    wait_for(lambda: agreed.search(machine.run(f"ledger-settle statement {partner} yesterday")), machine.everything)
+    wait_for(lambda: agreed.search(machine.run(f"ledgerctl account {partner} yesterday")), machine.everything)
 
 
 def test_the_page_has_at_most_twelve_commands_and_writes_no_file():
@@ -190,11 +191,12 @@ def test_two_carriers_reach_an_agreed_balance(machines):
                 wait_until_compared(alpha, "beta")
                 wait_until_compared(beta, "alpha")
                 assert "1 call (1.7 minutes) on unassigned trunks" in alpha.run(f"! {command}")
-                own_trunks = re.search(r"`(ledgerctl trunks assign alpha .*)`", (ROOT / PAGE).read_text())[1]
+                own_trunks = re.search(r"`(ledgerctl trunks add alpha .*)`", (ROOT / PAGE).read_text())[1]
                 for own_name, machine in machines.items():
                     machine.run(own_trunks.replace("alpha", own_name))
             terms = re.search(r"agreement accept alpha (\w+)", printed)
-            run = machines[name].run_when_in_step if command.startswith("ledger-settle") else machines[name].run
+            is_settlement = command.startswith(("ledgerctl agreement", "ledgerctl statement"))
+            run = machines[name].run_when_in_step if is_settlement else machines[name].run
             printed = run(command.replace("TERMS", terms[1] if terms else ""))
     assert "alpha pays beta 1.03 EUR" in printed
 
@@ -239,6 +241,17 @@ def test_a_carrier_alone_checks_its_first_invoice(machines):
     assert all(f"{amount} EUR" in (ROOT / page).read_text() for amount in ("189.00", "21.00"))
 
 
+def test_a_newcomer_connects_a_platform_to_the_service(machines):
+    alpha = machines["alpha"]
+    write_cdrs(alpha.folder / "Master.csv", start_of_yesterday(), "office", "beta")
+    (block,) = blocks_of("docs/connect/connect.md")
+    *set_up, serve = logical_lines(block.commands.replace("/var/log/asterisk/cdr-csv/", ""))
+    for command in set_up:
+        alpha.run(command)
+    alpha.start(serve.removesuffix("&"))
+    wait_for(lambda: "PJSIP/beta" in alpha.run_when_in_step("ledgerctl trunks list"), alpha.everything)
+
+
 def test_the_call_from_the_readmes_program_is_billed(machines):
     alpha, readme = machines["alpha"], (ROOT / "README.md").read_text()
     (alpha.folder / "examples").symlink_to(ROOT / "examples")
@@ -252,7 +265,7 @@ def test_the_call_from_the_readmes_program_is_billed(machines):
     assert re.fullmatch(
         r"(trying again: beta-own: this chain is not running.*\n)*final\n", alpha.run("python3 program.py")
     )
-    command, balance = re.search(r"`(ledger-settle account beta)` shows `(.*?)`", readme).groups()
+    command, balance = re.search(r"`(ledgerctl account beta)` shows `(.*?)`", readme).groups()
     assert balance == "alpha pays beta 0.85 EUR"  # ten minutes at 0.085 EUR
     wait_for(lambda: balance in alpha.run_when_in_step(command), alpha.everything)
     mos, wh, grams = re.search(r"MOS of (\S+) and .* (\S+) Wh and (\S+) g CO2e", readme).groups()

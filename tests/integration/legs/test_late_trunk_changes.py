@@ -78,7 +78,7 @@ def test_a_backdated_transfer_stops_both_closings_until_the_trunks_are_applied(a
     transfer(alpha, "gamma", "alpha")
     assert tasks(alpha) == misrouted(CALLS[2:], "beta", "oak", "gamma")
     commands = {item["partner"]: item["command"] for item in alpha.request("GET", "/v1/reconciliation")["items"]}
-    assert commands["beta"] == f"ledger-settle correction reroute beta {DAY} --reason TEXT"
+    assert commands["beta"] == f"ledgerctl correction reroute beta {DAY} --reason TEXT"
     assert_stopped(alpha, "beta", "oak", "gamma")
 
     apply_trunks(alpha, *ADDRESSES)

@@ -63,9 +63,9 @@ class Operator:
 
     def _programs(self) -> dict[str, Callable[[list[str]], str]]:
         return {
-            "ledgerctl": lambda words: self._run("ledgerd.cli.ledgerctl", words),
-            "ledger-agent": lambda words: self._run(
-                "ledgerd.cli.agent.agent", [*words, "--spool", str(self.agent.place.spool)]
+            "ledgerctl": lambda words: self._run(
+                "ledgerd.cli.ledgerctl",
+                [*words, "--spool", str(self.agent.place.spool)] if words[0] == "dead" else words,
             ),
             "systemctl": self._systemctl,
             "journalctl": self._journalctl,

@@ -258,7 +258,7 @@ def test_documented_receipt_commands_succeed(node: LocalNode, private_place: str
     )
     assert section is not None
     commands = [shlex.split(line, comments=True) for line in re.findall(r"^\$ (.*)$", section[1], re.MULTILINE)]
-    assert [command[0] for command in commands] == ["ledgerctl", "ledger-verify", "ledgerctl", "ledger-agent"]
+    assert [command[0] for command in commands] == ["ledgerctl", "ledger-verify", "ledgerctl", "ledgerctl"]
     shutil.copy(node.place.home.parent / "genesis.json", tmp_path)
     (tmp_path / "private.token").write_text(node.place.token)
     environment = {**os.environ, "LEDGERCTL_URL": node.place.url}

@@ -10,7 +10,15 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.documented_commands import ROOT, TYPED, Block, blocks_of, logical_lines, pages
+from tests.integration.documented_commands import (
+    ROOT,
+    SETTLEMENT_COMMAND,
+    TYPED,
+    Block,
+    blocks_of,
+    logical_lines,
+    pages,
+)
 from tests.integration.page_preparations import PREPARE
 from tests.integration.typed_commands import Terminal
 from tests.integration.typing_desk import Desk
@@ -23,7 +31,7 @@ ELSEWHERE = {
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
     ("docs/audit/audit.md", "Receipts"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
     ("docs/audit/audit.md", "Showing who called whom"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
-    ("docs/connect/connect.md", "Five minutes"): (2, "tests/integration/agent/test_connect.py"),
+    ("docs/connect/connect.md", "Five minutes"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/audit/light-client.md", "Check consistency"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/light-client.md", "Comparing nodes"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/transparency-log.md", "Publish signed notes"): (1, f"{VERIFY}/test_verify_light.py"),
@@ -32,16 +40,13 @@ ELSEWHERE = {
     ("docs/start/two-carriers.md", "Steps"): (8, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/start/two-carriers.md", "Other commands"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/settle/own-records.md", "Add a partner"): (1, "tests/integration/service/test_own_records.py"),
-    ("docs/settle/own-records.md", "Change the rates"): (1, "tests/integration/service/test_own_records.py"),
+    ("docs/settle/rates.md", "Change the rates"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/settle/ported-numbers.md", "Which number a deck rates"): (
         1,
         "tests/integration/service/test_ported_calls.py",
     ),
-    ("docs/settle/rate-preview.md", "Preview a deck"): (
-        1,
-        "tests/integration/carrier_service/rate_review/test_rate_preview.py",
-    ),
-    ("docs/settle/rate-preview.md", "Look up a number"): (
+    ("docs/settle/rates.md", "Rate notices"): (1, "tests/integration/settlement/test_settlement_docs.py"),
+    ("docs/settle/rates.md", "Look up a number"): (
         1,
         "tests/integration/carrier_service/rate_review/test_rate_preview.py",
     ),
@@ -110,7 +115,7 @@ NOT_TYPED = {
         "needs these programs; test_monitoring.py, test_kamailio_configs.py and test_opensips.py run them"
     ),
     r"kafka-|.*kafka://": "needs a cluster; tests/integration/agent/test_kafka.py has one",
-    r"ledger-agent connect": "needs a platform; tests/integration/agent/test_connect.py has some",
+    r"ledgerctl connect": "needs a platform; tests/integration/agent/test_connect.py has some",
     r"tcpdump |.*\.pcap": "needs calls to capture; tests/integration/sip/test_all_sources.py captures and reads some",
     r".*(radclient|--radius)": "needs FreeRADIUS' client; tests/integration/agent/test_radius.py has it",
     r".*(mysql|postgresql)://": "needs a database; tests/integration/agent/test_databases.py starts them",
@@ -120,7 +125,8 @@ NOT_TYPED = {
     r"\./scripts/|pytest |python -m tests\.|\. \.venv": "sets up or tests the project itself, or takes long",
     r"duckdb ": "needs DuckDB's own program",
     r"psql ": "needs PostgreSQL",
-    r"ledger-settle ": "tests/integration/settlement/test_settlement_docs.py types them, as two carriers",
+    SETTLEMENT_COMMAND: "tests/integration/settlement/test_settlement_docs.py types them, as two carriers",
+    r"ledgerctl (invoice|web)\b": "need files or a browser; tests/ledgerd/file_checks and tests/browser run them",
 }
 """Commands that are not typed here, and why."""
 OTHER_ANSWERS = {

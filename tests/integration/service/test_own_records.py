@@ -106,7 +106,9 @@ class OwnAccount:
 
 def type_documented(service, section, values):
     """Run the commands of a section of the manual, with our values for its names, days and files."""
-    blocks = [*blocks_of("docs/settle/own-records.md"), *blocks_of("docs/settle/own-statements.md")]
+    blocks = [
+        each for page in ("own-records", "own-statements", "rates") for each in blocks_of(f"docs/settle/{page}.md")
+    ]
     (block,) = (each for each in blocks if each.section == section)
     for line in logical_lines(block.commands):
         program, *arguments = (str(values.get(word, word)) for word in line.split())

@@ -37,6 +37,11 @@ class Carrier:
         environment = self.environment()
         return run_program("ledgerd.cli.settle.settle", *arguments, environment=environment, folder=folder, timeout=150)
 
+    def control(self, *arguments: object, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
+        """Run ``ledgerctl`` in the same way."""
+        environment = self.environment()
+        return run_program("ledgerd.cli.ledgerctl", *arguments, environment=environment, folder=folder, timeout=150)
+
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
         """Start ``ledger-settle``, which goes on until it is told to stop."""
         command = [sys.executable, "-m", "ledgerd.cli.settle.settle", *arguments]

@@ -45,7 +45,7 @@ def test_agreement_is_proposed_accepted_and_ended(carriers: list[Carrier], tmp_p
     assert "Your mailbox is open" in theirs.said("mailbox")
     offered = ours.said("propose", theirs.name, "--deck", deck, "--currency", "EUR", "--from", "2026-01-01")
     command = offered.splitlines()[-1].split()
-    assert command[:4] == ["ledger-settle", "agreement", "accept", ours.name]
+    assert command[:4] == ["ledgerctl", "agreement", "accept", ours.name]
 
     shown = theirs.said("show", ours.name, "--save", tmp_path / "prices")
     assert f"Offered by {ours.name} to you, terms {command[-1]}" in shown

@@ -17,6 +17,7 @@ from ledgerd.setup.cluster import add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalProcess, stop_all
 from tests.integration.cluster_kit import WarmNode, wait_until, wall_ms
+from tests.integration.documented_commands import SETTLEMENT_COMMAND
 from tests.integration.settlement.carrier_commands import Carrier
 from tests.integration.settlement.settle_run_kit import Settling, post_calls
 from tests.ledgerd.rating.days import DAY_MS, Call, write_calls, write_deck
@@ -24,7 +25,7 @@ from tests.manual import read_page
 
 pytestmark = [pytest.mark.xdist_group("carriers"), pytest.mark.timeout(600)]
 
-PAGES = ("settlement", "partners", "disputes", "balances", "settlement-service", "rates", "transit")
+PAGES = ("settlement", "partners", "disputes", "balances", "settlement-service", "rates", "separate-services")
 TEXT = "\n".join(read_page(page) for page in PAGES)
 YESTERDAY_MS = wall_ms() // DAY_MS * DAY_MS - DAY_MS
 DATE = datetime.fromtimestamp(YESTERDAY_MS / 1000, UTC).date().isoformat()
@@ -39,7 +40,7 @@ def commands() -> list[list[str]]:
         for language, block in blocks
         if not language
         for line in block.splitlines()
-        if re.match(r" {0,3}ledger-settle", line)
+        if re.match(rf" {{0,3}}({SETTLEMENT_COMMAND}|ledgerctl rates )", line)
     ]
     return [shlex.split(re.split(r" +[#>]", line)[0])[1:] for line in lines]
 
@@ -71,7 +72,8 @@ class Reader:
         """Run a command as the one whom the page means, and return what it says."""
         if carrier is None:
             carrier = self.beta if "alpha" in words or "mailbox" in words else self.alpha
-        done = carrier.settle(*(self.known.get(word, word) for word in words), folder=self.folder)
+        run = carrier.settle if words[0] in {"transit", "balance"} else carrier.control
+        done = run(*(self.known.get(word, word) for word in words), folder=self.folder)
         assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
         return done.stdout
 
@@ -90,7 +92,7 @@ class Reader:
                 self.known["c79746760f8c3461"] = said.split()[-1]
             case ["dispute", "open"]:
                 self.known["dcf5228d"] = self.type_in(words).split()[1]
-            case ["rates", "send"]:
+            case ["rates", "change"]:
                 (self.folder / "new-prices.csv").write_text("prefix,rate\n4477,0.25\n")
                 said = self.type_in(words)
                 assert "increase" in said
@@ -99,7 +101,7 @@ class Reader:
                 self.known["5c1f09aa"] = self.type_in(words).split()[-1]
             case ["correction", "reroute"]:
                 agent = ["--agent", self.alpha.agent.url, "--agent-token-file", str(self.alpha.home / "agent-token")]
-                done = self.alpha.settle(*(self.known.get(word, word) for word in words), *agent, folder=self.folder)
+                done = self.alpha.control(*(self.known.get(word, word) for word in words), *agent, folder=self.folder)
                 assert "the current trunks do not change any call with beta" in done.stderr
             case ["dispute", "refer"]:
                 self.type_in(["dispute", "reject", "dcf5228d", "--words", "said by alpha's partner"], self.beta)
@@ -137,13 +139,13 @@ def test_the_page_leads_from_two_files_to_a_signed_balance(reader: Reader) -> No
         "statement",
         "dispute",
         "arbiter",
-        "traffic",
         "account",
         "correction",
         "note",
         "rates",
         "transit",
     }
+    assert ["account", "beta", "2027-01"] in followed
     balance = json.loads(reader.type_in(["balance", "show", "beta", "2027-01", "--json"]))
     assert (balance["pays"], balance["to"]) == ("alpha", "beta")
     assert [each["to"] for each in balance["credited"]] == ["beta"]

@@ -131,7 +131,7 @@ def test_each_amount_is_in_one_column(pair, tmp_path, monkeypatch):
 
 @pytest.mark.slow
 def test_difference_moves_through_the_columns_as_documented(pair, tmp_path):
-    """The second example of docs/settle/payments.md, "In doubt"."""
+    """The second example of docs/settle/books.md, "In doubt"."""
     alpha, beta, file = pair.alpha, pair.beta, Books(tmp_path)
 
     def read():

@@ -17,7 +17,7 @@ from ledgerd.cdr.platforms.cucm.adapter import make_cucm_cdr
 from ledgerd.cdr.platforms.mapping import mapping_file as mapping
 from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.cdr.platforms.registry import Adapters
-from ledgerd.cli.agent.agent import main
+from ledgerd.cli.ledgerctl import main
 from tests.ledgerd.cdr.documents import split_documents
 
 ROOT = Path(__file__).parents[3]
@@ -98,14 +98,14 @@ def test_documented_configurations_are_valid(tmp_path):
 def commands(document: str) -> list[list[str]]:
     """Return the shell commands in a document's blocks, word by word."""
     lines = [line for block in blocks(document, "") for line in block.replace("\\\n", " ").splitlines()]
-    return [shlex.split(line) for line in lines if line.startswith(("ledger-agent ", "curl "))]
+    return [shlex.split(line) for line in lines if line.startswith(("ledgerctl map ", "curl "))]
 
 
 def test_map_check_output_matches_the_document(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     Path("our-pbx.toml").write_text(blocks(MAPPING, "toml")[0])
     Path("sample.csv").write_text(blocks(MAPPING, "")[0])
-    (command,) = [words for words in commands(MAPPING) if words[0] == "ledger-agent"]
+    (command,) = [words for words in commands(MAPPING) if words[0] == "ledgerctl"]
     monkeypatch.setattr(sys, "argv", command)
     with pytest.raises(SystemExit) as caught:
         main()

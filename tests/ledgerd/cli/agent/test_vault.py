@@ -95,7 +95,7 @@ def test_fields_are_added_to_a_receipt_and_verified_with_it(commands: Commands, 
         assert [field.name for field in verdict.revealed] == shown
         assert verdict.revealed[-1].value.decode() == PRIVATE["call_id"]
     assert PRIVATE["callee"] not in file.read_text()
-    [written] = re.findall(r"^\$ ledger-agent (vault disclose .* --receipt .*)$", AUDIT, re.MULTILINE)
+    [written] = re.findall(r"^\$ ledgerctl (vault disclose .* --receipt .*)$", AUDIT, re.MULTILINE)
     done = CliRunner().invoke(
         app,
         [
@@ -394,7 +394,7 @@ def test_erasure_is_verified(agents: Commands, tmp_path: Path) -> None:
     assert "ok   vault: no trace of this subject" in said
     assert (
         f"?    dead letters: some are unreadable; "
-        f"inspect them with ledger-agent dead show ID, then drop them: {SPOILT[2].id}" in said
+        f"inspect them with ledgerctl dead show ID, then drop them: {SPOILT[2].id}" in said
     )
     result = agents.run(*ask, "--backup", str(backup), "--json")
     assert result.exit_code == 1

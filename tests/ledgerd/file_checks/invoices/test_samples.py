@@ -21,10 +21,10 @@ def test_documented_commands_print_the_shown_output_and_same_amount(tmp_path):
         blocks = re.findall(r"^```\w*\n(.*?)^```", (ROOT / page).read_text(), flags=re.MULTILINE | re.DOTALL)
         for index, block in enumerate(blocks):
             for command in re.findall(
-                r"^ledger-settle ((?:invoice|compare) .*)", block.replace("\\\n", ""), flags=re.MULTILINE
+                r"^ledgerctl ((?:invoice|compare) .*)", block.replace("\\\n", ""), flags=re.MULTILINE
             ):
                 words = [
-                    Path(sys.executable).with_name("ledger-settle"),
+                    Path(sys.executable).with_name("ledgerctl"),
                     *shlex.split(command),
                     "--json",
                     tmp_path / "out.json",
