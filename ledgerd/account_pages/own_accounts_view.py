@@ -35,7 +35,7 @@ _DEFAULTS: Final = ProposedTerms()
 """For the tolerances and the rules of disputes, which have no effect on an own account."""
 _EMPTY_KEY: Final = bytes(33)
 _EMPTY_CONSENT: Final = KeySignature(bytes(20), bytes(64))
-"""With the key, printed by ``ledger-settle agreement show --json``."""
+"""With the key, printed by ``ledgerctl agreement show --json``."""
 
 
 def open_accounts(

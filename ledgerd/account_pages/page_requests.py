@@ -37,7 +37,7 @@ SIGNING_WAIT_S = 140.0
 
 
 class ClaimRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to open a dispute, like ``ledger-settle dispute open``."""
+    """A request to open a dispute, like ``ledgerctl dispute open``."""
 
     partner: str
     period: str
@@ -52,7 +52,7 @@ class ClaimRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class BalanceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to send a statement or to approve the partner's, like ``ledger-settle statement``."""
+    """A request to send a statement or to approve the partner's, like ``ledgerctl statement``."""
 
     partner: str
     period: str

@@ -30,10 +30,10 @@ def merge_vaults(target: Vault, source: Vault) -> None:
     Of a call that both have, the record in ``source`` is kept, unless that in ``target`` is erased or on hold.
     """
     if any(hold.released_ms is None for hold in source.erasure.holds.all_holds()):
-        hint = "Release it with ledger-agent vault release, and place it again afterwards"
+        hint = "Release it with ledgerctl vault release, and place it again afterwards"
         raise ConfigError("a vault with a dispute hold cannot be merged into another", hint=hint)
     if source.erasure.retention != target.erasure.retention:
-        hint = "Give both the same policy with ledger-agent vault retention"
+        hint = "Give both the same policy with ledgerctl vault retention"
         raise ConfigError("the two vaults have different retention policies", hint=hint)
     with source.read_connection() as old, target.transaction() as new:
         offset = _copy_logs(old, new)

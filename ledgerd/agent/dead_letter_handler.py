@@ -163,7 +163,7 @@ class DeadLetterHandler:
             count = sum(letter.stage == stage for letter in letters)
             if count:
                 self.counters.dead_letters[stage] += count
-                self._log.warning("dead letters", stage=stage, count=count, see="ledger-agent dead list")
+                self._log.warning("dead letters", stage=stage, count=count, see="ledgerctl dead list")
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)

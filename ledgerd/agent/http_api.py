@@ -483,7 +483,7 @@ def reply_to_post(result: IntakeResult) -> Reply:
         others = "the rest were stored" if result.kept else "none were stored"
         error = SomeRecordsRefused(
             f"{result.refused:,} of {count:,} records were rejected and became dead letters; {others}",
-            hint="List them with: ledger-agent dead list. It is safe to resend everything: no call is counted twice",
+            hint="List them with: ledgerctl dead list. It is safe to resend everything: no call is counted twice",
         )
     return problem_reply(error, **_result_counts(result))
 

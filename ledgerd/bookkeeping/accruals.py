@@ -3,7 +3,7 @@
 For example, the week to 4 February bills 70, of which 30 is for January. The statement's entry keeps its 70. An accrual
 adds 30 on 31 January, and its release takes 30 off on 4 February. So no exported entry ever changes.
 
-Source: docs/settle/journal.md, "Calls of another month".
+Source: docs/settle/books.md, "Calls of another month".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 They contain no free text, and therefore no telephone numbers.
 
-Source: docs/operate/notifications.md, "What is sent".
+Source: docs/operate/alarms.md, "What is sent".
 """
 
 from __future__ import annotations

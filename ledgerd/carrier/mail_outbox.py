@@ -1,6 +1,6 @@
 """The file ``outbox.json``: keeps each e-mail until the server has accepted it for every recipient.
 
-Source: docs/operate/notifications.md, "Delivery".
+Source: docs/operate/alarms.md, "Delivery".
 """
 
 from __future__ import annotations

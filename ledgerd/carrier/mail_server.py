@@ -1,6 +1,6 @@
 """The carrier's SMTP server: its settings, and blocking connections to it.
 
-Source: docs/operate/notifications.md, "Set up e-mail".
+Source: docs/operate/alarms.md, "Set up e-mail".
 """
 
 from __future__ import annotations

@@ -72,7 +72,7 @@ def direction_warnings(partner: str, trunks: Iterable[Trunk]) -> list[str]:
         (
             f"Warning: {format_trunk(trunk)} has no direction. Its calls are treated as outgoing unless the "
             f"CDR marks them as incoming, so you pay {partner} for them. If this trunk only carries calls "
-            f"from {partner}, run this now: ledgerctl trunks assign {partner} "
+            f"from {partner}, run this now: ledgerctl trunks add {partner} "
             f"{shlex.quote(f'{INCOMING}:{format_trunk(trunk)}')}"
         )
         for trunk in trunks

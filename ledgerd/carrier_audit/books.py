@@ -332,7 +332,7 @@ class Balance(msgspec.Struct, frozen=True):
 
 
 def list_balances(books: Books, accounts: Mapping[str, Account], last_day: int) -> list[Balance]:
-    """Return the balances at the end of a day. Source: docs/settle/journal.md, "Balanced entries"."""
+    """Return the balances at the end of a day. Source: docs/settle/books.md, "Balanced entries"."""
     billed = {
         key: period.revenue - period.cost
         for key, (_, period) in books.periods().items()

@@ -1,6 +1,6 @@
 """Keeps the amounts of all chains' accounts, and reads a chain again only on request and after it has changed.
 
-Source: docs/settle/payments.md.
+Source: docs/settle/books.md.
 """
 
 from __future__ import annotations

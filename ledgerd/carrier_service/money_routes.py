@@ -1,6 +1,6 @@
 """The routes for who owes whom, payments and payment terms.
 
-Source: docs/settle/payments.md.
+Source: docs/settle/books.md.
 """
 
 from __future__ import annotations

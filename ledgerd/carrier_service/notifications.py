@@ -2,7 +2,7 @@
 
 A chain is read only after its messages have changed, and once a day. Disputes are reported by each chain's settlement.
 
-Source: docs/operate/notifications.md.
+Source: docs/operate/alarms.md, "Notifications".
 """
 
 from __future__ import annotations

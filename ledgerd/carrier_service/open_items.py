@@ -35,7 +35,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "expired": (
         "{size} that expired on unassigned trunks",
         "Assign each trunk to its partner or to {carrier} (“Not a partner”), and send the CDRs since {day} again",
-        "ledger-agent feed PLATFORM < FILE",
+        "ledgerctl feed PLATFORM < FILE",
     ),
     "erased": (
         "{size}{with_partner} erased before reaching an account",
@@ -66,37 +66,37 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "no_agreement": (
         "{size}{with_partner} that no agreement covers",
         "Make an agreement that starts on {first_day}",
-        "ledger-settle agreement propose {partner} --prices FILE --from {first_day}",
+        "ledgerctl agreement propose {partner} --prices FILE --from {first_day}",
     ),
     "first_agreement": (
         "{size}{with_partner} that no agreement covers",
         "Make an agreement; by default, it starts on the day of the oldest call",
-        "ledger-settle agreement propose {partner} --prices FILE",
+        "ledgerctl agreement propose {partner} --prices FILE",
     ),
     "earlier_rates": (
         "{size}{with_partner} from before the account's first day",
         "Upload the rates that applied from {first_day}",
-        "ledgerctl partner rates {partner} --from {first_day} --prices FILE",
+        "ledgerctl rates change {partner} --from {first_day} --prices FILE",
     ),
     "unreferenced": (
         "{size}{with_partner} recorded before their agreement or trunk existed",
         "Once an agreement covers them, apply the current trunks to {period}",
-        "ledger-settle correction reroute {partner} {period} --reason TEXT",
+        "ledgerctl correction reroute {partner} {period} --reason TEXT",
     ),
     "dead_letters": (
         "{size}{with_partner} that could not be recorded (dead letters)",
         "See their causes on the start page. Discard duplicates, and correct and retry or discard the others",
-        "ledger-agent dead list --spool {spool}",
+        "ledgerctl dead list --spool {spool}",
     ),
     "possible_duplicates": (
         "{size}{with_partner} that could not be recorded yet (held as possible duplicates)",
         "Review them under “Rejected” on the start page. Discard duplicates, and record separate calls",
-        "ledger-agent dead list --spool {spool}",
+        "ledgerctl dead list --spool {spool}",
     ),
     "recorded_twice": (
         "{size}{with_partner} that may have been recorded twice",
         "Withdraw the duplicates with a correction, then dismiss them under “Rejected” on the start page",
-        "ledger-settle correction withdraw {partner} {period} FILE --reason TEXT",
+        "ledgerctl correction withdraw {partner} {period} FILE --reason TEXT",
     ),
     "parallel_sources": (
         "{size} that two sources have probably both recorded",
@@ -106,23 +106,23 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "remainder": (
         "{size}{with_partner} received but not accounted for",
         "Send the CDRs since {day} again; no call is recorded twice",
-        "ledger-agent feed PLATFORM < FILE",
+        "ledgerctl feed PLATFORM < FILE",
     ),
     "moving": (
         "{size} whose move to or from {partner} is incomplete",
         "Apply the current trunks to {period} again, for the partner that had these calls. " + _IF_SHIFTED,
-        "ledger-settle correction reroute PARTNER {period} --reason TEXT",
+        "ledgerctl correction reroute PARTNER {period} --reason TEXT",
     ),
     "misrouted": (
         "{size}{with_partner} that the current trunks would bill differently",
         "Apply the trunks to earlier calls from {first_day} on, for the partner that has or had them. If their trunk "
         "was removed, first assign it to its partner or to {carrier} (“Not a partner”)" + _OR_KEEP,
-        "ledger-settle correction reroute {holder} {period} --reason TEXT",
+        "ledgerctl correction reroute {holder} {period} --reason TEXT",
     ),
     "unbilled_side": (
         "{size} on a trunk that was assigned to {partner} after they were recorded",
         "Send or import the CDRs since {day} again" + _OR_KEEP,
-        "ledger-agent feed PLATFORM < FILE",
+        "ledgerctl feed PLATFORM < FILE",
     ),
     "unstored": (
         "up to {size} that counted as your own, on a trunk that now belongs to {partner}",

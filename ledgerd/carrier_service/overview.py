@@ -1,6 +1,6 @@
 """Keeps all that the start page shows of the accounts, so that the page appears without waiting for any database.
 
-Source: docs/settle/payments.md, "Who owes whom".
+Source: docs/settle/books.md, "Who owes whom".
 """
 
 from __future__ import annotations

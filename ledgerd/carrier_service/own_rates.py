@@ -1,6 +1,6 @@
 """Changes, lists and undoes the rates of a partner that does not run ledgerd. A running service picks up each step.
 
-Source: docs/settle/own-records.md, "Change the rates".
+Source: docs/settle/rates.md, "Change the rates".
 """
 
 from __future__ import annotations

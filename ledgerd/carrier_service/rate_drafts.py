@@ -1,6 +1,6 @@
 """Reads an uploaded deck for the account of a partner that does not run ledgerd, without storing anything.
 
-Source: docs/settle/own-records.md, "Change the rates".
+Source: docs/settle/rates.md, "Change the rates".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The route for the margin on transit calls across all partners.
 
-Source: docs/settle/transit.md, "The margin".
+Source: docs/operate/separate-services.md, "Transit calls".
 """
 
 from __future__ import annotations

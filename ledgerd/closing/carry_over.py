@@ -188,7 +188,7 @@ class AccountTransfer:
         days = [group.day for group in books.groups if group.day not in books.closed_by]
         begin = format_day(first_day or min(days, default=now_ms() // DAY_MS))
         return (
-            "First agree on the same rates on the successor chain: ledger-settle agreement propose "
+            "First agree on the same rates on the successor chain: ledgerctl agreement propose "
             f"{self._partner} --from {begin}"
         )
 
@@ -280,7 +280,7 @@ class AccountTransfer:
         if case.answer is not None:
             return f"Note {name} is accepted."
         answerer = next(member for member in self._account.members if member != case.sender)
-        return f"{answerer} can accept it with: ledger-settle note accept {case.sender} {name}"
+        return f"{answerer} can accept it with: ledgerctl note accept {case.sender} {name}"
 
     # -- what is not carried over --------------------------------------------------------------------------------------
 

@@ -153,7 +153,7 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
         todo = "Check the agent's log for the affected nodes and the cause. Undelivered records stay on its disk"
         yield warn("agent", about, f"delivery to {format_count(health.nodes_failing, 'node')} is failing", todo)
     if health.dead_letters:
-        todo = "Run ledger-agent dead list to see the reason for each"
+        todo = "Run ledgerctl dead list to see the reason for each"
         yield warn("agent", about, f"{format_count(health.dead_letters, 'dead letter')}", todo)
     if health.unread_numbers:
         what = f"{format_count(health.unread_numbers, 'call')} with a national number whose country is unknown"
@@ -221,12 +221,10 @@ def _check_tables(agent: AgentAnswers) -> Iterator[Finding]:
                     "agent",
                     about,
                     what,
-                    "Refused rows became dead letters. Run ledger-agent dead list to see the reasons",
+                    "Refused rows became dead letters. Run ledgerctl dead list to see the reasons",
                 )
             elif counts.get("skipped") and not counts.get("recorded") and not name.endswith("missed_calls"):
-                yield warn(
-                    "agent", about, what, "No rows were recognised as calls. Run ledger-agent connect to see why"
-                )
+                yield warn("agent", about, what, "No rows were recognised as calls. Run ledgerctl connect to see why")
             else:
                 yield good("agent", about, what)
 

@@ -1,6 +1,6 @@
 """Examines a carrier's mail server and outbox, without sending a message.
 
-Source: docs/operate/notifications.md, "Delivery".
+Source: docs/operate/alarms.md, "Delivery".
 """
 
 from __future__ import annotations

@@ -117,7 +117,7 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
             yield (bad if task.kind == "books" else warn)("books", "service", task.text, task.remedy.removesuffix("."))
     for partner in status.without_trunks:
         todo = (
-            f"Assign one on the service's web page, or with ledgerctl trunks assign {partner} TRUNK. If you had "
+            f"Assign one on the service's web page, or with ledgerctl trunks add {partner} TRUNK. If you had "
             "assigned one, restore trunks.toml from a backup, and repeat its later changes"
         )
         yield warn("routing", partner, "no trunk is assigned, so no calls are recorded for this partner", todo)
@@ -221,8 +221,8 @@ def _cause_of_disconnection(chain: Chain, status: ChainStatus) -> Finding | None
 def _missing_link_keys(chain: Chain, partner: str) -> Finding:
     what = f"{chain.links} lacks the link keys of the latest agreement, so calls with {partner} are held"
     todo = (
-        f"Restore this file from a backup made after the agreement. Otherwise, ask {partner} to run ledger-settle "
-        f"agreement export-keys {chain.carrier.name} FILE, and run ledger-settle agreement import-keys {partner} FILE. "
+        f"Restore this file from a backup made after the agreement. Otherwise, ask {partner} to run ledgerctl "
+        f"agreement export-keys {chain.carrier.name} FILE, and run ledgerctl agreement import-keys {partner} FILE. "
         "See docs/operate/upkeep.md, Missing link keys"
     )
     return bad("chain", f"chain {chain.name}", what, todo)

@@ -276,7 +276,7 @@ def partner_references_of(config: AgentConfig, secret: bytes) -> PartnerReferenc
     file = _required_path(
         config.links,
         "--links",
-        "The file is created by ledger-settle agreement accept, on the machine where that command is run",
+        "The file is created by ledgerctl agreement accept, on the machine where that command is run",
     )
     links = read_reference_secrets(file, secret)
     missing = sorted({each.member_id for each in partners} - {link.member_id for link in links})

@@ -175,5 +175,5 @@ class DisputeHolds:
             (SELECT COUNT(*) FROM hold_target WHERE hold = number AND kind <> 'pinned') FROM hold WHERE number = ?"""
         row = self._files.db.execute(query, (number,)).fetchone()
         if row is None:
-            raise ConfigError("no such hold", where=f"hold {number}", hint="List them with: ledger-agent vault holds")
+            raise ConfigError("no such hold", where=f"hold {number}", hint="List them with: ledgerctl vault holds")
         return DisputeHold(*row)

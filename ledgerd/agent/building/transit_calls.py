@@ -3,7 +3,7 @@
 The first record is the same as for any other call, and refers to the partner that the call came from. The second, the
 onward record, refers to the partner that it went to.
 
-Source: docs/settle/transit.md.
+Source: docs/settle/traffic.md, "Transit calls".
 """
 
 from __future__ import annotations

@@ -179,7 +179,7 @@ class DeadLetterQueue:
         """Return an open dead letter. Raises ConfigError if there is none, StoreError."""
         place = self._places.get(id_)
         if place is None:
-            raise ConfigError("no such dead letter", where=id_, hint="List them with: ledger-agent dead list")
+            raise ConfigError("no such dead letter", where=id_, hint="List them with: ledgerctl dead list")
         return msgspec.json.decode(self._read_line(place), type=QueueEvent)
 
     def _read_line(self, place: _OpenDeadLetter) -> bytes:

@@ -67,7 +67,7 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
         return CallSource(f"{name} sends its SIP traffic to {mirror[1]}:{mirror[2]}", watch, notes=notes)
     hint = (
         f"The quickest way is to mirror its SIP traffic: add the {name} configuration from "
-        "docs/connect/hep.md, restart it, and run: ledger-agent connect hep://127.0.0.1:9060"
+        "docs/connect/hep.md, restart it, and run: ledgerctl connect hep://127.0.0.1:9060"
     )
     hint += (
         f". To lose no calls while the agent is down, include ledger.cfg instead: see docs/connect/{name.lower()}.md"

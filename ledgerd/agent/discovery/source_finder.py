@@ -83,7 +83,7 @@ def _find_in_file(path: Path, timezone: str) -> CallSource:
         if is_sip_proxy_config(text):
             return read_sip_proxy_config(path, timezone)
         if "bootstrap.servers" in text:
-            hint = "Run: ledger-agent connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
+            hint = "Run: ledgerctl connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
             raise ConfigError("a Kafka topic is required in addition to this file", where=str(path), hint=hint)
         raise ConfigError(
             "unrecognised configuration file", where=str(path), expected="a file listed in docs/connect/connect.md"

@@ -147,7 +147,7 @@ def _check_agent_cdrs(vault: Vault, letters: StoredCdrs, target: ErasureTarget, 
     if report.undecided:
         names = ", ".join(report.undecided)
         result.open.append(
-            f"dead letters: some are unreadable; inspect them with ledger-agent dead show ID, then drop them: {names}"
+            f"dead letters: some are unreadable; inspect them with ledgerctl dead show ID, then drop them: {names}"
         )
 
 

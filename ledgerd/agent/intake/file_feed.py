@@ -278,7 +278,7 @@ def feed_error(outcome: FeedResult) -> IncompleteFeed | None:
         left = f"{outcome.left:,} were" if outcome.left else "the rest were"
         parts.append(f"{left} not submitted: {outcome.failure}")
     is_over = not (outcome.left or outcome.failure)
-    hint = "See ledger-agent dead list" if is_over else "Resubmit the whole file: no call is counted twice"
+    hint = "See ledgerctl dead list" if is_over else "Resubmit the whole file: no call is counted twice"
     return IncompleteFeed(
         f"{outcome.kept:,} of {count:,} records were stored; {'; '.join(parts)}", where="standard input", hint=hint
     )

@@ -82,7 +82,7 @@ async def _revealed_fields(
     if view is None:
         hint = Text(
             "If they are in an agent's vault, run: ",
-            Command("ledger-agent vault disclose RECORD_KEY --receipt FILE"),
+            Command("ledgerctl vault disclose RECORD_KEY --receipt FILE"),
             otherwise="If they are in an agent's vault, its operator can disclose them",
         )
         raise NotFound("this node does not have the record's private fields", where="reveal", hint=hint)

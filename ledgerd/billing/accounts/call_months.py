@@ -1,6 +1,6 @@
 """Finds what a statement bills for the calls of other months than its last.
 
-Source: docs/settle/journal.md, "Calls of another month".
+Source: docs/settle/books.md, "Calls of another month".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Divides an account into what is billed, awaits approval, is still running or is in doubt, from sums by day.
 
-Source: docs/settle/payments.md, "Who owes whom".
+Source: docs/settle/books.md, "Who owes whom".
 """
 
 from __future__ import annotations

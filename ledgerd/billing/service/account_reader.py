@@ -1,6 +1,6 @@
 """Reads all accounts of a chain together, and keeps each until it changes.
 
-Source: docs/settle/payments.md, "Who owes whom".
+Source: docs/settle/books.md, "Who owes whom".
 """
 
 from __future__ import annotations

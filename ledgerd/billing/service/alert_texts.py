@@ -1,6 +1,6 @@
 """Words alerts as e-mail, links them to the page, and removes telephone numbers from free text.
 
-Source: docs/operate/notifications.md, "What is sent".
+Source: docs/operate/alarms.md, "What is sent".
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Exports the calls of a statement with their telephone numbers, in a form that ``ledger-settle compare`` reads.
+"""Exports the calls of a statement with their telephone numbers, in a form that ``ledgerctl compare`` reads.
 
 Source: docs/settle/own-statements.md, "CDRs with numbers".
 """

@@ -65,5 +65,5 @@ def find_unshifted(
             worth=None,
             text=f"{size} that reached the account after its times were shifted",
             remedy="If their times are wrong too, repeat the shift",
-            command=str(Command(f"ledger-settle correction shift {partner} PERIOD --by SHIFT --reason TEXT")),
+            command=str(Command(f"ledgerctl correction shift {partner} PERIOD --by SHIFT --reason TEXT")),
         )

@@ -1,6 +1,6 @@
 """Runs all fraud detectors on a carrier's outgoing calls, and reports a continuing fraud only once.
 
-Source: docs/connect/fraud.md.
+Source: docs/operate/alarms.md, "Fraud in announced calls".
 """
 
 from __future__ import annotations

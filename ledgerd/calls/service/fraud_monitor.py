@@ -2,7 +2,7 @@
 
 It never lets a call wait for the disk, and delays it by a millisecond at most.
 
-Source: docs/connect/fraud.md.
+Source: docs/operate/alarms.md, "Fraud in announced calls".
 """
 
 from __future__ import annotations

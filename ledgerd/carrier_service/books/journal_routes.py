@@ -1,6 +1,6 @@
 """The routes that export the journal, and name its accounts.
 
-Source: docs/settle/journal.md.
+Source: docs/settle/books.md.
 """
 
 from __future__ import annotations
@@ -129,9 +129,7 @@ JOURNAL_ROUTES: Final = (
             Parameter("balanced", bool, "Export balanced entries, as `journal` always does.", default=False),
             Parameter("allow_incomplete", bool, "Export even if a chain cannot be read.", default=False),
         ],
-        responses={
-            200: Content(Binary, "See docs/settle/journal.md.", media_types=["text/csv", WORKBOOK, "text/plain"])
-        },
+        responses={200: Content(Binary, "See docs/settle/books.md.", media_types=["text/csv", WORKBOOK, "text/plain"])},
         roles=["settle-read"],
         errors=[503],
     ),

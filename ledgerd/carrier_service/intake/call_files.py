@@ -1,4 +1,4 @@
-"""Opens a call file as ``ledger-agent connect`` would, so that its calls have the same identity either way."""
+"""Opens a call file as ``ledgerctl connect`` would, so that its calls have the same identity either way."""
 
 from __future__ import annotations
 

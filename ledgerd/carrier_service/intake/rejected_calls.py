@@ -91,7 +91,7 @@ class RejectedCallsAction(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
     last_ms: Count
     """That of the group as it was listed. CDRs that were rejected later are left alone."""
     ids: list[str] | None = None
-    """Limits the action to these of the group's dead letters, as `ledger-agent dead list` shows them."""
+    """Limits the action to these of the group's dead letters, as `ledgerctl dead list` shows them."""
 
 
 def list_rejected(spools: Sequence[Path]) -> list[RejectedGroup]:

@@ -1,6 +1,6 @@
 """Looks up a number's rate at every supplier and for every customer.
 
-Source: docs/settle/rate-preview.md, "Look up a number".
+Source: docs/settle/rates.md, "Look up a number".
 """
 
 from __future__ import annotations

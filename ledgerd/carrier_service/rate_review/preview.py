@@ -1,6 +1,6 @@
 """Builds the preview of a deck that has been read but not stored.
 
-Source: docs/settle/rate-preview.md.
+Source: docs/settle/rates.md, "Preview a deck".
 """
 
 from __future__ import annotations

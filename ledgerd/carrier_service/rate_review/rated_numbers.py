@@ -79,5 +79,5 @@ def as_open_item(doubt: CallsInDoubt) -> OpenItem:
         worth=Worth(format_total(doubt.units), doubt.currency),
         text=f"{size} {way} {partner} whose price by LRN differs from that by dialled number",
         remedy=f"Specify whether {rates} apply to the LRN or to the dialled number",
-        command=f"ledgerctl partner rate-by {partner} lrn|number {options}",
+        command=f"ledgerctl rates rate-by {partner} lrn|number {options}",
     )

@@ -1,6 +1,6 @@
 """The routes that preview a rate deck and look up a number's rates.
 
-Source: docs/settle/rate-preview.md.
+Source: docs/settle/rates.md, "Preview a deck".
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Reads call files, and compares those of two carriers for ``ledger-settle compare``."""
+"""Reads call files, and compares those of two carriers for ``ledgerctl compare``."""

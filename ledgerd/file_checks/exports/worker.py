@@ -32,7 +32,7 @@ MEMORY_MIB: Final = 500
 COPY_BYTES: Final = 1 << 20
 _HINT: Final = Text(
     "Run ",
-    Command("ledger-agent connect"),
+    Command("ledgerctl connect"),
     " again to see the details and update the profile",
     otherwise="Ask your operator to connect this source again",
 )

@@ -1,1 +1,1 @@
-"""Checks a supplier's invoice against our own calls and the price list, for ``ledger-settle invoice``."""
+"""Checks a supplier's invoice against our own calls and the price list, for ``ledgerctl invoice``."""

@@ -63,7 +63,7 @@ class CallFileChoices(NamedTuple):
 
 
 class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """How to read call files, rate decks and an invoice. ``ledger-settle invoice --help`` describes each option."""
+    """How to read call files, rate decks and an invoice. ``ledgerctl invoice --help`` describes each option."""
 
     # The switch that wrote our file: an included profile, or a layout of the user's.
     switch: str = ""

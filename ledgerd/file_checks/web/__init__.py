@@ -1,1 +1,1 @@
-"""The page of ``ledger-settle web``, on which an analyst checks an invoice or compares two call files."""
+"""The page of ``ledgerctl web``, on which an analyst checks an invoice or compares two call files."""

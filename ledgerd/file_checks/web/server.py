@@ -1,4 +1,4 @@
-"""Serves the page of ``ledger-settle web`` and answers its requests.
+"""Serves the page of ``ledgerctl web`` and answers its requests.
 
 Source: docs/settle/browser-check.md, "Security".
 """

@@ -1,6 +1,6 @@
 """Decides whether a deck amends or replaces a tariff's rates, if the user has not said which.
 
-Source: docs/settle/own-records.md, "Change the rates".
+Source: docs/settle/rates.md, "Change the rates".
 """
 
 from __future__ import annotations

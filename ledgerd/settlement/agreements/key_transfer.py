@@ -85,7 +85,7 @@ def _cipher(settlement: SettlementClient, *, sender: str, recipient: str) -> AES
     if key is None:
         hint = Text(
             "Publish a new one with ",
-            Command("ledger-settle agreement mailbox"),
+            Command("ledgerctl agreement mailbox"),
             ", and then have the keys exported",
             otherwise="Ask your operator to publish a new one",
         )

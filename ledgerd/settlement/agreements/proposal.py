@@ -1,6 +1,6 @@
 """Turns the terms and rate decks that a user enters into an offer.
 
-Errors name the options of ``ledger-settle agreement propose``; the pages replace them with their labels.
+Errors name the options of ``ledgerctl agreement propose``; the pages replace them with their labels.
 
 Source: docs/settle/partners.md, "Agree with a partner".
 """

@@ -157,7 +157,7 @@ def find_dispute(settlement: SettlementClient, dispute_id: str, partner: str = "
         what = "ambiguous dispute id" if len(found) > 1 else "no such dispute"
         hint = Text(
             "Run ",
-            Command("ledger-settle dispute list"),
+            Command("ledgerctl dispute list"),
             " to see all disputes",
             otherwise="The Disputes page lists all disputes",
         )

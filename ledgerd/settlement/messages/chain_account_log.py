@@ -151,7 +151,7 @@ class ChainAccountLog:
         if found is None:
             hint = Text(
                 "Ask the member to enable offers on its Agreements page",
-                Text(", or to run ", Command("ledger-settle agreement mailbox")),
+                Text(", or to run ", Command("ledgerctl agreement mailbox")),
             )
             raise ConfigError("this member has no mailbox yet", where=partner, hint=hint)
         return found.public_key

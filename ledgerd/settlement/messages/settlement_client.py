@@ -236,7 +236,7 @@ class SettlementClient(MemberClient):
             hint = (
                 Text(
                     "Run ",
-                    Command("ledger-settle agreement show"),
+                    Command("ledgerctl agreement show"),
                     " to list the offers",
                     otherwise="The Agreements page lists the offers",
                 )
