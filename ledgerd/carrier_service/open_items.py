@@ -119,7 +119,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "half_moved": (
         "{size} whose move to or from {partner} is incomplete",
         "Apply the current trunks to {period} for {holder} too, which has the other side of these calls",
-        "ledger-settle correction reroute {holder} {period} --reason TEXT",
+        "ledgerctl correction reroute {holder} {period} --reason TEXT",
     ),
     "misrouted": (
         "{size}{with_partner} that the current trunks would bill differently",
@@ -150,7 +150,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unknown_side": (
         "{size} recorded for {others} with no known trunk at the other side",
         "Assign that trunk, and send or import the CDRs since {day} again with both sides" + _OR_OWN,
-        "ledger-agent feed PLATFORM < FILE",
+        "ledgerctl feed PLATFORM < FILE",
     ),
     "uncomparable": (
         "up to {size}{with_partner} on a changed trunk, whose CDRs were erased, were dropped or are on a closed chain",

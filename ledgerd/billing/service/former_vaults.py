@@ -1,6 +1,6 @@
 """Reads the numbers of the calls that an account brought from its former chain, whose vault still has them.
 
-Source: docs/operate/carrier-chain.md, "Accounts from release 1.2.0".
+Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
 """
 
 from __future__ import annotations

@@ -212,7 +212,7 @@ def test_half_a_move_names_the_partner_that_the_trunks_have_yet_to_be_applied_to
     alpha.correct(first, "reroute")
     alpha.advance(15)
     items = alpha.request("GET", "/v1/reconciliation")["items"]
-    assert {item["command"] for item in items} == {f"ledger-settle correction reroute {second} {DAY} --reason TEXT"}
+    assert {item["command"] for item in items} == {f"ledgerctl correction reroute {second} {DAY} --reason TEXT"}
     assert_stopped(alpha, second, other, text="whose move to or from .* is incomplete")
     apply_trunks(alpha, second)
     assert alpha.close_day("oak", "gamma") == amounts_of(CALLS, OAK) | {"gamma": amounts_of(CALLS)["gamma"]}
