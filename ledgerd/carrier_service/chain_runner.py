@@ -44,6 +44,7 @@ from ledgerd.carrier_service.destinations import cover_of_agreements
 from ledgerd.carrier_service.link_key_check import LinkKeyState, check_link_keys
 from ledgerd.carrier_service.routed_intake import RoutedIntake
 from ledgerd.cdr.builder import CarrierProfile
+from ledgerd.cdr.call_ids import SECRET_PURPOSE
 from ledgerd.cdr.partner_references import Partner
 from ledgerd.config.options import Address, AgentConfig, NodeConfig
 from ledgerd.doctor.sole_copy import check_no_block_is_lost
@@ -276,7 +277,7 @@ class ChainRunner:
         if keeps_own_accounts(chain.settlement):
             self.partners, self._revisions = frozenset(account_names(chain.settlement)), {}
             self.accounts = OwnAccounts(chain.settlement, read_secret(chain.member_secret), chain.carrier.name)
-        self._call_secret = derive_key(read_secret(chain.carrier.secret), "call-ids")
+        self._call_secret = derive_key(read_secret(chain.carrier.secret), SECRET_PURPOSE)
         self._is_declared_shared = chain.read_settings().shared
         self.genesis = chain.read_genesis()
         self._set_members([member.member_id for member in self.genesis.members])

@@ -85,7 +85,7 @@ async def running_intake(
         stack.enter_context(serve_backups(BackupParts("agent", carrier.spool, None, router.vault, carrier.spool)))
         workers = WorkerHub(carrier.path, router, config.kafka_config)
         stack.push_async_callback(workers.close)
-        observer = WatchObserver(router, accounts, config.region)
+        observer = WatchObserver(router, accounts, carrier, config.region)
         watches = Watches(sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic, observer))
         stack.push_async_callback(watches.stop)
         api = AgentHttpApi(router, tokens, watches.watches)

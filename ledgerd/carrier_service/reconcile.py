@@ -58,6 +58,7 @@ from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
 from ledgerd.carrier_service.rate_review.rated_numbers import as_open_item, find_calls_in_doubt
 from ledgerd.carrier_service.service import CarrierService
+from ledgerd.carrier_service.source_checks.later_comparison import compare_waiting_charges
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import PARTIAL, SourceCall
@@ -119,6 +120,8 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     # Calls that are too old to be recorded are no task, but still stop their own periods.
     first_ms = time_ms - KEEP_MS if scope.from_ms is None else from_ms
     doubts += await service.read_router(partial(_find_unheld, first_ms, until_ms))
+    if is_period:
+        await service.read_router(partial(compare_waiting_charges, service, (from_ms, until_ms)))
     doubts += await service.read_router(partial(_find_at_sources, unread, scope, days, chains))
     if is_period:
         doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)

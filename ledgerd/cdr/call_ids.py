@@ -14,6 +14,8 @@ from typing import Final
 from ledger.batch_crypto import hmac_each
 
 ID_BYTES: Final = 8
+SECRET_PURPOSE: Final = "call-ids"  # noqa: S105 - a label
+"""Derives the secret for these IDs from the carrier's."""
 
 
 def derive_call_ids(secret: bytes, calls: Sequence[tuple[bytes, int]]) -> list[int | None]:

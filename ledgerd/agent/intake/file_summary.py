@@ -15,8 +15,22 @@ from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers", "zero_durations"]
-NoteSubject = Literal["talk_time", "uncompared"]
-"""The durations were assumed to leave out ringing; some of the switch's own charges could not be compared."""
+NoteSubject = Literal["talk_time", "uncompared", "waiting_charges"]
+"""The durations were assumed to leave out ringing; some of the switch's own charges cannot be compared, or not yet."""
+
+
+class ChargeFigures(msgspec.Struct, frozen=True, kw_only=True):
+    """The switch's figures and ours for the compared calls of an account. A figure that the file lacks is 0."""
+
+    partner: str
+    currency: str
+    calls: int
+    switch_units: int
+    """With `units`, the charges in 10^-4 of the currency."""
+    units: int
+    switch_seconds: int
+    """With `seconds`, the billed durations."""
+    seconds: int
 
 
 class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,6 +45,8 @@ class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
     from_ms: int
     """With `until_ms`, when they were set up."""
     until_ms: int
+    figures: list[ChargeFigures] = []
+    """For `charges`, those of the accounts that differ."""
 
 
 class StatedRow(NamedTuple):

@@ -29,7 +29,8 @@ from ledgerd.agent.routing.sources.source_log import source_in
 from ledgerd.carrier_service.intake.import_messages import Batch, ImportJob, ImportReport, ReadDocument
 from ledgerd.carrier_service.rereading.imported_rows import skipped_as_reread
 from ledgerd.carrier_service.service import CarrierService
-from ledgerd.carrier_service.source_checks.charge_comparison import list_notes
+from ledgerd.carrier_service.source_checks.call_tags import tag_charges
+from ledgerd.carrier_service.source_checks.charge_comparison import ChargeCheck, list_notes
 from ledgerd.carrier_service.uploads.job_process import Progress
 from ledgerd.cdr.identity.export_ids import FILE_BITS
 from ledgerd.cdr.platforms.base import FoundDocument
@@ -63,12 +64,14 @@ class ImportProgress:
     Attributes:
         path: the encrypted copy of its file. The job is its first part.
         folder_prefix: of the temporary directories in which it is read.
+        charges: the comparison with the switch's own, once the file has been read.
     """
 
     def __init__(self, service: CarrierService, run: ImportRun, *, is_resumed: bool = False) -> None:
         self._service, self.run, self._is_resumed = service, run, is_resumed
         self.path, self.folder_prefix = kept_directory(service.carrier.spool) / run.id, f"ledgerd-import-{run.id}-"
         self._skipped, self._skipped_rows = list[SkippedRows](), 0
+        self.charges: ChargeCheck | None = None
 
     async def begin(self, job: ImportJob, content: IO[bytes]) -> None:
         """Keep the file, and then note the import. Raises FieldError if the file is being undone."""
@@ -182,13 +185,15 @@ class ImportProgress:
         stopped = [
             each.id for each in log.runs() if each.digest == run.digest and not (self.path.parent / each.id).exists()
         ]
+        waiting = tag_charges(self._service.carrier, self.charges.waiting if self.charges else [])
         with router.vault.transaction() as db:
             log.write(db, file, ended=[run.id, *stopped])
             log.forget_skipped(db, file.number)
             log.add_skipped(db, skipped)
             router.sources.doubts.forget(db, file.number)
             router.sources.doubts.add(db, file.number, file.source, report.doubts)
-            notes = list_notes(report.comparison, is_talk_time_assumed=report.source.is_talk_time_assumed)
+            router.sources.charges.save(db, file.number, file.source, waiting)
+            notes = list_notes(self.charges, is_talk_time_assumed=report.source.is_talk_time_assumed)
             router.sources.notes.save(db, file.number, file.source, notes, read_ms=now_ms())
         report.file_id = format_file_id(file.number)
 

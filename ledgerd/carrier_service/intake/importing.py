@@ -39,7 +39,7 @@ from ledgerd.carrier_service.intake.source_profiles import read_source_profiles,
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier_service.rereading.imported_rows import ImportedRows
 from ledgerd.carrier_service.service import SERVICE, CarrierService
-from ledgerd.carrier_service.source_checks.charge_comparison import compare_charges, find_charge_doubts
+from ledgerd.carrier_service.source_checks.charge_comparison import check_charges
 from ledgerd.carrier_service.source_checks.source_messages import StatedCharges
 from ledgerd.carrier_service.uploads.job_process import run_in_process
 from ledgerd.carrier_service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
@@ -110,8 +110,10 @@ async def import_file(
                             await asyncio.to_thread(declare_trunk, service.carrier, name, trunk, may_replace=True)
                     service.reload_trunks()
                 elif isinstance(message, StatedCharges):
-                    report.comparison = await asyncio.to_thread(compare_charges, service, message)
-                    report.doubts += find_charge_doubts(message, report.comparison)
+                    check = await asyncio.to_thread(check_charges, service, message)
+                    report.comparison, report.doubts = check.comparison, [*report.doubts, *check.doubts]
+                    if progress is not None:
+                        progress.charges = check
                 else:
                     report = message
                     await asyncio.to_thread(save_source_profile, service.carrier, job, report)

@@ -153,6 +153,8 @@ class SourceLister:
         options: the ``[sources]`` table of the configuration.
         """
         noted = {key: list(map(self._name_of, files)) for key, files in self._router.sources.notes.read().items()}
+        for source, file in self._router.sources.charges.read_files():
+            noted.setdefault((source, "waiting_charges"), []).append(self._name_of(file))
         notes = describe_notes(noted, self._rows, options)
         hours, views = self._router.sources.counts.read_hours(now_ms()), []
         names = {rows.source for rows in self._rows} | {file.source for file in self._files.values()}

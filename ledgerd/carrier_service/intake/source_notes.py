@@ -18,6 +18,8 @@ _TEXTS: Final[dict[NoteSubject, str]] = {
     "talk_time": "The durations in {files} were taken for talk time. Nothing shows whether they include ringing.",
     "uncompared": "The switch's own charges in {files} were not compared for calls that had no trunk or rate then. To "
     "compare them, import each file again.",
+    "waiting_charges": "The switch's own charges in {files} were not compared for calls that have no trunk or rate. "
+    "They will be compared when these calls are priced.",
 }
 _NOT_IMPORTED: Final = "The switch's own charges are compared only in imported files. To check them, preview an export."
 _NEVER: Final = "If the CDRs have the switch's own charges, these are not compared."

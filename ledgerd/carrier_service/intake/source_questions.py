@@ -31,6 +31,7 @@ from ledgerd.carrier_service.intake.empty_hours import (
 )
 from ledgerd.carrier_service.intake.source_facts import SourceFacts
 from ledgerd.carrier_service.service import CarrierService
+from ledgerd.carrier_service.source_checks.charge_figures import describe_figures
 from ledgerd.carrier_service.source_checks.removed_files import find_removed_files
 from ledgerd.carrier_service.source_checks.unread_files import (
     ROW_BYTES,
@@ -246,6 +247,8 @@ class SourceQuestions:
     def _about_doubts(self) -> Iterator[Question]:
         for (source, subject), doubts in self._sources.doubts.read().items():
             kind, text = _DOUBT_KINDS[subject], _DOUBT_TEXTS[subject].format(source=self._facts.title_of(source))
+            if subject == "charges":
+                text += describe_figures(self._sources.doubts.read_figures(source))
             if names := {self._facts.name_of(file) for file in doubts if file}:
                 text += f" This concerns {list_names(names)}."
             yield Question(

@@ -33,6 +33,7 @@ from ledgerd.carrier_service.intake.undoing import UNDOER, Undoer
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json, read_query
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.carrier_service.source_checks.later_comparison import compare_waiting_charges
 from ledgerd.carrier_service.uploads.routes import UPLOADS
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.file_checks.web.wording import as_sentence, page_text
@@ -98,8 +99,10 @@ async def get_sources(request: web.Request) -> SourceList:
         lister = _lister(request, router)
         return SourceList(lister.sources(span_ms, service.platform.sources), lister.files(span_ms), [])
 
+    # Finding the questions also compares charges, which ends their notes.
+    questions = await _find_questions(service)
     listed = await service.read_router(describe)
-    if questions := await _find_questions(service):
+    if questions:
         priced = await _read_priced(service)
         listed.questions.extend(_describe_question(service, question, priced) for question in questions)
     return listed
@@ -110,6 +113,7 @@ async def _find_questions(service: CarrierService) -> list[Question]:
     unread = await find_unread(service)
 
     def find(router: Router) -> list[Question]:
+        compare_waiting_charges(service, (0, TIME_MS_MAX), router)
         facts = SourceFacts(router)
         questions = [*unread, *SourceQuestions(facts).unrecorded(), *GapQuestions(facts).find((0, TIME_MS_MAX))]
         visible = (each for each in questions if each.missing[0].kind != "waiting")

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from ledger.partner_references import caller_prefix
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.intake.file_summary import CallDoubt, NoteSubject
+from ledgerd.agent.intake.file_summary import CallDoubt, ChargeFigures, NoteSubject
 from ledgerd.agent.routing.quotes import QuotedCall
 from ledgerd.carrier_service.partner_rates import ChainHost, quote_calls, rates_of
 from ledgerd.carrier_service.source_checks.source_messages import (
@@ -22,6 +22,7 @@ from ledgerd.carrier_service.source_checks.source_messages import (
     ComparedAccount,
     ComparedDay,
     StatedCharges,
+    UnpricedCharge,
 )
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE
 from ledgerd.rating.decks.deck_choices import BY_LRN
@@ -53,26 +54,54 @@ class _ComparedCall(NamedTuple):
     seconds: _Pair | None
 
 
-def compare_charges(service: ChainHost, stated: StatedCharges) -> ChargeComparison:
+class ChargeCheck(NamedTuple):
+    """The result of comparing a file's charges."""
+
+    comparison: ChargeComparison
+    doubts: list[CallDoubt]
+    waiting: list[UnpricedCharge]
+    """The figures of the calls that have no trunk or rate yet."""
+
+
+def check_charges(service: ChainHost, stated: StatedCharges) -> ChargeCheck:
     """Price the calls, and add up both figures by account and day. Blocks; raises StoreError."""
     quotes = quote_calls(service, [each.call for each in stated.charges])
     priced = [(each, quote) for each, quote in zip(stated.charges, quotes, strict=True) if quote is not None]
     billed = _billed_seconds(service, [each.call for each, _ in priced if each.billed_s is not None])
     accounts = defaultdict[tuple[str, str, str, tuple[str, ...]], list[_ComparedCall]](list)
-    for (call, amount, billed_s, columns), quote in priced:
+    for (call, amount, billed_s, columns, _), quote in priced:
         amounts = _compare_amounts(Decimal(amount), quote.units) if amount else None
         has_seconds = billed_s is not None and call in billed
         seconds = _Pair(Decimal(billed_s or 0), billed[call], Decimal(ROUNDING_S)) if has_seconds else None
         compared = _ComparedCall(call.answer_ms // DAY_MS, amounts, seconds)
         accounts[call.partner, call.direction, quote.currency, columns].append(compared)
-    return ChargeComparison(
+    comparison = ChargeComparison(
         accounts=[_describe_account(key, calls) for key, calls in sorted(accounts.items())],
         unpriced=stated.unrouted + len(stated.charges) - len(priced),
         step=stated.step,
     )
+    differing = {(each.partner, each.direction) for each in comparison.accounts if each.differs}
+    figures = [_figures_of(key[0], key[2], calls) for key, calls in accounts.items() if key[:2] in differing]
+    unpriced = (each.waiting for each, quote in zip(stated.charges, quotes, strict=True) if quote is None)
+    return ChargeCheck(
+        comparison, _find_doubts(stated, comparison, figures), [*stated.waiting, *filter(None, unpriced)]
+    )
 
 
-def find_charge_doubts(stated: StatedCharges, comparison: ChargeComparison) -> list[CallDoubt]:
+def _figures_of(partner: str, currency: str, calls: Sequence[_ComparedCall]) -> ChargeFigures:
+    amounts, seconds = _pairs_of(calls)
+    return ChargeFigures(
+        partner=partner,
+        currency=currency,
+        calls=len(calls),
+        switch_units=round(sum(pair.theirs for pair in amounts)),
+        units=sum(pair.ours for pair in amounts),
+        switch_seconds=int(sum(pair.theirs for pair in seconds)),
+        seconds=sum(pair.ours for pair in seconds),
+    )
+
+
+def _find_doubts(stated: StatedCharges, comparison: ChargeComparison, figures: list[ChargeFigures]) -> list[CallDoubt]:
     """Return a doubt if the figures of any account differ. Its duration is an estimate."""
     differing = {(each.partner, each.direction): each.total.differing for each in comparison.accounts if each.differs}
     compared = [each.call for each in stated.charges if (each.call.partner, each.call.direction) in differing]
@@ -83,14 +112,23 @@ def find_charge_doubts(stated: StatedCharges, comparison: ChargeComparison) -> l
         sum(count for (_, own), count in differing.items() if own == direction) for _, direction in differing
     )
     seconds, times = calls * sum(c.talk_ms for c in compared) // (1000 * len(compared)), [c.answer_ms for c in compared]
-    return [CallDoubt(subject="charges", calls=calls, seconds=seconds, from_ms=min(times), until_ms=max(times) + 1)]
+    return [
+        CallDoubt(
+            subject="charges",
+            calls=calls,
+            seconds=seconds,
+            from_ms=min(times),
+            until_ms=max(times) + 1,
+            figures=figures,
+        )
+    ]
 
 
-def list_notes(comparison: ChargeComparison | None, *, is_talk_time_assumed: bool) -> list[NoteSubject]:
+def list_notes(check: ChargeCheck | None, *, is_talk_time_assumed: bool) -> list[NoteSubject]:
     """Return what is to be noted about a file that has been read."""
     notes: dict[NoteSubject, bool] = {
         "talk_time": is_talk_time_assumed,
-        "uncompared": comparison is not None and comparison.unpriced > 0,
+        "uncompared": check is not None and check.comparison.unpriced > 0 and not check.waiting,
     }
     return [subject for subject, applies in notes.items() if applies]
 

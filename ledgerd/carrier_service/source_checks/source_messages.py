@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from ledgerd.agent.routing.quotes import QuotedCall
+from ledgerd.agent.routing.sources.waiting_charges import WaitingCharge
 
 SavedProfileUse = Literal["answers", "use", "replace"]
 
@@ -69,6 +70,13 @@ class ChargeComparison(msgspec.Struct, frozen=True, kw_only=True):
     """Of a large file, only one call in this many is compared."""
 
 
+class UnpricedCharge(NamedTuple):
+    """What a row states for a side that may have no trunk or rate yet."""
+
+    call_id: str
+    charge: WaitingCharge
+
+
 class StatedCharge(NamedTuple):
     """One side of a call, with what its row states."""
 
@@ -77,6 +85,8 @@ class StatedCharge(NamedTuple):
     """A decimal number, with the places that the switch wrote; empty if there is none."""
     billed_s: int | None
     columns: tuple[str, ...]
+    waiting: UnpricedCharge | None = None
+    """What is kept of it if it has no rate yet."""
 
 
 class StatedCharges(msgspec.Struct, frozen=True, tag=True):
@@ -85,3 +95,5 @@ class StatedCharges(msgspec.Struct, frozen=True, tag=True):
     charges: list[StatedCharge]
     unrouted: int
     step: int
+    waiting: list[UnpricedCharge] = []
+    """For the sides that have no partner yet."""

@@ -13,8 +13,10 @@ from ledgerd.agent.routing.manifests import RowSource
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.sources.file_log import WatchedFile, without_numbers
 from ledgerd.agent.routing.sources.source_counts import source_name
+from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.partner_rates import ChainHost
-from ledgerd.carrier_service.source_checks.charge_comparison import compare_charges, find_charge_doubts, list_notes
+from ledgerd.carrier_service.source_checks.call_tags import tag_charges
+from ledgerd.carrier_service.source_checks.charge_comparison import check_charges, list_notes
 from ledgerd.carrier_service.source_checks.removed_files import note_moved_files
 from ledgerd.carrier_service.source_checks.stated_charges import route_charges
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
@@ -24,26 +26,27 @@ from ledgerd.runtime.clock import now_ms
 class WatchObserver:
     """The service's ``FileObserver``. Methods block, and raise StoreError."""
 
-    def __init__(self, router: Router, accounts: ChainHost, region: str) -> None:
-        self._router, self._accounts, self._region = router, accounts, region
+    def __init__(self, router: Router, accounts: ChainHost, carrier: Carrier, region: str) -> None:
+        self._router, self._accounts, self._carrier, self._region = router, accounts, carrier, region
 
     def note_read(self, adapter: Adapter, name: str, summary: FileSummary) -> None:
         """Account for a file whose documents are stored."""
         sources, number, doubts = self._router.sources, summary.export, summary.doubts
         mapping = adapter.name.partition("@")[0] if adapter.kind is DocumentKind.MAPPED else ""
         source = source_name(RowSource(int(adapter.kind), number, mapping))
-        comparison = None
+        check = None
         if summary.stated is not None:
-            charges = route_charges(summary.stated, self._router.table, self._region)
-            comparison = compare_charges(self._accounts, charges)
-            doubts = [*doubts, *find_charge_doubts(charges, comparison)]
-        notes = list_notes(comparison, is_talk_time_assumed=summary.is_talk_time_assumed)
+            check = check_charges(self._accounts, route_charges(summary.stated, self._router.table, self._region))
+            doubts = [*doubts, *check.doubts]
+        notes = list_notes(check, is_talk_time_assumed=summary.is_talk_time_assumed)
+        waiting = tag_charges(self._carrier, check.waiting if check else [])
         shown = without_numbers(name.encode(errors="replace").decode()) if number else ""
         with self._router.vault.transaction() as db:
             sources.files.add_watched(db, WatchedFile(number, source, shown, summary.skipped, now_ms()))
             if not summary.is_continued:
                 sources.doubts.forget(db, number)
             sources.doubts.add(db, number, source, doubts)
+            sources.charges.save(db, number, source, waiting)
             sources.notes.save(db, number, source, notes, read_ms=now_ms())
 
     def note_moved(self, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:

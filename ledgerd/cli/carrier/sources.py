@@ -132,6 +132,7 @@ def import_file(
         print_line(note)
     if report["comparison"] and report["comparison"]["unpriced"]:
         print_line("The switch's own charges were not compared for calls that have no trunk or rate yet.")
+        print_line("They will be compared when these calls are priced.")
     skipped = report["reread"] + report["too_old"] + report["too_new"] + report["excluded"]
     if left_out := skipped + sum(report["unreadable"].values()):
         print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")

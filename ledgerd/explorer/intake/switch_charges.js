@@ -30,7 +30,7 @@ export function chargeComparison(report) {
   const remarks = [
     accounts.length ? `The switch's figures are from ${[...new Set(accounts.flatMap((account) => account.columns))].join(", ")}.` : "",
     step > 1 ? `One call in ${f.count(step)} was compared.` : "",
-    unpriced ? `${f.plural(unpriced, "call")} could not be compared for lack of a trunk or a rate.` : ""];
+    unpriced ? `${f.plural(unpriced, "call")} could not be compared for lack of a trunk or a rate. After the import, such calls are compared when they are priced.` : ""];
   const days = accounts.flatMap((account) => account.days.map((day) => [title(account), day.day, ...figures(day, account.currency)]));
   return [
     h("h3", null, "The switch's own charges"),

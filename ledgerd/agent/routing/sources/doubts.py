@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Final
 
-from ledgerd.agent.intake.file_summary import CallDoubt, DoubtSubject
+import msgspec
+
+from ledgerd.agent.intake.file_summary import CallDoubt, ChargeFigures, DoubtSubject
 from ledgerd.vault.vault import Vault
 
 _SCHEMA: Final = (
@@ -19,6 +21,7 @@ _SCHEMA: Final = (
         PRIMARY KEY (file, source, subject)
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS accepted_doubt (source TEXT, subject TEXT, PRIMARY KEY (source, subject))",
+    "CREATE TABLE IF NOT EXISTS differing_charge (file INTEGER, source TEXT, figures BLOB NOT NULL)",
 )
 _ADD: Final = """INSERT INTO source_doubt SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7
     WHERE (?2, ?3) NOT IN (SELECT source, subject FROM accepted_doubt)
@@ -36,15 +39,18 @@ class DoubtLog:
                 db.execute(statement)
 
     @staticmethod
-    def add(db: sqlite3.Connection, file: int, source: str, doubts: Iterable[CallDoubt]) -> None:
+    def add(db: sqlite3.Connection, file: int, source: str, doubts: Sequence[CallDoubt]) -> None:
         """Add a file's doubts, except those that were accepted for its source."""
         rows = [(file, source, d.subject, d.from_ms, d.until_ms, d.calls, d.seconds) for d in doubts]
-        db.executemany(_ADD, rows)
+        if db.executemany(_ADD, rows).rowcount > 0:
+            figures = [(file, source, msgspec.msgpack.encode(each)) for doubt in doubts for each in doubt.figures]
+            db.executemany("INSERT INTO differing_charge VALUES (?, ?, ?)", figures)
 
     @staticmethod
     def forget(db: sqlite3.Connection, file: int) -> None:
         """Forget the doubts of a file that is read again, or undone."""
         db.execute("DELETE FROM source_doubt WHERE file = ?", (file,))
+        db.execute("DELETE FROM differing_charge WHERE file = ?", (file,))
 
     def read(self) -> dict[tuple[str, DoubtSubject], dict[int, CallDoubt]]:
         """Return the open doubts by source and subject, and then by file."""
@@ -55,8 +61,16 @@ class DoubtLog:
                 doubts[source, subject][file] = doubt
         return doubts
 
+    def read_figures(self, source: str) -> list[ChargeFigures]:
+        """Return those of a source's doubts about its charges."""
+        with self._vault.read_connection() as db:
+            rows = db.execute("SELECT figures FROM differing_charge WHERE source = ?", (source,)).fetchall()
+        return [msgspec.msgpack.decode(figures, type=ChargeFigures) for (figures,) in rows]
+
     def accept(self, source: str, subject: DoubtSubject) -> None:
         """End a doubt for all files of a source, including later ones."""
         with self._vault.transaction() as db:
             db.execute("INSERT OR IGNORE INTO accepted_doubt VALUES (?, ?)", (source, subject))
             db.execute("DELETE FROM source_doubt WHERE source = ? AND subject = ?", (source, subject))
+            if subject == "charges":
+                db.execute("DELETE FROM differing_charge WHERE source = ?", (source,))

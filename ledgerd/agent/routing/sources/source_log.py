@@ -26,6 +26,7 @@ from ledgerd.agent.routing.sources.file_notes import FileNotes
 from ledgerd.agent.routing.sources.source_counts import SourceCounts
 from ledgerd.agent.routing.sources.switch_names import SwitchNames
 from ledgerd.agent.routing.sources.unmarked_rows import NO_FILE, UnmarkedRows
+from ledgerd.agent.routing.sources.waiting_charges import WaitingCharges
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, FILE_BITS, export_number
 from ledgerd.cdr.platforms.base import DocumentKind
@@ -66,6 +67,7 @@ class SourceLog:
         files: the imports, and the decisions about sources.
         doubts: the calls that may have been read wrongly.
         notes: what was assumed or left unchecked in each file.
+        charges: the switch's own that cannot be compared yet.
         unmarked: the imported rows that do not name their file.
         dropped: the calls that have to be sent again after an undo.
         senders: those of the rows in the spool.
@@ -74,7 +76,7 @@ class SourceLog:
     def __init__(self, vault: Vault, delivered: DeliveredCalls, manifests: ManifestLog, now_ms: int) -> None:
         self._vault, self.counts, self.files = vault, SourceCounts(vault, manifests, now_ms), FileLog(vault)
         self.unmarked, self.dropped = UnmarkedRows(vault, delivered), DroppedCopies(vault, delivered.keys)
-        self.doubts, self.notes = DoubtLog(vault), FileNotes(vault)
+        self.doubts, self.notes, self.charges = DoubtLog(vault), FileNotes(vault), WaitingCharges(vault)
         self.senders, self._switches, self._pruned_day = Senders(), SwitchNames(), 0
         with vault.transaction() as db:
             db.execute(_SCHEMA)
@@ -187,6 +189,7 @@ class SourceLog:
         self.files.reset_watched(db, file)
         self.doubts.forget(db, file)
         self.notes.forget(db, file)
+        self.charges.forget(db, file)
         db.execute(_REMOVE_LEGS, {"file": file})
         db.execute("DELETE FROM single_leg WHERE calls <= 0")
         db.execute("DELETE FROM file_leg WHERE file = ?", (file,))
@@ -199,6 +202,7 @@ class SourceLog:
         with self._vault.transaction() as db:
             self.counts.prune(db, now_ms - KEEP_MS)
             self.notes.prune(db, now_ms - KEEP_MS)
+            self.charges.prune(db, now_ms - KEEP_MS)
             self.unmarked.prune(db, now_ms)
             db.execute("DELETE FROM file_leg WHERE day < ?", ((now_ms - KEEP_MS) // DAY_MS,))
         self._pruned_day = now_ms // DAY_MS

@@ -176,6 +176,8 @@ def test_charges_that_differ_from_the_switchs_stop_the_closing(tmp_path, way):
         assert deliver(with_prices(CALLS[:12], 1), 12) == []
         (question,) = deliver(with_prices(CALLS[12:], 2), 20)
         assert (question["kind"], "own charges" in question["text"]) == ("misread", True)
+        ours = amounts_of(CALLS[12:])["beta"]
+        assert f"beta: {2 * ours:.2f} EUR by the switch and {ours:.2f} EUR by your rates" in question["text"]
         with pytest.raises(RefusedError, match="may be wrong by 8 calls"):
             alpha.close_day()
         confirm(alpha)

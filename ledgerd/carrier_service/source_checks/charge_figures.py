@@ -1,0 +1,38 @@
+"""Words by how much a switch's own charges differ from those by the carrier's rates.
+
+Source: docs/connect/import.md, "The switch's own charges".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from typing import Final
+
+from ledgerd.agent.intake.file_summary import ChargeFigures
+from ledgerd.rating.money import format_total
+from ledgerd.runtime.count_format import format_count
+
+NAMED_ACCOUNTS_MAX: Final = 3
+
+
+def describe_figures(figures: Iterable[ChargeFigures]) -> str:
+    """Return a sentence for each of the accounts that differ most, each after a space."""
+    accounts = defaultdict[tuple[str, str], list[ChargeFigures]](list)
+    for each in figures:
+        accounts[each.partner, each.currency].append(each)
+    ranked = sorted(accounts.values(), key=lambda own: -sum(abs(each.switch_units - each.units) for each in own))
+    more = len(ranked) - NAMED_ACCOUNTS_MAX
+    rest = f" There are also differences in {format_count(more, 'other account')}." if more > 0 else ""
+    return "".join(map(_describe_account, ranked[:NAMED_ACCOUNTS_MAX])) + rest
+
+
+def _describe_account(figures: Sequence[ChargeFigures]) -> str:
+    units = sum(each.switch_units for each in figures), sum(each.units for each in figures)
+    seconds = sum(each.switch_seconds for each in figures), sum(each.seconds for each in figures)
+    pairs = [[f"{Decimal(format_total(own)):,} {figures[0].currency}" for own in units]] if any(units) else []
+    pairs += [[format_count(own, "billed second") for own in seconds]] if any(seconds) else []
+    compared = "; ".join(f"{theirs} by the switch and {ours} by your rates" for theirs, ours in pairs)
+    calls = format_count(sum(each.calls for each in figures), "compared call")
+    return f" For {calls} with {figures[0].partner}: {compared}."
