@@ -23,7 +23,12 @@ NAMES_MIN: Final = 2
 _SEPARATOR: Final = re.compile(r'"?sep=(.)"?[,;\t]*', re.IGNORECASE)
 """Matches the line that tells Excel the delimiter, ``sep=;``, also as Excel saves it."""
 _LETTER: Final = re.compile(r"[^\W\d_]")
-_NAME_WITH_HOURS: Final = re.compile(r"[A-Za-z -]{3,}\(?[0-9]+:[0-9]+ ?- ?[0-9]+:[0-9]+\)?")
+_NAME_WITH_DIGITS: Final = re.compile(
+    r"[a-z -]{3,}\(?[0-9]+:[0-9]+ ?- ?[0-9]+:[0-9]+\)?"
+    r"|(?:[a-z]{1,2}[ _-]?)?\(?\+?(?:e[. _-]?164|q[. _-]?(?:850|931))\)?",
+    re.IGNORECASE,
+)
+"""Names with a span of hours, and those of standards: ``Peak 08:00-18:00``, ``E164``, ``B E.164``, ``Q.850``."""
 _DIGIT: Final = re.compile(r"[0-9]")
 
 
@@ -40,7 +45,7 @@ class HeadRow(NamedTuple):
 
     def count_values(self) -> int:
         """Return the number of cells with more digits than letters, as no column name has."""
-        cells = (cell for cell in self.cells if not _NAME_WITH_HOURS.fullmatch(cell))
+        cells = (cell for cell in self.cells if not _NAME_WITH_DIGITS.fullmatch(cell.strip()))
         return sum(len(_DIGIT.findall(cell)) > len(_LETTER.findall(cell)) for cell in cells)
 
 

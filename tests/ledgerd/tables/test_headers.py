@@ -27,5 +27,10 @@ def test_delimiter_and_header_are_inferred_from_the_row_shapes(above, header_lin
     assert [";".join(row.cells) for row in layout.rows] == ROWS
 
 
+@pytest.mark.parametrize("name", ["E164", "e.164", "B E164", "+E164", "Q850"])
+def test_the_name_of_a_standard_is_a_column_name(name):
+    assert find_layout([HEADER.replace("kohde", name), *ROWS]).header.begin == 0
+
+
 def test_prose_has_no_layout():
     assert find_layout(["Dear customer,", "your session has ended."]) is None
