@@ -1,4 +1,4 @@
-"""A source that has only a fraction of its usual calls is questioned, unless it often varies that much."""
+"""A source that has clearly fewer calls than usual is questioned, unless it often varies that much."""
 
 from collections import Counter
 from datetime import date
@@ -38,6 +38,26 @@ def runs_in(hours, *others):
 )
 def test_thin_days(rate, lost, runs):
     assert runs_in(thinned(rate, lost)) == runs
+
+
+@pytest.mark.parametrize(
+    ("lost", "calls", "runs"),
+    [
+        pytest.param(range(240, 264), 270, [(240, 264, 3_120)], id="a third of a day"),
+        pytest.param(range(252, 258), 200, [(252, 258, 1_200)], id="half of a quarter of a day"),
+        pytest.param(range(240, END), 280, [(240, END, 72_000)], id="a customer leaves"),
+        pytest.param(range(240, 264), 360, [], id="a tenth of a day"),
+        pytest.param(range(252, 254), 50, [], id="the ends of a short gap"),
+    ],
+)
+def test_a_large_steady_source_is_questioned_about_a_smaller_loss(lost, calls, runs):
+    assert runs_in(hours_of(lambda day, hour: calls if 24 * day + hour in lost else 400)) == runs
+
+
+def test_a_smaller_loss_is_not_questioned_if_the_calls_have_failed_or_moved():
+    hours = hours_of(lambda day, _: 270 if day == 10 else 400)
+    assert runs_in({hour: count._replace(rows=400) for hour, count in hours.items()}) == []
+    assert runs_in(hours, hours_of(lambda day, _: 530 if day == 10 else 400)) == []
 
 
 @pytest.mark.parametrize(("calls", "gaps", "runs"), [(2, [(249, 256)], []), (1, [], [(248, 258, 358)])])
