@@ -56,16 +56,21 @@ class MemberClient:
 
         span_ms: from when, and until before when, they were set up; None: at any time. Raises ApiFault.
         """
+        reconciliation = self.read_reconciliation(partner, span_ms)
+        return [] if reconciliation is None else reconciliation.items
+
+    def read_reconciliation(self, partner: str, span_ms: tuple[int, int] | None) -> Reconciliation | None:
+        """Return the whole response for ``read_open_items``; None without a carrier's service. Raises ApiFault."""
         if self.is_standalone:
-            return []
+            return None
         query = {"partner": partner} | ({} if span_ms is None else {"from_ms": span_ms[0], "until_ms": span_ms[1]})
         try:
-            return msgspec.convert(self.signer.get(f"/v1/reconciliation?{urlencode(query)}"), Reconciliation).items
+            return msgspec.convert(self.signer.get(f"/v1/reconciliation?{urlencode(query)}"), Reconciliation)
         except ApiFault as error:
             if error.status != HTTPStatus.NOT_FOUND:
                 raise
         self.is_standalone = True
-        return []
+        return None
 
 
 def create_folder(folder: Path) -> None:

@@ -187,6 +187,8 @@ class Reconciliation(msgspec.Struct, frozen=True):
     topics: list[TopicProgress] = msgspec.field(default_factory=list)
     unrecognised: list[UnrecognisedCalls] | None = None
     """Of all days. Null while the service reads earlier calls again, as after a restore."""
+    notices: list[str] = msgspec.field(default_factory=list)
+    """For a partner and a span of time, what to check about its sources. This stops no closing."""
 
     def totals(self) -> dict[str, Size]:
         """Return the sums of all days: ``received``, each outcome, and ``remainder``."""

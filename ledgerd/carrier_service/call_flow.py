@@ -94,7 +94,7 @@ class Missing(NamedTuple):
     """The partner at their other side, whose account has them."""
     price: Quote | None = None
     """As in ``OpenSide``."""
-    wording: Literal["", "possible_duplicates", "thin_days"] = ""
+    wording: Literal["", "possible_duplicates", "thin_days", "missing_numbers", "shifted_day"] = ""
     """A case of its kind that has its own text."""
     is_in_account: bool = False
     """The partner's account has them wrongly, so that a correction begins there."""

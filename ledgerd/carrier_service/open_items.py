@@ -149,6 +149,16 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Import the calls of these times" + _OR_CONFIRM,
         "ledgerctl sources list",
     ),
+    "missing_numbers": (
+        "an estimated {size} in rows whose record numbers are missing from a source",
+        "Import these rows" + _OR_CONFIRM,
+        "ledgerctl sources list",
+    ),
+    "shifted_day": (
+        "{size} that may have been read in the wrong time zone",
+        "See the reason on the Import page, and import the files again or confirm them",
+        "ledgerctl sources list",
+    ),
     "unread_files": (
         "an estimated {size} in watched files that were not read",
         "Fix or import the files" + _OR_CONFIRM,

@@ -41,7 +41,9 @@ from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.erased_calls import find_erased, find_unrecognised
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
+from ledgerd.carrier_service.intake.file_questions import find_file_questions
 from ledgerd.carrier_service.intake.gap_questions import GapQuestions
+from ledgerd.carrier_service.intake.late_starts import describe_late_starts
 from ledgerd.carrier_service.intake.review_questions import find_questioned_calls
 from ledgerd.carrier_service.intake.source_facts import SourceFacts
 from ledgerd.carrier_service.intake.source_questions import (
@@ -122,7 +124,8 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     doubts += await service.read_router(partial(_find_unheld, first_ms, until_ms))
     if is_period:
         await service.read_router(partial(compare_waiting_charges, service, (from_ms, until_ms)))
-    doubts += await service.read_router(partial(_find_at_sources, unread, scope, days, chains))
+    at_sources, notices = await service.read_router(partial(_find_at_sources, unread, scope, days, chains))
+    doubts += at_sources
     if is_period:
         doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)
         doubts += await service.read_router(_find_lost)
@@ -147,6 +150,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
         topics=read.topics,
         unrecognised=await service.read_router(partial(find_unrecognised, scope.partner)),
         unmatched_trunks=await service.read_router(partial(_find_unmatched_trunks, scope.partner)),
+        notices=notices,
     )
 
 
@@ -243,8 +247,8 @@ def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]
 
 def _find_at_sources(
     unread: list[Question], scope: Scope, days: Days, chains: list[ChainCalls], router: Router
-) -> list[Missing]:
-    """Return the calls that the sources may not have delivered. Blocks."""
+) -> tuple[list[Missing], list[str]]:
+    """Return the calls that the sources may not have delivered, and a period's notices about them. Blocks."""
     span_ms = None
     if scope.partner and scope.from_ms is not None:
         span_ms = scope.from_ms, scope.until_ms or now_ms()
@@ -252,13 +256,21 @@ def _find_at_sources(
     facts = SourceFacts(router)
     questions = unread + SourceQuestions(facts).unrecorded(scope.partner)
     questions += GapQuestions(facts).find(span_ms, settled_days, scope.partner) if span_ms else []
+    questions += find_file_questions(facts, scope.partner) if span_ms else []
+    notices = []
+    if span_ms:
+        notices = describe_late_starts(facts, scope.partner, span_ms) + [
+            question.text
+            for question in questions
+            if not question.stops_closing and any(_is_within(calls, "", *span_ms) for calls in question.missing)
+        ]
     questions = [question for question in questions if question.stops_closing and (span_ms or question.is_task)]
     missing = [calls for question in questions for calls in question.missing]
     if scope.from_ms is None:
         # A file that failed long ago stops only the periods of its time.
         missing = [calls for calls in missing if calls.kind != "unread_files" or calls.until_ms > days[0] * DAY_MS]
     has_estimates = scope.partner and any(calls.kind in ESTIMATED for calls in missing)
-    return estimate_for(scope.partner, days, missing, router) if has_estimates else missing
+    return estimate_for(scope.partner, days, missing, router) if has_estimates else missing, notices
 
 
 async def _read_priced(

@@ -14,7 +14,7 @@ import msgspec
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
-DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers", "zero_durations"]
+DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers", "zero_durations", "talk_time"]
 NoteSubject = Literal["talk_time", "uncompared", "waiting_charges"]
 """The durations were assumed to leave out ringing; some of the switch's own charges cannot be compared, or not yet."""
 
@@ -39,7 +39,8 @@ class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
     subject: DoubtSubject
     """`short_numbers`: they were skipped. `ringing`: their durations may include it. `charges`: the switch's own
     differ from ours. `failovers`: they are unanswered, and may be failed attempts of the next call. `zero_durations`:
-    they have an answer time, but may have failed; each counts as a minute."""
+    they have an answer time, but may have failed; each counts as a minute. `talk_time`: nothing shows whether
+    their durations include ringing; `seconds` is an estimate of it."""
     calls: int
     seconds: int
     from_ms: int
@@ -68,6 +69,32 @@ class StatedSample(msgspec.Struct, frozen=True):
     rows: list[StatedRow] = []
 
 
+class NumberRun(NamedTuple):
+    """Consecutive record numbers, with the setup times of the first and the last."""
+
+    first: int
+    last: int
+    first_ms: int
+    last_ms: int
+    lacking: int = 0
+    """How many numbers between these are missing, if there are too many gaps to list."""
+
+
+class RecordNumbers(msgspec.Struct, frozen=True, kw_only=True):
+    """How the rows of an export are numbered."""
+
+    column: str
+    rows: int
+    breaks: int
+    """How many numbers lack their predecessor, apart from the first."""
+    from_ms: int
+    """With `until_ms`, when the calls were set up."""
+    until_ms: int
+    longest_ms: int
+    """The duration of the longest call."""
+    runs: list[NumberRun]
+
+
 class FileSummary(msgspec.Struct, kw_only=True):
     """A file, or some further rows of a followed one."""
 
@@ -77,6 +104,7 @@ class FileSummary(msgspec.Struct, kw_only=True):
     """The rows that are neither stored nor dead letters."""
     doubts: list[CallDoubt] = []
     stated: StatedSample | None = None
+    numbers: RecordNumbers | None = None
     is_talk_time_assumed: bool = False
     is_continued: bool = False
     """The counts are only those of the rows that were added since the last summary."""

@@ -209,6 +209,8 @@ class StatementReview(msgspec.Struct, frozen=True):
     """With ``in_order``, the open periods before a draft, the earliest first. Its PDF's account includes them."""
     invoices: list[AcceptedInvoice] = []
     """The partner's accepted invoices that cover this period."""
+    notices: list[str] = []
+    """What to check about the sources of an open period's calls. This does not stop a signature."""
 
 
 class AccountPeriod(msgspec.Struct, frozen=True):

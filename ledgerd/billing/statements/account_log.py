@@ -117,5 +117,13 @@ def open_period(
             return
     items = earlier.read_open_items(days)
     with open_account(log, tables, partner, wait_s=wait_s) as account:
-        account.open_items[days] = items
+        account.open_items[days], account.notices[days] = items, earlier.notices.get(days, [])
         yield account
+
+
+def read_notices(log: AccountLog, tables: DatabaseReader, partner: str, days: Days) -> list[str]:
+    """Return what to check about the sources of a period, even a closed one. Raises LedgerError."""
+    with open_account(log, tables, partner, wait_s=0) as account:
+        span_ms = account.calendar.start_ms(days[0]), account.calendar.start_ms(days[1] + 1)
+    reconciliation = log.read_reconciliation(partner, span_ms)
+    return [] if reconciliation is None else reconciliation.notices

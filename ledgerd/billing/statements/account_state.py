@@ -67,6 +67,7 @@ class AccountState(ABC):
         is_synced: whether the calls reflect all final records, agreements and corrections.
         height: the last block whose records are in the books.
         open_items: by period, the calls that had not reached the account before this moment.
+        notices: by period, what the carrier's service said about its sources when those were read.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ class AccountState(ABC):
         self.is_synced = tables.wait_until_synced(final_height, 0) and not find_unapplied(tables, self.terms)
         self.height = tables.read_position().height
         self.open_items: dict[Days, list[OpenItem]] = {}
+        self.notices: dict[Days, list[str]] = {}
 
     @cached_property
     def closed(self) -> Books:
@@ -188,7 +190,10 @@ class AccountState(ABC):
     def read_open_items(self, days: Days) -> list[OpenItem]:
         """Return the calls of a period that have not reached the account by now. Raises ApiFault."""
         span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)
-        return self._client.read_open_items(self.partner, span_ms)
+        if (reconciliation := self._client.read_reconciliation(self.partner, span_ms)) is None:
+            return []
+        self.notices[days] = reconciliation.notices
+        return reconciliation.items
 
     def find_obstacles(self, days: Days, draft: Draft, received: SentStatement | None = None) -> list[Obstacle]:
         """Return the reasons why we cannot sign a draft, or agree to the partner's statement that should equal it."""

@@ -186,6 +186,7 @@ def review_statement(
             gaps=[*account.find_doubts(days), *_draft_gaps(account, draft), *left_out],
             obstacles=[each for each in obstacles if review.state != "sent" or not each.accept],
             earlier_drafts=earlier,
+            notices=account.notices.get(days, []),
         )
 
 

@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from ledgerd.agent.intake.file_summary import CallDoubt
+from ledgerd.agent.intake.file_summary import CallDoubt, RecordNumbers
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.rereading.imported_rows import RowDigest
 from ledgerd.carrier_service.source_checks.source_messages import ChargeComparison, FileSource, SavedProfileUse
@@ -120,6 +120,12 @@ class NewTrunks(msgspec.Struct, frozen=True, tag=True):
     """The trunks to declare for a file that names none."""
 
     trunks: dict[str, TrunkDeclaration]
+
+
+class FileNumbers(msgspec.Struct, frozen=True, tag=True):
+    """The record numbers of a file that has been imported."""
+
+    numbers: RecordNumbers
 
 
 class ReadDocument(NamedTuple):

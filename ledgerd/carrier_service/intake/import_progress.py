@@ -19,6 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import FieldError, StoreDamaged
+from ledgerd.agent.intake.file_summary import RecordNumbers
 from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.routing.router import Router
@@ -65,6 +66,7 @@ class ImportProgress:
         path: the encrypted copy of its file. The job is its first part.
         folder_prefix: of the temporary directories in which it is read.
         charges: the comparison with the switch's own, once the file has been read.
+        numbers: those of its records, if it has any.
     """
 
     def __init__(self, service: CarrierService, run: ImportRun, *, is_resumed: bool = False) -> None:
@@ -72,6 +74,7 @@ class ImportProgress:
         self.path, self.folder_prefix = kept_directory(service.carrier.spool) / run.id, f"ledgerd-import-{run.id}-"
         self._skipped, self._skipped_rows = list[SkippedRows](), 0
         self.charges: ChargeCheck | None = None
+        self.numbers: RecordNumbers | None = None
 
     async def begin(self, job: ImportJob, content: IO[bytes]) -> None:
         """Keep the file, and then note the import. Raises FieldError if the file is being undone."""
@@ -193,8 +196,12 @@ class ImportProgress:
             router.sources.doubts.forget(db, file.number)
             router.sources.doubts.add(db, file.number, file.source, report.doubts)
             router.sources.charges.save(db, file.number, file.source, waiting)
+            router.sources.numbers.save(db, file.number, file.source, self.numbers)
             notes = list_notes(self.charges, is_talk_time_assumed=report.source.is_talk_time_assumed)
             router.sources.notes.save(db, file.number, file.source, notes, read_ms=now_ms())
+        # Only an import that confirms what the preview has shown returns a profile.
+        if report.source.is_talk_time_assumed and report.source.profile:
+            router.sources.doubts.accept(file.source, "talk_time")
         report.file_id = format_file_id(file.number)
 
     async def give_up(self, problem: str) -> None:

@@ -21,6 +21,7 @@ from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.intake.call_files import Batches, OpenCallFile, open_call_file
 from ledgerd.carrier_service.intake.import_messages import (
     Batch,
+    FileNumbers,
     ImportJob,
     ImportReport,
     ImportRequest,
@@ -56,7 +57,7 @@ _PARTNER_QUESTION: Final = (
 )
 
 
-def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | ImportReport | StatedCharges]:
+def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | FileNumbers | ImportReport | StatedCharges]:
     """Read a file. The report comes last, except for the charges that the service adds to it."""
     report, charges = ImportReport(choices=job.choices), None
     try:
@@ -71,7 +72,7 @@ def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | ImportRep
 
 def _read_calls(
     job: ImportJob, file: OpenCallFile, report: ImportReport
-) -> Generator[Progress | NewTrunks | Batch, None, StatedCharges | None]:
+) -> Generator[Progress | NewTrunks | Batch | FileNumbers, None, StatedCharges | None]:
     request, table = job.request, RoutingTable(job.carrier, job.assigned, declared=job.declared)
     report.names_no_trunks = not _names_trunks(file, table)
     if report.names_no_trunks and not (request.partner or report.platform):
@@ -113,6 +114,8 @@ def _read_calls(
         if report.questions and report.sample:
             # The answers may change every figure.
             return None
+    if is_storing and file.export is not None and (numbers := file.export.record_numbers()):
+        yield FileNumbers(numbers)
     report.is_imported = is_storing
     before_ms = TIME_MS_MAX if request.before_ms is None else request.before_ms
     report.doubts = [each for each in report.doubts if each.until_ms > job.oldest_end_ms and each.from_ms < before_ms]

@@ -26,6 +26,7 @@ from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier.trunks_file import declare_trunk
 from ledgerd.carrier_service.intake.import_messages import (
     Batch,
+    FileNumbers,
     ImportJob,
     ImportReport,
     ImportRequest,
@@ -57,7 +58,8 @@ BACKLOG_MAX: Final = 2 * READ_DOCUMENTS
 """An import pauses while more documents than this wait for the router, so that new calls are not delayed."""
 PAUSE_S: Final = 0.05
 _WORKER: Final = "ledgerd.carrier_service.intake.import_worker"
-_decode: Final = msgspec.msgpack.Decoder(NewTrunks | Batch | ImportReport | StatedCharges).decode
+_Message = NewTrunks | Batch | FileNumbers | ImportReport | StatedCharges
+_decode: Final = msgspec.msgpack.Decoder(_Message).decode
 
 
 async def post_import(request: web.Request) -> UploadState:
@@ -114,6 +116,9 @@ async def import_file(
                     report.comparison, report.doubts = check.comparison, [*report.doubts, *check.doubts]
                     if progress is not None:
                         progress.charges = check
+                elif isinstance(message, FileNumbers):
+                    if progress is not None:
+                        progress.numbers = message.numbers
                 else:
                     report = message
                     await asyncio.to_thread(save_source_profile, service.carrier, job, report)
@@ -133,7 +138,7 @@ async def import_file(
 
 async def _read_file(
     service: CarrierService, folder: Path, job: ImportJob, file: UploadedFile, progress: ImportProgress | None
-) -> AsyncGenerator[NewTrunks | Batch | ImportReport | StatedCharges]:
+) -> AsyncGenerator[_Message]:
     """Yield the reader's messages. It starts again without the saved time zone if that may be another switch's."""
     for is_doubted in (False, True):
         zones, is_first = await service.read_router(partial(SavedZones, job, is_doubted)), True

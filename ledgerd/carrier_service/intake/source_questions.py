@@ -66,6 +66,9 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "their full numbers.",
     "ringing": "The durations in {source} seem to include ringing, which is then billed as talk time. If the switch "
     "can export answer times or talk times, undo these files and import them with that column.",
+    "talk_time": "Nothing shows whether the durations in {source} include ringing, so they are billed as talk time. "
+    "Compare one call with the switch. If they include it, undo these files and import them with answer times or talk "
+    "times. The value is that of ten seconds for each call.",
     "charges": "The switch's own charges or billed durations in {source} differ from those by your rates. Check the "
     "columns, trunks and rates. The import preview of a file shows both amounts by account and day.",
     "zero_durations": "Many calls in {source} have an answer time, but no duration. They count as answered, so any "
@@ -79,6 +82,7 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
 _DOUBT_KINDS: Final[dict[DoubtSubject, ItemKind]] = {
     "short_numbers": "skipped_rows",
     "ringing": "misread",
+    "talk_time": "misread",
     "charges": "misread",
     "zero_durations": "misread",
     "failovers": "unclear_attempts",

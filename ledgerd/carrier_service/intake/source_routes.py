@@ -22,6 +22,7 @@ from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier_service.intake.chain_counts import count_chain
+from ledgerd.carrier_service.intake.file_questions import find_file_questions
 from ledgerd.carrier_service.intake.gap_questions import GapQuestions
 from ledgerd.carrier_service.intake.importing import import_file
 from ledgerd.carrier_service.intake.review_questions import find_review_questions
@@ -116,6 +117,7 @@ async def _find_questions(service: CarrierService) -> list[Question]:
         compare_waiting_charges(service, (0, TIME_MS_MAX), router)
         facts = SourceFacts(router)
         questions = [*unread, *SourceQuestions(facts).unrecorded(), *GapQuestions(facts).find((0, TIME_MS_MAX))]
+        questions += find_file_questions(facts)
         visible = (each for each in questions if each.missing[0].kind != "waiting")
         return [
             *(each._replace(source=facts.title_of(each.source)) for each in visible),

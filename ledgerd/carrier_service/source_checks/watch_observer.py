@@ -47,6 +47,7 @@ class WatchObserver:
                 sources.doubts.forget(db, number)
             sources.doubts.add(db, number, source, doubts)
             sources.charges.save(db, number, source, waiting)
+            sources.numbers.save(db, number, source, summary.numbers, has_grown=summary.is_continued)
             sources.notes.save(db, number, source, notes, read_ms=now_ms())
 
     def note_moved(self, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:

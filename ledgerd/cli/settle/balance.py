@@ -163,6 +163,7 @@ def send(
     """
     from ledgerd.billing.accounts.views import DOUBT_KINDS, Approval
     from ledgerd.billing.formats.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.billing.statements.account_log import read_notices
     from ledgerd.billing.statements.account_views import review_statement
     from ledgerd.billing.statements.statements import send_statement
     from ledgerd.billing.sums.account_calls import read_left_out
@@ -177,6 +178,7 @@ def send(
         found = review_statement(settlement, tables, partner, days, ours=True)
         doubts = [gap for gap in found.gaps if gap.kind in {*DOUBT_KINDS, "unknown"}]
         gaps = [*doubts, *statement_gaps(sent.details), *read_left_out(tables, days)]
+        notices = read_notices(settlement, tables, partner, days) if found.state == "agreed" else found.notices
     if settlement.allows(Step.APPROVE):
         done = "Sent to"
         next_step = f"{partner} can agree to it with:\n  ledger-settle statement agree {settlement.member_id} {period}"
@@ -187,6 +189,7 @@ def send(
     _print_lines(statement_lines(sent.statement, sent.details))
     for gap in gaps:
         typer.echo(f"{gap.text}.")
+    _print_notices(notices)
     _print_differences(found)
     typer.echo(next_step)
 
@@ -301,12 +304,20 @@ def _print_review(found: StatementReview) -> None:
     _print_lines(found.lines)
     for gap in found.gaps:
         typer.echo(f"{gap.text}.")
+    _print_notices(found.notices)
     for one in found.signatures:
         facts = [one.member, one.actor, "" if one.time_ms is None else format_time(one.time_ms), *one.overrides]
         done = {"send": "Sent", "close": "Closed"}.get(one.step, "Agreed")
         print_line(escape_unprintable(f"{done} by {', '.join(filter(None, facts))}."))
     for obstacle in found.obstacles:
         typer.echo(f"Warning: {obstacle.text}. {_hint_for(obstacle)}".rstrip(". ") + ".")
+
+
+def _print_notices(notices: Sequence[str]) -> None:
+    from ledgerd.cli.common.output import escape_unprintable, print_line
+
+    for notice in notices:
+        print_line(escape_unprintable(f"Notice: {notice}"))
 
 
 def _print_lines(lines: Sequence[Line]) -> None:

@@ -13,7 +13,7 @@ import msgspec
 
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
-from ledgerd.agent.intake.file_summary import CallDoubt, DoubtSubject
+from ledgerd.agent.intake.file_summary import CallDoubt, DoubtSubject, RecordNumbers
 from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, export_number, make_export_id
 from ledgerd.cdr.platforms.mapping.export_rows import (
@@ -37,6 +37,7 @@ from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, find_side_column
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns, find_unclear_rows
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
+from ledgerd.file_checks.exports.record_numbers import find_record_numbers
 from ledgerd.file_checks.exports.ringing import explain_ringing, is_talk_time_assumed
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.time_precision import time_step_ms
@@ -48,6 +49,8 @@ from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 BATCH_ROWS: Final = 2_000
 USUAL_MINIMUM_S: Final = 60
 """Estimates the value of an answered call without a duration."""
+USUAL_RINGING_S: Final = 10
+"""Estimates what is at stake if a duration may include ringing."""
 _TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.IGNORECASE)
 _ONE_SIDE: Final = re.compile(
     r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
@@ -192,6 +195,9 @@ class ExportFile(PricedFiles):
         }
         if self.ringing:
             queries["ringing"] = "SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms) FROM ours"
+        elif self.assumed_talk_time:
+            ringing_s = f"least((talk_ms + 999) // 1000, {USUAL_RINGING_S})"
+            queries["talk_time"] = f"SELECT {ringing_s}, least(start_ms, answer_ms) FROM ours"
         doubts = [self.unclear_attempts] if self.unclear_attempts else []
         if empty := self.sides["ours"].empty_answers:
             doubts.append(
@@ -211,6 +217,10 @@ class ExportFile(PricedFiles):
                     CallDoubt(subject=subject, calls=calls, seconds=seconds, from_ms=first_ms, until_ms=last_ms + 1)
                 )
         return doubts
+
+    def record_numbers(self) -> RecordNumbers | None:
+        """Return how the rows are numbered, if they are."""
+        return find_record_numbers(self.db, self.file)
 
     def count_skipped(self) -> int:
         """Return how many rows ``rows`` does not yield, including those that are no calls, such as totals."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 
@@ -67,7 +67,7 @@ class DoubtLog:
             rows = db.execute("SELECT figures FROM differing_charge WHERE source = ?", (source,)).fetchall()
         return [msgspec.msgpack.decode(figures, type=ChargeFigures) for (figures,) in rows]
 
-    def accept(self, source: str, subject: DoubtSubject) -> None:
+    def accept(self, source: str, subject: DoubtSubject | Literal["record_numbers"]) -> None:
         """End a doubt for all files of a source, including later ones."""
         with self._vault.transaction() as db:
             db.execute("INSERT OR IGNORE INTO accepted_doubt VALUES (?, ?)", (source, subject))

@@ -227,6 +227,16 @@ class SourceCounts:
             parts[source][switch, file].add(hour, HourCount(*count), slots)
         return dict(parts)
 
+    def read_file_hours(self, source: str) -> dict[int, dict[int, HourCount]]:
+        """Return the hours of each file of a source."""
+        query = """SELECT file, hour, sum(rows), sum(calls), sum(seconds) FROM switch_hour WHERE source = ? AND file
+            GROUP BY hour, file"""
+        files = defaultdict[int, dict[int, HourCount]](dict)
+        with self._vault.read_connection() as db:
+            for file, hour, *count in db.execute(query, (source,)):
+                files[file][hour] = HourCount(*count)
+        return files
+
     def read_spans(self) -> dict[int, tuple[int, int]]:
         """Return for each file from when, and until before when, its calls were set up, in whole hours."""
         query = "SELECT file, min(hour), max(hour) + 1 FROM switch_hour WHERE file GROUP BY file"

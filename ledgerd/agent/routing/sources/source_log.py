@@ -23,6 +23,7 @@ from ledgerd.agent.routing.sources.doubts import DoubtLog
 from ledgerd.agent.routing.sources.dropped_copies import DroppedCopies
 from ledgerd.agent.routing.sources.file_log import FileLog
 from ledgerd.agent.routing.sources.file_notes import FileNotes
+from ledgerd.agent.routing.sources.numbered_files import NumberedFiles
 from ledgerd.agent.routing.sources.source_counts import SourceCounts
 from ledgerd.agent.routing.sources.switch_names import SwitchNames
 from ledgerd.agent.routing.sources.unmarked_rows import NO_FILE, UnmarkedRows
@@ -68,6 +69,7 @@ class SourceLog:
         doubts: the calls that may have been read wrongly.
         notes: what was assumed or left unchecked in each file.
         charges: the switch's own that cannot be compared yet.
+        numbers: the record numbers in each export.
         unmarked: the imported rows that do not name their file.
         dropped: the calls that have to be sent again after an undo.
         senders: those of the rows in the spool.
@@ -77,6 +79,7 @@ class SourceLog:
         self._vault, self.counts, self.files = vault, SourceCounts(vault, manifests, now_ms), FileLog(vault)
         self.unmarked, self.dropped = UnmarkedRows(vault, delivered), DroppedCopies(vault, delivered.keys)
         self.doubts, self.notes, self.charges = DoubtLog(vault), FileNotes(vault), WaitingCharges(vault)
+        self.numbers = NumberedFiles(vault)
         self.senders, self._switches, self._pruned_day = Senders(), SwitchNames(), 0
         with vault.transaction() as db:
             db.execute(_SCHEMA)
@@ -189,6 +192,7 @@ class SourceLog:
         self.files.reset_watched(db, file)
         self.doubts.forget(db, file)
         self.notes.forget(db, file)
+        self.numbers.forget(db, file)
         self.charges.forget(db, file)
         db.execute(_REMOVE_LEGS, {"file": file})
         db.execute("DELETE FROM single_leg WHERE calls <= 0")
@@ -203,6 +207,7 @@ class SourceLog:
             self.counts.prune(db, now_ms - KEEP_MS)
             self.notes.prune(db, now_ms - KEEP_MS)
             self.charges.prune(db, now_ms - KEEP_MS)
+            self.numbers.prune(db, now_ms - KEEP_MS)
             self.unmarked.prune(db, now_ms)
             db.execute("DELETE FROM file_leg WHERE day < ?", ((now_ms - KEEP_MS) // DAY_MS,))
         self._pruned_day = now_ms // DAY_MS

@@ -139,8 +139,8 @@ def test_durations_that_include_ringing_stop_the_closing_once_for_a_source(tmp_p
         assert alpha.close_day() == amounts_of([call._replace(talk_s=call.talk_s + 5) for call in CALLS])
 
 
-@pytest.mark.parametrize("way", ["import", "watch"])
-def test_durations_that_may_include_ringing_are_noted_without_a_question(tmp_path, way):
+@pytest.mark.parametrize("way", ["import", "watch", "preview", "choice"])
+def test_durations_that_may_include_ringing_are_confirmed_once(tmp_path, way):
     inbox, config = watch_exports(tmp_path)
     rows = (call.row().split(",") for call in CALLS)
     text = "Start,Caller,Called,Duration (s),Orig IP,Term IP\n" + "".join(",".join(row[1:]) for row in rows)
@@ -149,8 +149,18 @@ def test_durations_that_may_include_ringing_are_noted_without_a_question(tmp_pat
         if way == "import":
             output = alpha.command("sources", "import", tmp_path / "calls.csv", "--timezone", "UTC")
             assert "Durations in Duration (s) are taken for talk time" in output
-        assert wait_for_rows(alpha, 20)["questions"] == []
-        until(lambda: "The durations in calls.csv were taken for talk time" in alpha.command("sources", "list"))
+        elif way == "preview":
+            alpha.import_file(text, choices=IN_UTC, saved_profile="use")
+        elif way == "choice":
+            alpha.import_file(text, choices=IN_UTC | {"ringing": "billed"})
+        wait_for_rows(alpha, 20)
+        if way != "choice":
+            until(lambda: "The durations in calls.csv were taken for talk time" in alpha.command("sources", "list"))
+        if way in {"import", "watch"}:
+            with pytest.raises(RefusedError, match=r"wrong by 20 calls \(3.3 minutes\) .* in doubt, worth about"):
+                alpha.close_day()
+            confirm(alpha)
+        assert list_sources(alpha)["questions"] == []
         assert alpha.close_day() == amounts_of(CALLS)
 
 
