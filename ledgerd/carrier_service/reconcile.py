@@ -256,7 +256,7 @@ def _find_at_sources(
     facts = SourceFacts(router)
     questions = unread + SourceQuestions(facts).unrecorded(scope.partner)
     questions += GapQuestions(facts).find(span_ms, settled_days, scope.partner) if span_ms else []
-    questions += find_file_questions(facts, scope.partner) if span_ms else []
+    questions += find_file_questions(facts, span_ms, scope.partner) if span_ms else []
     notices = []
     if span_ms:
         notices = describe_late_starts(facts, scope.partner, span_ms) + [

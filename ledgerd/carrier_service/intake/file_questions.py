@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from functools import partial
+from typing import Final
 
-from ledger.util.time_units import HOUR_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.agent.routing.sources.file_log import SourceFile, ZoneUse
 from ledgerd.agent.routing.sources.numbered_files import SUBJECT
 from ledgerd.carrier.reconciliation import Size
@@ -20,17 +21,20 @@ from ledgerd.carrier_service.intake.source_facts import SourceFacts, sum_counts
 from ledgerd.carrier_service.intake.source_questions import Question, format_minute, list_names, question_id
 from ledgerd.runtime.count_format import format_count
 
+REACH_MS: Final = 100 * DAY_MS
+"""The record numbers of a period are compared with the files that begin so close to it. One may hold a quarter."""
 
-def find_file_questions(facts: SourceFacts, partner: str = "") -> list[Question]:
-    """Return the questions. partner: leave out those that do not concern it. Blocks; raises StoreError."""
-    questions, router = [*_about_numbers(facts), *_about_zones(facts)], facts.router
+
+def find_file_questions(facts: SourceFacts, span_ms: tuple[int, int], partner: str = "") -> list[Question]:
+    """Return the questions that may concern a span of time, and any partner or one. Blocks; raises StoreError."""
+    questions, router = [*_about_numbers(facts, span_ms), *_about_zones(facts)], facts.router
     unrelated = router.sources.counts.read_unrelated(partner, router.table) if questions and partner else ()
     return [question for question in questions if question.source not in unrelated]
 
 
-def _about_numbers(facts: SourceFacts) -> Iterator[Question]:
+def _about_numbers(facts: SourceFacts, span_ms: tuple[int, int]) -> Iterator[Question]:
     sources = facts.router.sources
-    for source, files in sources.numbers.read().items():
+    for source, files in sources.numbers.read(span_ms[0] - REACH_MS, span_ms[1] + REACH_MS).items():
         column = Counter(file.column for file in files).most_common(1)[0][0]
         if not (gaps := find_number_gaps([file for file in files if file.column == column])):
             continue

@@ -209,7 +209,7 @@ class _Comparison:
         # A whole day that is busier or quieter is no burst.
         mean = fmean(map(sum, by_day))
         scaled = [[calls * mean / max(sum(own), 1) for calls in own] for own in by_day]
-        return sum(map(variance, zip(*scaled, strict=True)))
+        return sum(variance(calls) for calls in map(list[float], zip(*scaled, strict=True)))
 
     def _samples(self, times: Sequence[int], days: Sequence[int]) -> list[int]:
         """Return the calls at some times of some days, without the lowest tenth, which may have gaps."""

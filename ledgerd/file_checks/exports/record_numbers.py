@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 
 RUNS_MAX: Final = 1_000
 """A file with more is described as one run that lacks some numbers."""
+SCATTERED_RUNS_MAX: Final = 50
+"""The same for a file whose runs are shorter than ``SCATTERED_ROWS`` on average, as after a filter."""
+SCATTERED_ROWS: Final = 5
 DISTINCT_SHARE: Final = 0.9
 """The numbers of a call's parts or attempts repeat far more often."""
 DIGITS_MAX: Final = 18
@@ -61,7 +64,7 @@ def _read_numbers(db: DuckDBPyConnection, place: int, column: Column) -> RecordN
         min(from_ms), max(until_ms), max(longest_ms), min(low), max(high) FROM number_run""").fetchall()[0]
     if from_ms is None:
         return None
-    if runs > RUNS_MAX:
+    if runs > (SCATTERED_RUNS_MAX if rows < SCATTERED_ROWS * runs else RUNS_MAX):
         listed = [NumberRun(whole[0], whole[1], from_ms, until_ms, lacking=whole[1] - whole[0] + 1 - rows)]
     else:
         query = "SELECT low, high, coalesce(low_ms, ?), coalesce(high_ms, ?) FROM number_run ORDER BY low"

@@ -47,13 +47,13 @@ class NumberedFiles:
         row = file, *beginning, msgspec.msgpack.encode(numbers)
         db.execute("REPLACE INTO numbered_file VALUES (?, ?, ?, ?, ?)", row)
 
-    def read(self) -> dict[str, list[RecordNumbers]]:
-        """Return the files of each source whose numbers count, the earliest first."""
-        query = """SELECT source, body FROM numbered_file
-            WHERE source NOT IN (SELECT source FROM accepted_doubt WHERE subject = ?) ORDER BY from_ms, first"""
+    def read(self, from_ms: int, until_ms: int) -> dict[str, list[RecordNumbers]]:
+        """Return the files that begin in a span of time, by each source whose numbers count; the earliest first."""
+        query = """SELECT source, body FROM numbered_file WHERE from_ms >= ? AND from_ms < ?
+            AND source NOT IN (SELECT source FROM accepted_doubt WHERE subject = ?) ORDER BY from_ms, first"""
         files = defaultdict[str, list[RecordNumbers]](list)
         with self._vault.read_connection() as db:
-            for source, body in db.execute(query, (SUBJECT,)):
+            for source, body in db.execute(query, (from_ms, until_ms, SUBJECT)):
                 files[source].append(_decode(body))
         return files
 
