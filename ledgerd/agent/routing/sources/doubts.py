@@ -70,7 +70,17 @@ class DoubtLog:
     def accept(self, source: str, subject: DoubtSubject | Literal["record_numbers"]) -> None:
         """End a doubt for all files of a source, including later ones."""
         with self._vault.transaction() as db:
-            db.execute("INSERT OR IGNORE INTO accepted_doubt VALUES (?, ?)", (source, subject))
-            db.execute("DELETE FROM source_doubt WHERE source = ? AND subject = ?", (source, subject))
-            if subject == "charges":
-                db.execute("DELETE FROM differing_charge WHERE source = ?", (source,))
+            _accept(db, source, subject)
+
+    @staticmethod
+    def settle_talk_time(db: sqlite3.Connection, source: str, doubts: Sequence[CallDoubt]) -> None:
+        """Stop asking what a source's durations are, unless the doubts of a whole file of it are about that."""
+        if not any(doubt.subject in {"ringing", "talk_time"} for doubt in doubts):
+            _accept(db, source, "talk_time")
+
+
+def _accept(db: sqlite3.Connection, source: str, subject: str) -> None:
+    if db.execute("INSERT OR IGNORE INTO accepted_doubt VALUES (?, ?)", (source, subject)).rowcount:
+        db.execute("DELETE FROM source_doubt WHERE source = ? AND subject = ?", (source, subject))
+    if subject == "charges":
+        db.execute("DELETE FROM differing_charge WHERE source = ?", (source,))

@@ -164,6 +164,18 @@ def test_durations_that_may_include_ringing_are_confirmed_once(tmp_path, way):
         assert alpha.close_day() == amounts_of(CALLS)
 
 
+def test_one_file_with_unanswered_calls_shows_the_talk_time_of_its_source(tmp_path):
+    def table(calls):
+        rows = (call.row().split(",") for call in calls)
+        return "Start,Caller,Called,Duration (s),Orig IP,Term IP\n" + "".join(",".join(row[1:]) for row in rows)
+
+    with carrier(tmp_path) as alpha:
+        alpha.import_file(table(CALLS[:5]), choices=IN_UTC)
+        alpha.import_file(table([*CALLS[5:10], *(call._replace(talk_s=0) for call in CALLS[10:15])]), choices=IN_UTC)
+        alpha.import_file(table(CALLS[15:]), choices=IN_UTC)
+        assert wait_for_rows(alpha, 20)["questions"] == []
+
+
 def with_prices(calls, factor):
     rows = (f"{call.row().strip()},{amounts_of([call])['beta'] * factor:.4f}\n" for call in calls)
     return f"{HEADER.strip()},Customer price\n{''.join(rows)}"

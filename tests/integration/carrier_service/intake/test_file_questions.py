@@ -3,7 +3,9 @@
 from datetime import timedelta
 
 import pytest
+from typer.testing import CliRunner
 
+from ledgerd.cli.settle import settle
 from tests.integration.carrier_service.intake.sources_kit import HEADER, carrier, export, list_sources, undo
 from tests.integration.carrier_service.intake.test_calls_in_doubt import (
     CALLS,
@@ -79,6 +81,11 @@ def test_a_period_that_begins_before_the_first_call_has_a_notice(tmp_path):
         (notice,) = notices(f"{DAY - timedelta(2)}..{DAY}")
         assert f"no calls from before {DAY} 00:00 UTC" in notice
         assert (notices(DAY), list_sources(alpha)["questions"]) == ([], [])
+        words = "statement", "send", "beta", f"{DAY - timedelta(2)}..{DAY}"
+        assert (
+            f"Notice: {notice}"
+            in CliRunner().invoke(settle.app, words, env={"LEDGERD_HOME": str(alpha.carrier.path)}).output
+        )
 
 
 def test_the_notice_about_a_feed_that_stopped_early_is_on_the_statement(tmp_path):

@@ -208,7 +208,7 @@ def talk_time(draw):
         pytest.param("Answer,Duration", talk_time, "", id="from the answer"),
     ],
 )
-def test_ringing_in_a_file_without_answer_times_is_doubted_only_with_evidence(tmp_path, columns, duration, finding):
+def test_ringing_in_a_file_without_answer_times_is_told_from_assumed_talk_time(tmp_path, columns, duration, finding):
     def row(serial):
         seconds, start = duration(draw), datetime(2025, 3, 20, tzinfo=UTC) + timedelta(seconds=67 * serial)
         offsets = {"Answer": 9, "End": seconds, "Release": 9 + seconds}
@@ -219,5 +219,5 @@ def test_ringing_in_a_file_without_answer_times_is_doubted_only_with_evidence(tm
     (file := tmp_path / "calls.csv").write_text(f"{columns},Caller,Called\n" + "".join(map(row, range(600))))
     report, _, _ = read(file, Choices(timezone="UTC", duration_unit="seconds"), partner="beta")
     assert report.is_imported
-    assert [doubt.subject for doubt in report.doubts] == ["ringing"] * (finding == "doubt")
+    assert [doubt.subject for doubt in report.doubts] == {"doubt": ["ringing"], "note": ["talk_time"], "": []}[finding]
     assert any("taken for talk time" in note for note in report.source.notes) == (finding == "note")
