@@ -98,6 +98,8 @@ class Missing(NamedTuple):
         "",
         "possible_duplicates",
         "thin_days",
+        "missing_numbers",
+        "shifted_day",
         "uncounted",
         "unknown_trunks",
         "unknown_side",

@@ -31,6 +31,7 @@ from ledgerd.carrier_service.intake.empty_hours import (
 )
 from ledgerd.carrier_service.intake.source_facts import SourceFacts
 from ledgerd.carrier_service.service import CarrierService
+from ledgerd.carrier_service.source_checks.charge_figures import describe_figures
 from ledgerd.carrier_service.source_checks.removed_files import find_removed_files
 from ledgerd.carrier_service.source_checks.unread_files import (
     ROW_BYTES,
@@ -65,6 +66,9 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "their full numbers.",
     "ringing": "The durations in {source} seem to include ringing, which is then billed as talk time. If the switch "
     "can export answer times or talk times, undo these files and import them with that column.",
+    "talk_time": "Nothing shows whether the durations in {source} include ringing, so they are billed as talk time. "
+    "Compare one call with the switch. If they include it, undo these files and import them with answer times or talk "
+    "times. The value is that of ten seconds for each call.",
     "charges": "The switch's own charges or billed durations in {source} differ from those by your rates. Check the "
     "columns, trunks and rates. The import preview of a file shows both amounts by account and day.",
     "zero_durations": "Many calls in {source} have an answer time, but no duration. They count as answered, so any "
@@ -78,6 +82,7 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
 _DOUBT_KINDS: Final[dict[DoubtSubject, ItemKind]] = {
     "short_numbers": "skipped_rows",
     "ringing": "misread",
+    "talk_time": "misread",
     "charges": "misread",
     "zero_durations": "misread",
     "failovers": "unclear_attempts",
@@ -246,6 +251,8 @@ class SourceQuestions:
     def _about_doubts(self) -> Iterator[Question]:
         for (source, subject), doubts in self._sources.doubts.read().items():
             kind, text = _DOUBT_KINDS[subject], _DOUBT_TEXTS[subject].format(source=self._facts.title_of(source))
+            if subject == "charges":
+                text += describe_figures(self._sources.doubts.read_figures(source))
             if names := {self._facts.name_of(file) for file in doubts if file}:
                 text += f" This concerns {list_names(names)}."
             yield Question(

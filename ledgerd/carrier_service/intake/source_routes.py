@@ -22,6 +22,7 @@ from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.carrier.activity import record_activity
 from ledgerd.carrier_service.intake.chain_counts import count_chain
+from ledgerd.carrier_service.intake.file_questions import find_file_questions
 from ledgerd.carrier_service.intake.gap_questions import GapQuestions
 from ledgerd.carrier_service.intake.importing import import_file
 from ledgerd.carrier_service.intake.review_questions import find_review_questions
@@ -33,6 +34,7 @@ from ledgerd.carrier_service.intake.undoing import UNDOER, Undoer
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json, read_query
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.carrier_service.source_checks.later_comparison import compare_waiting_charges
 from ledgerd.carrier_service.uploads.routes import UPLOADS
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.file_checks.web.wording import as_sentence, page_text
@@ -98,8 +100,10 @@ async def get_sources(request: web.Request) -> SourceList:
         lister = _lister(request, router)
         return SourceList(lister.sources(span_ms, service.platform.sources), lister.files(span_ms), [])
 
+    # Finding the questions also compares charges, which ends their notes.
+    questions = await _find_questions(service)
     listed = await service.read_router(describe)
-    if questions := await _find_questions(service):
+    if questions:
         priced = await _read_priced(service)
         listed.questions.extend(_describe_question(service, question, priced) for question in questions)
     return listed
@@ -110,8 +114,10 @@ async def _find_questions(service: CarrierService) -> list[Question]:
     unread = await find_unread(service)
 
     def find(router: Router) -> list[Question]:
+        compare_waiting_charges(service, (0, TIME_MS_MAX), router)
         facts = SourceFacts(router)
         questions = [*unread, *SourceQuestions(facts).unrecorded(), *GapQuestions(facts).find((0, TIME_MS_MAX))]
+        questions += find_file_questions(facts, (0, TIME_MS_MAX))
         visible = (each for each in questions if each.missing[0].kind != "waiting")
         return [
             *(each._replace(source=facts.title_of(each.source)) for each in visible),

@@ -139,8 +139,8 @@ def test_durations_that_include_ringing_stop_the_closing_once_for_a_source(tmp_p
         assert alpha.close_day() == amounts_of([call._replace(talk_s=call.talk_s + 5) for call in CALLS])
 
 
-@pytest.mark.parametrize("way", ["import", "watch"])
-def test_durations_that_may_include_ringing_are_noted_without_a_question(tmp_path, way):
+@pytest.mark.parametrize("way", ["import", "watch", "preview", "choice"])
+def test_durations_that_may_include_ringing_are_confirmed_once(tmp_path, way):
     inbox, config = watch_exports(tmp_path)
     rows = (call.row().split(",") for call in CALLS)
     text = "Start,Caller,Called,Duration (s),Orig IP,Term IP\n" + "".join(",".join(row[1:]) for row in rows)
@@ -149,9 +149,31 @@ def test_durations_that_may_include_ringing_are_noted_without_a_question(tmp_pat
         if way == "import":
             output = alpha.command("sources", "import", tmp_path / "calls.csv", "--timezone", "UTC")
             assert "Durations in Duration (s) are taken for talk time" in output
-        assert wait_for_rows(alpha, 20)["questions"] == []
-        until(lambda: "The durations in calls.csv were taken for talk time" in alpha.command("sources", "list"))
+        elif way == "preview":
+            alpha.import_file(text, choices=IN_UTC, saved_profile="use")
+        elif way == "choice":
+            alpha.import_file(text, choices=IN_UTC | {"ringing": "billed"})
+        wait_for_rows(alpha, 20)
+        if way != "choice":
+            until(lambda: "The durations in calls.csv were taken for talk time" in alpha.command("sources", "list"))
+        if way in {"import", "watch"}:
+            with pytest.raises(RefusedError, match=r"wrong by 20 calls \(3.3 minutes\) .* in doubt, worth about"):
+                alpha.close_day()
+            confirm(alpha)
+        assert list_sources(alpha)["questions"] == []
         assert alpha.close_day() == amounts_of(CALLS)
+
+
+def test_one_file_with_unanswered_calls_shows_the_talk_time_of_its_source(tmp_path):
+    def table(calls):
+        rows = (call.row().split(",") for call in calls)
+        return "Start,Caller,Called,Duration (s),Orig IP,Term IP\n" + "".join(",".join(row[1:]) for row in rows)
+
+    with carrier(tmp_path) as alpha:
+        alpha.import_file(table(CALLS[:5]), choices=IN_UTC)
+        alpha.import_file(table([*CALLS[5:10], *(call._replace(talk_s=0) for call in CALLS[10:15])]), choices=IN_UTC)
+        alpha.import_file(table(CALLS[15:]), choices=IN_UTC)
+        assert wait_for_rows(alpha, 20)["questions"] == []
 
 
 def with_prices(calls, factor):
@@ -176,6 +198,8 @@ def test_charges_that_differ_from_the_switchs_stop_the_closing(tmp_path, way):
         assert deliver(with_prices(CALLS[:12], 1), 12) == []
         (question,) = deliver(with_prices(CALLS[12:], 2), 20)
         assert (question["kind"], "own charges" in question["text"]) == ("misread", True)
+        ours = amounts_of(CALLS[12:])["beta"]
+        assert f"beta: {2 * ours:.2f} EUR by the switch and {ours:.2f} EUR by your rates" in question["text"]
         with pytest.raises(RefusedError, match="may be wrong by 8 calls"):
             alpha.close_day()
         confirm(alpha)
