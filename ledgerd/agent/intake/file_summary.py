@@ -100,6 +100,8 @@ class FileSummary(msgspec.Struct, kw_only=True):
 
     export: int = 0
     """As ``export_number`` returns it for the rows; 0 if the file is no export."""
+    calls: int = 0
+    """In the whole export, answered or not."""
     skipped: int = 0
     """The rows that are neither stored nor dead letters."""
     doubts: list[CallDoubt] = []

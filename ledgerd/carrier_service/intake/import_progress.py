@@ -196,7 +196,7 @@ class ImportProgress:
             router.sources.doubts.forget(db, file.number)
             router.sources.doubts.add(db, file.number, file.source, report.doubts)
             if not report.source.is_talk_time_assumed:
-                router.sources.doubts.settle_talk_time(db, file.source, report.doubts)
+                router.sources.doubts.settle_talk_time(db, file.source, report.doubts, calls=report.calls)
             router.sources.charges.save(db, file.number, file.source, waiting)
             router.sources.numbers.save(db, file.number, file.source, self.numbers)
             notes = list_notes(self.charges, is_talk_time_assumed=report.source.is_talk_time_assumed)

@@ -47,7 +47,7 @@ class WatchObserver:
                 sources.doubts.forget(db, number)
             sources.doubts.add(db, number, source, doubts)
             if number and not summary.is_talk_time_assumed:
-                sources.doubts.settle_talk_time(db, source, doubts)
+                sources.doubts.settle_talk_time(db, source, doubts, calls=summary.calls)
             sources.charges.save(db, number, source, waiting)
             sources.numbers.save(db, number, source, summary.numbers, has_grown=summary.is_continued)
             sources.notes.save(db, number, source, notes, read_ms=now_ms())

@@ -99,7 +99,7 @@ def _replies(job: _Job) -> Iterator[_Reply]:
                 return
             summary = FileSummary(export=export.number, skipped=export.count_skipped(), doubts=export.doubts())
             summary.is_talk_time_assumed = bool(export.assumed_talk_time)
-            summary.numbers = export.record_numbers()
+            summary.calls, summary.numbers = export.sides["ours"].rows, export.record_numbers()
             sampler = sampler_for(export.file, export.sides["ours"].rows, CHECKED_ROWS_MAX)
             rows = export.rows(job.source)
             while batch := list(islice(rows, PIECE_DOCUMENTS)):

@@ -15,6 +15,8 @@ import msgspec
 from ledgerd.agent.intake.file_summary import CallDoubt, ChargeFigures, DoubtSubject
 from ledgerd.vault.vault import Vault
 
+SETTLING_CALLS_MIN: Final = 100
+"""A smaller file may seem to have talk times by chance, so it decides nothing for the other files of its source."""
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS source_doubt (
         file INTEGER, source TEXT, subject TEXT, from_ms INTEGER, until_ms INTEGER, calls INTEGER, seconds INTEGER,
@@ -73,9 +75,9 @@ class DoubtLog:
             _accept(db, source, subject)
 
     @staticmethod
-    def settle_talk_time(db: sqlite3.Connection, source: str, doubts: Sequence[CallDoubt]) -> None:
+    def settle_talk_time(db: sqlite3.Connection, source: str, doubts: Sequence[CallDoubt], *, calls: int) -> None:
         """Stop asking what a source's durations are, unless the doubts of a whole file of it are about that."""
-        if not any(doubt.subject in {"ringing", "talk_time"} for doubt in doubts):
+        if calls >= SETTLING_CALLS_MIN and not any(doubt.subject in {"ringing", "talk_time"} for doubt in doubts):
             _accept(db, source, "talk_time")
 
 

@@ -164,16 +164,19 @@ def test_durations_that_may_include_ringing_are_confirmed_once(tmp_path, way):
         assert alpha.close_day() == amounts_of(CALLS)
 
 
-def test_one_file_with_unanswered_calls_shows_the_talk_time_of_its_source(tmp_path):
+@pytest.mark.parametrize(("count", "questions"), [(1, 1), (100, 0)])
+def test_a_file_with_unanswered_calls_shows_the_talk_time_of_its_source_unless_it_is_small(tmp_path, count, questions):
+    unanswered = [CALLS[0]._replace(setup_s=CALLS[0].setup_s + 70 * step, talk_s=0) for step in range(1, count + 1)]
+
     def table(calls):
         rows = (call.row().split(",") for call in calls)
         return "Start,Caller,Called,Duration (s),Orig IP,Term IP\n" + "".join(",".join(row[1:]) for row in rows)
 
     with carrier(tmp_path) as alpha:
         alpha.import_file(table(CALLS[:5]), choices=IN_UTC)
-        alpha.import_file(table([*CALLS[5:10], *(call._replace(talk_s=0) for call in CALLS[10:15])]), choices=IN_UTC)
-        alpha.import_file(table(CALLS[15:]), choices=IN_UTC)
-        assert wait_for_rows(alpha, 20)["questions"] == []
+        alpha.import_file(table([*CALLS[5:10], *unanswered]), choices=IN_UTC)
+        alpha.import_file(table(CALLS[10:]), choices=IN_UTC)
+        assert len(wait_for_rows(alpha, 20 + count)["questions"]) == questions
 
 
 def with_prices(calls, factor):
