@@ -124,9 +124,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     # Calls that are too old to be recorded are no task, but still stop their own periods.
     first_ms = time_ms - KEEP_MS if scope.from_ms is None else from_ms
     doubts += await service.read_router(partial(_find_unheld, first_ms, until_ms))
-    if is_period:
-        await service.read_router(partial(compare_waiting_charges, service, (from_ms, until_ms)))
-    at_sources, notices = await service.read_router(partial(_find_at_sources, unread, scope, days, chains))
+    at_sources, notices = await service.read_router(partial(_find_at_sources, service, unread, scope, days, chains))
     doubts += at_sources
     if is_period:
         doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)
@@ -248,12 +246,13 @@ def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]
 
 
 def _find_at_sources(
-    unread: list[Question], scope: Scope, days: Days, chains: list[ChainCalls], router: Router
+    service: CarrierService, unread: list[Question], scope: Scope, days: Days, chains: list[ChainCalls], router: Router
 ) -> tuple[list[Missing], list[str]]:
     """Return the calls that the sources may not have delivered, and a period's notices about them. Blocks."""
     span_ms = None
     if scope.partner and scope.from_ms is not None:
         span_ms = scope.from_ms, scope.until_ms or now_ms()
+        compare_waiting_charges(service, span_ms, router)
     settled_days = {calls.day for chain in chains for calls in chain.settled if calls.priced}
     facts = SourceFacts(router)
     questions = unread + SourceQuestions(facts).unrecorded(scope.partner)
