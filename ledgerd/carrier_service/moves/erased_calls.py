@@ -10,9 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 
+from ledgerd.agent.routing.quotes import QuotedCall
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.carrier.trunk_changes import TrunkChange
 from ledgerd.carrier_service.moves.recorded_sides import RecordedSide
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.trunks.declarations import TrunkRule
 from ledgerd.cdr.trunks.overlaps import TrunkOutline
 from ledgerd.cdr.trunks.specificity import most_specific
@@ -40,6 +42,33 @@ class ErasedCalls:
             for other in other_sides
             for old, new in self._possible_trunks(other, change)
         )
+
+    def find_gains(
+        self, side: RecordedSide, other_sides: Sequence[RecordedSide], change: TrunkChange
+    ) -> Iterator[QuotedCall]:
+        """Yield a record's call for each partner that a change may give its side, or else the side without a record.
+
+        Only the first digits of its number are known, so its price is an estimate.
+        """
+        former_partners = {side.partner} if other_sides else {side.partner, self._carrier}
+        for each in change.takeovers:
+            is_within = each.from_ms <= side.setup_ms < each.until_ms
+            if each.is_likely and is_within and each.former_partner in former_partners:
+                other_direction = INCOMING if side.direction == OUTGOING else OUTGOING
+                gained = side._replace(
+                    direction=side.direction if each.former_partner == side.partner else other_direction
+                )
+                products = [rule.product for rule in self._live_rules(gained) if rule.partner == each.partner]
+                if products:
+                    yield QuotedCall(
+                        partner=each.partner,
+                        direction=gained.direction,
+                        product=products[0],
+                        called=side.prefix or "",
+                        caller="",
+                        answer_ms=side.start_ms,
+                        talk_ms=1000 * side.seconds,
+                    )
 
     def _live_rules(self, side: RecordedSide) -> Iterator[TrunkRule]:
         for rule in self._rules:

@@ -94,6 +94,8 @@ class SlotComparison:
         self._erased = ErasedCalls(self._table, self._hash_name)
         self._unknown_sides = UnknownSides(self._table, self._by_call)
         self._totals = defaultdict[Difference, Total](Total)
+        self._lacking: list[tuple[Difference, QuotedCall]] = []
+        """The sides that partners lack, until they are priced."""
 
     def compare(self, changes: Sequence[TrunkChange]) -> dict[Difference, Total]:
         """Return the differences that some changes may have caused. changes: the earliest first."""
@@ -114,7 +116,8 @@ class SlotComparison:
             for need, trunk in self._unmet_needs(record):
                 if (change := self._change_of([trunk], own)) is not None:
                     needs[need] = side, _as_quoted(record, trunk, self._service.platform.region), change
-        self._count_lacking(needs)
+        self._lacking += self._find_lacking(needs)
+        self._count_lacking()
         return dict(self._totals)
 
     def _read(self, sides: Iterable[RecordedSide]) -> Iterator[_Record]:
@@ -144,8 +147,14 @@ class SlotComparison:
         side = record.side
         if record.cdr is None:
             others = [other for other in self._by_call[side.call] if other.direction != side.direction]
-            if change := next((each for each in changes if self._erased.may_differ(side, others, each)), None):
-                self._count_wrong("uncomparable", side, change)
+            if concerning := [each for each in changes if self._erased.may_differ(side, others, each)]:
+                self._count_wrong("uncomparable", side, concerning[0])
+            gains = {
+                call.partner: (_difference("uncomparable", call.partner, side, each, is_lacking=True), call)
+                for each in reversed(concerning)
+                for call in self._erased.find_gains(side, others, each)
+            }
+            self._lacking += gains.values()
             return
         change = self._change_of(record.matched.trunks, changes)
         if change is None or not self._is_wrong(record):
@@ -236,21 +245,25 @@ class SlotComparison:
         paired = match_one_to_one(dict(enumerate(candidates[need] for need in needs)))
         return {needs[position]: other for position, (other, _) in paired.items()}
 
-    def _count_lacking(self, needs: Mapping[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]) -> None:
-        """Count the sides that the trunks give to partners who do not have them."""
-        paired, differences, calls = self._pair_with_other_sources(needs), list[Difference](), list[QuotedCall]()
+    def _find_lacking(
+        self, needs: Mapping[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]
+    ) -> Iterator[tuple[Difference, QuotedCall]]:
+        """Yield the sides that the trunks give to partners who do not have them."""
+        paired = self._pair_with_other_sources(needs)
         for need, (side, call, change) in needs.items():
             if need in paired and not self._has_moved_out(paired[need]):
                 continue
             has_record = need in paired or any(each.direction == need.direction for each in self._by_call[need.call])
             kind: _Kind = "misrouted" if has_record else "unbilled_side"
-            differences.append(_difference(kind, need.partner, side, change, is_lacking=True))
-            calls.append(call)
+            yield _difference(kind, need.partner, side, change, is_lacking=True), call
+
+    def _count_lacking(self) -> None:
+        calls = [call for _, call in self._lacking]
         quotes: Sequence[Quote | None] = without_rates(calls)
         # An account reports its own damaged rates.
         with suppress(LedgerError):
             quotes = quote_calls(self._service, calls)
-        for difference, call, quote in zip(differences, calls, quotes, strict=True):
+        for (difference, call), quote in zip(self._lacking, quotes, strict=True):
             self._count(difference, call.talk_ms // 1000, quote)
 
 

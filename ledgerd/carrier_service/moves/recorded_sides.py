@@ -27,10 +27,11 @@ _BATCH_SIZE: Final = 500
 """Records that are read at once. New calls wait for the vault meanwhile."""
 _OWN_SIDES: Final = f"""SELECT partner, {PLACE} AS place, start_ms, start_ms - coalesce(shift_ms, 0) AS setup_ms,
         recorded_talk_ms AS talk_ms, (coalesce(corrected_talk_ms, recorded_talk_ms) + 999) // 1000 AS seconds,
-        direction, trunk, product, price, currency, call_id
+        direction, trunk, product, price, currency, call_id, prefix
     FROM book.leg WHERE outcome <> 'duplicate' AND start_ms BETWEEN $low AND $high"""  # noqa: S608 - a constant
 _SHARED_SIDES: Final = """SELECT seen.partner, place, seen.start_ms, seen.start_ms - coalesce(shift_ms, 0) AS setup_ms,
-        talk_ms, seconds_ours AS seconds, direction, trunk, product, price_ours AS price, currency, call_id
+        talk_ms, seconds_ours AS seconds, direction, trunk, product, price_ours AS price, currency, call_id,
+        prefix
     FROM book.seen seen JOIN book.call_row calls ON calls.partner = seen.partner AND record_ours = place
     WHERE is_ours AND outcome <> 'duplicate'
         AND seen.start_ms BETWEEN $low AND $high AND calls.start_ms BETWEEN $low AND $high"""
@@ -61,6 +62,8 @@ class RecordedSide(NamedTuple):
     price: Decimal | None
     currency: str | None
     call_id: int | None
+    prefix: str | None
+    """The first digits of the called number, which an erasure keeps."""
 
     @property
     def call(self) -> CallKey:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
@@ -21,7 +21,7 @@ from weakref import WeakKeyDictionary
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
-from ledgerd.agent.call_counts import DELIVERED, CallCount, read_counts_since
+from ledgerd.agent.call_counts import DELIVERED, DUPLICATE, CallCount, read_counts_since
 from ledgerd.agent.routing.quotes import Quote
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import RoutingTable
@@ -214,13 +214,30 @@ def _compare(
             if any(_may_concern(change, slot_ms, partners) for change in changes):
                 wanted.add(slot_ms)
     keys = {slot_ms: tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS) for slot_ms in wanted}
-    results = {slot_ms: result for slot_ms, result in earlier.items() if result[0] == keys.get(slot_ms)}
+    resent = _count_resent(runners, from_ms)
+
+    def key_of(slot_ms: int, totals: Mapping[Difference, Total]) -> Hashable:
+        # A CDR that is sent again may fill a gap in the vault, which changes no account.
+        lacks_cdrs = any(each.kind == "uncomparable" for each in totals)
+        return keys.get(slot_ms), resent[slot_ms // DAY_MS] if lacks_cdrs else 0
+
+    results = {slot_ms: (key, totals) for slot_ms, (key, totals) in earlier.items() if key == key_of(slot_ms, totals)}
     comparisons.version, comparisons.by_slot = version, results
     for slot_ms in sorted(wanted - results.keys(), reverse=True):
-        results[slot_ms] = keys[slot_ms], SlotComparison(service, runners, slot_ms).compare(changes)
+        totals = SlotComparison(service, runners, slot_ms).compare(changes)
+        results[slot_ms] = key_of(slot_ms, totals), totals
         if time.monotonic() >= deadline_s:
             break
     return len(results) == len(wanted)
+
+
+def _count_resent(runners: Mapping[str, ChainRunner], from_ms: int) -> Counter[int]:
+    """Return by day how many calls the chains have received again."""
+    resent = Counter[int]()
+    for agent in filter(None, (runner.agent for runner in runners.values())):
+        for count in read_counts_since(agent.vault, from_ms // DAY_MS, (DUPLICATE,)):
+            resent[count.day] += count.calls
+    return resent
 
 
 def _may_concern(change: TrunkChange, slot_ms: int, partners: Sequence[str]) -> bool:

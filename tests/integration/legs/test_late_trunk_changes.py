@@ -412,15 +412,31 @@ def test_an_erased_call_whose_trunk_has_moved_stops_the_closing_until_a_person_k
     replace(alpha, partner="oak")
     alpha.correct("beta", "reroute")
     alpha.wait_until_idle()
-    assert tasks(alpha) == {("uncomparable", "beta"): (1, amounts_of(CALLS[:1])["beta"])}
-    assert_stopped(alpha, "beta", text="whose CDRs were erased")
+    amounts = amounts_of(CALLS[:1], CENTS_A_MINUTE | OAK)
+    assert tasks(alpha) == {("uncomparable", partner): (1, amounts[partner]) for partner in ("beta", "oak")}
+    assert_stopped(alpha, "beta", "oak", text="whose CDRs were erased")
     alpha.command("trunks", "keep")
     assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:1])["beta"]} | amounts_of(CALLS[1:], OAK)
 
 
+def test_calls_that_a_restored_vault_lacked_are_compared_once_their_cdrs_are_resent(alpha):
+    alpha.deliver(CALLS[:1], "live")
+    backup = alpha.back_up()
+    alpha.deliver(CALLS[1:], "live")
+    alpha.put_back(backup, "chains/alpha-own/data/vault")
+    transfer(alpha, "beta", "oak")
+    alpha.wait_until_idle()
+    assert {partner for kind, partner in tasks(alpha) if kind == "uncomparable"} == {"beta", "oak"}
+    alpha.deliver(CALLS, "live")
+    alpha.command("resent")
+    assert tasks(alpha) == misrouted(CALLS[2:], "beta", "oak")
+    apply_trunks(alpha, "beta")
+    assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:2])["beta"]} | amounts_of(CALLS[2:], OAK)
+
+
 def test_an_erased_call_is_a_task_only_if_a_change_may_bill_it_differently(alpha):
     def keep(*partners):
-        amounts = amounts_of(CALLS[:1])
+        amounts = amounts_of(CALLS[:1], CENTS_A_MINUTE | OAK)
         assert tasks(alpha) == {("uncomparable", partner): (1, amounts[partner]) for partner in partners}
         alpha.command("trunks", "keep")
 
@@ -431,7 +447,8 @@ def test_an_erased_call_is_a_task_only_if_a_change_may_bill_it_differently(alpha
     alpha.command("trunks", "assign", "oak", "198.51.0.0/16")
     keep()
     replace(alpha, address=["203.0.113.9"])
-    keep("beta", "gamma")
+    # The call's address is now only in oak's network.
+    keep("beta", "gamma", "oak")
     replace(alpha, "gamma", number_format="national:GB")
     keep("beta", "gamma")
     words = "--direction", "incoming", "--address", "203.0.113.9", "--number-format", "international"
