@@ -28,11 +28,14 @@ from ledgerd.agent.routing.chain_vaults import ChainVaults, open_vault
 from ledgerd.agent.routing.delivered_calls import DeliveredCalls
 from ledgerd.agent.routing.examination import ReadCall
 from ledgerd.agent.routing.fingerprints import make_fingerprints
+from ledgerd.agent.routing.manifests import RowSource
 from ledgerd.agent.routing.missing_sides.unheld_sides import RecoveredSide, UnheldSides
 from ledgerd.agent.routing.overlaps.erased_sides import ErasedSide
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
 from ledgerd.agent.routing.recovery.erased_cdrs import ErasedCdrs, find_by_times
 from ledgerd.agent.routing.sightings import Sighting, name_of
+from ledgerd.agent.routing.sources.source_counts import SourceCounts
+from ledgerd.agent.routing.sources.source_log import source_in
 from ledgerd.agent.routing.table import Delivery, RoutingTable
 from ledgerd.agent.routing.trunks import trunks_of_call
 from ledgerd.cdr.call_routes import CallRoute, decode_routes, talk_seconds
@@ -59,6 +62,17 @@ class _Side(NamedTuple):
 
     call: SourceCall
     route: CallRoute
+    source: RowSource
+
+
+class _Forgotten(NamedTuple):
+    """What the router has forgotten of some records."""
+
+    sightings: list[Sighting]
+    answered: list[RecoveredSide]
+    counts: CountChanges
+    received: list[tuple[RowSource, SourceCall]]
+    """The calls that their sources' hours lack."""
 
 
 class _ErasedRecord(NamedTuple):
@@ -86,10 +100,17 @@ class ForgottenCalls:
     """Reads the chains that ``mark_forgotten`` has named. Methods block, and raise StoreError."""
 
     def __init__(
-        self, own: Vault, vaults: ChainVaults, delivered: DeliveredCalls, recovery: CdrRecovery, erased: ErasedCdrs
+        self,
+        own: Vault,
+        vaults: ChainVaults,
+        delivered: DeliveredCalls,
+        recovery: CdrRecovery,
+        *,
+        erased: ErasedCdrs,
+        counts: SourceCounts,
     ) -> None:
         self._own, self._vaults, self._delivered, self._recovery = own, vaults, delivered, recovery
-        self._erased_cdrs = erased
+        self._erased_cdrs, self._source_counts = erased, counts
         self._notice_restore()
         with own.transaction() as db:
             db.execute(_SCHEMA)
@@ -148,7 +169,7 @@ class ForgottenCalls:
             return False
         records = vault.records_before(progress.next, STEP_RECORDS)
         sides, erased_records = self._read_sides(vault, records)
-        sightings, recovered, counts = self._find_forgotten(chain, sides, table, now_ms)
+        sightings, recovered, counts, received = self._find_forgotten(chain, sides, table, now_ms)
         erased = list(_read_erased_sides(chain, erased_records, self._vaults.by_chain[chain].read_transaction))
         newly_erased = self._select_forgotten(erased)
         self._count_erased(newly_erased, counts)
@@ -162,6 +183,7 @@ class ForgottenCalls:
             self._vaults.erased.save(db, [side for side in newly_erased if side not in set_aside], progress.noticed_ms)
             UnheldSides.recover(db, recovered)
             counts.save(db, now_ms)
+            self._source_counts.restore_hours(db, received)
             if not records:
                 db.execute("INSERT OR IGNORE INTO routing VALUES (?, 1)", (_READ_IN_FULL + chain,))
 
@@ -173,20 +195,18 @@ class ForgottenCalls:
         rows, routes = vault.find_by_number(records), vault.routes_of([record.record_key for record in records])
         sides, erased = list[_Side](), list[_ErasedRecord]()
         for number, key, _ in (record for record in records if routes.get(record.record_key)):
-            view, call = vault.private_view(key, number), None
+            view, recovered = vault.private_view(key, number), None
             if view is not None and "raw" in view.fields:
                 raw, call_id = view.fields["raw"].value, view.fields["call_id"].value
-                call = self._recovery.recover_by_hash(raw, call_id, rows[key].content, vault.content_hash)
-            if call is None:
+                recovered = self._recovery.recover_by_hash(raw, call_id, rows[key].content, vault.content_hash)
+            if recovered is None:
                 erased.append(_ErasedRecord(rows[key], decode_routes(routes[key])))
             else:
-                sides += (_Side(call, route) for route in decode_routes(routes[key]))
+                documents, call = recovered
+                sides += (_Side(call, route, source_in(*documents[0])) for route in decode_routes(routes[key]))
         return sides, erased
 
-    def _find_forgotten(
-        self, chain: str, sides: Sequence[_Side], table: RoutingTable, now_ms: int
-    ) -> tuple[list[Sighting], list[RecoveredSide], CountChanges]:
-        """Return the sides that the router does not remember, the answered ones again, and what they add to counts."""
+    def _find_forgotten(self, chain: str, sides: Sequence[_Side], table: RoutingTable, now_ms: int) -> _Forgotten:
         trunks = [trunks_of_call(side.call) for side in sides]
         cdrs = make_fingerprints(self._delivered.keys, [side.call for side in sides], trunks)
         known = self._delivered.find({cdr.key for cdr in cdrs}, {})
@@ -196,9 +216,10 @@ class ForgottenCalls:
         # ``ends`` recognises these by their identity, so they must outlive it.
         reads, deliveries = list[ReadCall](), list[Delivery]()
         recovered, by_key = list[RecoveredSide](), defaultdict[int, set[tuple[str, int]]](set)
+        received = list[tuple[RowSource, SourceCall]]()
         for each in known.values():
             by_key[each.cdr.key].update((name, each.cdr.content) for name in _partners(each))
-        for (call, stored), own_trunks, cdr in zip(sides, trunks, cdrs, strict=True):
+        for (call, stored, source), own_trunks, cdr in zip(sides, trunks, cdrs, strict=True):
             sighting = known.setdefault(name_of(cdr), Sighting(cdr))
             direction = ends.direction_of(stored, call)
             remembered = (pair for passage in sighting.passages for pair in ends.routes_in(passage, call))
@@ -208,6 +229,7 @@ class ForgottenCalls:
                 entered = call_counts.TRANSIT if sighting.passages else call_counts.RECEIVED
                 counts.add(entered, call.setup_ms, talk_seconds(call))
                 counts.add(call_counts.DELIVERED, call.setup_ms, talk_seconds(call), stored.partner, chain)
+                received += [] if sighting.passages else [(source, call)]
             route = replace(
                 stored, renumbering=None, post_dial_ms=None, is_failover=False, lrn_at=None, mos_gain_milli=None
             )
@@ -229,7 +251,7 @@ class ForgottenCalls:
                     is_other_cdr=bool(others - {cdr.content}),
                 )
                 recovered.append(side)
-        return forgotten, recovered, counts
+        return _Forgotten(forgotten, recovered, counts, received)
 
     def _select_forgotten(self, sides: Sequence[ErasedSide]) -> list[ErasedSide]:
         """Return the erased sides of which the router has neither the fingerprint nor the times."""

@@ -49,8 +49,8 @@ class CdrRecovery:
 
     def recover_by_hash(
         self, raw: bytes, call_id: bytes, content: bytes, content_hash: Callable[[bytes], bytes]
-    ) -> SourceCall | None:
-        """Return the call of a record whose times are unknown; None if its raw CDR is not enough.
+    ) -> tuple[Documents, SourceCall] | None:
+        """Do the same as ``recover`` for a record whose times are unknown.
 
         content: the keyed hash of its document, which includes the name of its adapter.
         """
@@ -68,8 +68,7 @@ class CdrRecovery:
             names = (f"{preset}@{zone}" for preset in _presets() for zone in ("UTC", *_city_zones()))
             self._adapters[:0] = map(preset_adapter, islice(filter(has_hash, names), 1))
         recovered = self.recover(raw, lambda call: has_hash(call.platform)) if is_as_received else None
-        recovered = recovered or self.recover(raw, has_call_id)
-        return None if recovered is None else recovered[1]
+        return recovered or self.recover(raw, has_call_id)
 
     def _presets_for(self, raw: bytes, setup_ms: int) -> Iterator[Adapter]:
         """Yield the presets that can read a CDR, each in a time zone that gives the recorded time."""

@@ -182,7 +182,10 @@ class Router(SpoolService):
         self.past_counts.begin(settings.now_ms(), has_seen_all=vaults.is_counted(vaults.began_ms - 1))
         if (gap := read_gap(self.directory)) is not None:
             self._seen.note_gap(gap.until_ms)
-        self._forgotten = ForgottenCalls(self.vault, vaults, delivered, recovery, self.erased_cdrs)
+        self._has_started_with_gap = gap is not None
+        self._forgotten = ForgottenCalls(
+            self.vault, vaults, delivered, recovery, erased=self.erased_cdrs, counts=self.sources.counts
+        )
         self.review = Review(self.vault, delivered, vaults.party_readers)
         self.earlier = EarlierCalls(
             delivered=delivered,
@@ -487,9 +490,7 @@ class Router(SpoolService):
         self.examined_by_workers += result.examined_by_workers
         if examined is None and self._examine_after is not None and self._examines_all:
             self.held.mark_examined(result.table.assignments)
-        self._has_added_sides |= any(
-            call.is_repeat and call.sent - call.repeated_for for call in result.calls if not call.number
-        )
+        self._has_added_sides |= any(self._may_complete_held(call) for call in result.calls if call.is_repeat)
         if examined is None and self._has_added_sides:
             self._has_added_sides = False
             self.held.mark_examined(None)
@@ -499,6 +500,12 @@ class Router(SpoolService):
             self._spool.advance(end)
         self.copies.note_manifest()
         self.copies.save()
+
+    def _may_complete_held(self, repeat: RoutedCall) -> bool:
+        """Return whether a new CDR of a known call may have the side that a held one lacks."""
+        # A restored vault may hold a call whose other side was recorded later. Only its resent CDR links the two.
+        is_resent_transit_call = self._has_started_with_gap and len(repeat.repeated_for) > 1
+        return not repeat.number and (is_resent_transit_call or bool(repeat.sent - repeat.repeated_for))
 
     async def _run_upkeep(self) -> None:
         while True:

@@ -41,6 +41,40 @@ def test_calls_that_are_resent_after_a_vault_was_put_back_are_billed_once(alpha,
     assert "remainder" not in alpha.outcomes()
 
 
+def test_a_missing_side_that_was_resent_after_a_backup_is_no_task_after_the_restore(alpha):
+    calls = make_calls(4)
+    alpha.post_cdrs({name: value for name, value in call.cdr().items() if name != "src_ip"} for call in calls)
+    alpha.wait_until_idle()
+    backup = alpha.back_up()
+    alpha.deliver(calls, "live")
+    alpha.put_back(backup, "agent/vault")
+    alpha.deliver(calls, "live")
+    alpha.command("resent")
+    alpha.advance(60)
+    assert alpha.close_day() == amounts_of(calls)
+
+
+@pytest.mark.parametrize("outage_calls", [0, 100])
+def test_a_restored_router_lacks_only_the_hours_that_the_chain_lacks_too(alpha, outage_calls):
+    """A feed of twelve calls an hour, for four days. The last day's calls arrive after the backup."""
+    calls = [
+        call._replace(setup_s=call.setup_s - 600 * call.serial - 3 * 86_400, called=f"+44207946{call.serial:04}")
+        for call in make_calls(4 * 288)
+    ]
+    earlier, later = calls[: 3 * 288], calls[3 * 288 : len(calls) - outage_calls]
+    alpha.deliver(earlier, "live")
+    backup = alpha.back_up()
+    alpha.deliver(later, "live")
+    alpha.put_back(backup, "agent/vault")
+    alpha.deliver(later, "export")
+    alpha.command("resent")
+    if outage_calls:
+        with pytest.raises(RefusedError, match=r"an estimated \d\d calls"):
+            alpha.close_day()
+    else:
+        assert alpha.close_day() == amounts_of(later)
+
+
 def test_the_audit_lists_the_rows_that_the_routers_vault_has_lost_and_accepts_no_other_gap(alpha, tmp_path):
     calls = make_calls(9)
     alpha.deliver(calls[:2], "live")

@@ -21,7 +21,9 @@ from ledgerd.agent.routing.delivered_calls import KEEP_MS
 from ledgerd.agent.routing.held_calls import RoutedCall
 from ledgerd.agent.routing.manifests import ManifestLog, RowCount, RowFate, RowSource
 from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.cdr.call_routes import talk_seconds
 from ledgerd.cdr.identity.export_ids import FILE_BITS
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.vault.vault import Vault
 
 HOUR_SLOTS: Final = 12
@@ -136,15 +138,32 @@ class SourceCounts:
 
     def add_hours(self, db: sqlite3.Connection, source: RowSource, switch: str, calls: Sequence[RoutedCall]) -> None:
         """Count the calls of a source that a step has read for the first time. switch: empty if unknown."""
-        seconds_by_hour = defaultdict[int, list[int]](list)
+        times = []
         for call in calls:
             is_billable = (call.routes or call.is_open) and not (call.is_repeat or call.is_held_twice)
-            seconds_by_hour[call.setup_ms // HOUR_MS].append(call.seconds if is_billable else 0)
-        slots, name = defaultdict[int, int](int), source_name(source)
-        for slot in {call.setup_ms // SLOT_MS for call in calls}:
+            times.append((call.setup_ms, call.seconds if is_billable else 0))
+        self._add_times(db, source_name(source), times, file=source.export, switch=switch)
+
+    def restore_hours(self, db: sqlite3.Connection, calls: Iterable[tuple[RowSource, SourceCall]]) -> None:
+        """Count recorded calls that this vault has lost, if it knows their source, but not by file or switch."""
+        times_by_source = defaultdict[str, list[tuple[int, int]]](list)
+        for source, call in calls:
+            times_by_source[source_name(source)].append((call.setup_ms or call.end_ms, talk_seconds(call)))
+        for name, times in times_by_source.items():
+            if db.execute("SELECT 1 FROM switch_hour WHERE source = ?", (name,)).fetchone():
+                self._add_times(db, name, times, file=0, switch="")
+
+    def _add_times(
+        self, db: sqlite3.Connection, name: str, times: Sequence[tuple[int, int]], *, file: int, switch: str
+    ) -> None:
+        """times: the setup of each call, and its billable seconds."""
+        seconds_by_hour, slots = defaultdict[int, list[int]](list), defaultdict[int, int](int)
+        for setup_ms, seconds in times:
+            seconds_by_hour[setup_ms // HOUR_MS].append(seconds)
+        for slot in {setup_ms // SLOT_MS for setup_ms, _ in times}:
             slots[slot // HOUR_SLOTS] |= 1 << slot % HOUR_SLOTS
         rows = [
-            (name, hour, source.export, switch, len(own), len(own) - own.count(0), sum(own), slots[hour])
+            (name, hour, file, switch, len(own), len(own) - own.count(0), sum(own), slots[hour])
             for hour, own in seconds_by_hour.items()
         ]
         db.executemany(_ADD_HOUR, rows)
