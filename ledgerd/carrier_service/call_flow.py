@@ -102,6 +102,8 @@ class Missing(NamedTuple):
         "unknown_trunks",
         "unknown_side",
         "half_moved",
+        "comparing_trunks",
+        "comparing_calls",
     ] = ""
     """A case of its kind that has its own text."""
     is_in_account: bool = False

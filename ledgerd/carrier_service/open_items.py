@@ -66,6 +66,16 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "ledgerctl trunks propose",
     ),
     "waiting": ("{size}{with_partner} not yet in the account", "Retry in a few minutes", "ledgerctl doctor"),
+    "comparing_trunks": (
+        "an unknown number of earlier calls that are still being compared with the trunks",
+        "Retry in a few minutes",
+        "",
+    ),
+    "comparing_calls": (
+        "an unknown number of calls that are still being checked for duplicates",
+        "Retry in a few minutes",
+        "",
+    ),
     "no_agreement": (
         "{size}{with_partner} that no agreement covers",
         "Make an agreement that starts on {first_day}",

@@ -195,13 +195,14 @@ async def _review_calls(service: CarrierService, until_ms: int) -> list[Missing]
     if await service.read_router(review):
         return []
     service.router.hurry()
-    return [Missing("waiting", "", 0, until_ms, Size(1))]
+    return [Missing("waiting", "", 0, until_ms, Size(1), wording="comparing_calls")]
 
 
 def _find_recorded_copies(router: Router) -> list[Missing]:
     """Return the calls that were recorded before they became possible duplicates, or may still become so. Blocks."""
     delivered = router.earlier.delivered
-    uncompared = [Missing("waiting", "", 0, now_ms(), Size(1))] if delivered.overlaps.look_backs() else []
+    waiting = Missing("waiting", "", 0, now_ms(), Size(1), wording="comparing_calls")
+    uncompared = [waiting] if delivered.overlaps.look_backs() else []
     return uncompared + [
         Missing("recorded_twice", copy.partner, copy.setup_ms, copy.setup_ms + 1, Size(1, copy.seconds))
         for copy in delivered.copies.read()

@@ -109,7 +109,9 @@ async def find_misrouted(service: CarrierService, known: Sequence[Missing], *, i
             for first, after in chain(decided, spans[calls.partner] if is_lacking else ())
         )
     ]
-    return missing if result.is_complete or not is_period else [*missing, Missing("waiting", "", 0, now_ms(), Size(1))]
+    if is_period and not result.is_complete:
+        missing.append(Missing("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
+    return missing
 
 
 async def keep_comparing(service: CarrierService) -> None:

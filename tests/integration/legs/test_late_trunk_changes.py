@@ -237,6 +237,7 @@ def test_a_statement_waits_while_the_calls_are_compared_in_the_background(alpha,
     replace(alpha, partner="oak")
     items = alpha.request("GET", f"/v1/reconciliation?partner=gamma&from_ms={int(1000 * MIDNIGHT_S)}")["items"]
     assert [item["kind"] for item in items] == ["waiting"]
+    assert items[0]["text"].endswith("still being compared with the trunks")
     alpha.advance(5)
     assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
 

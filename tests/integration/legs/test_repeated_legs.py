@@ -46,7 +46,7 @@ def test_no_period_closes_while_recorded_calls_are_still_being_compared(alpha, m
     with monkeypatch.context() as patch:
         patch.setattr(KnownOverlaps, "look_backs", lambda _: [LookBack(0, ITSELF, 0, -1, 0)])
         alpha.deliver(calls, "live")
-        with pytest.raises(RefusedError):
+        with pytest.raises(RefusedError, match="still being checked for duplicates"):
             alpha.close_day()
     assert alpha.close_day() == amounts_of(calls)
 
