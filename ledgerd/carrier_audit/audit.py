@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ledgerd.carrier_audit.books import Books, check_periods, check_postings, check_steps, list_balances
+from ledgerd.carrier_audit.books import Books, check_periods, check_postings, check_steps, find_unbooked, list_balances
 from ledgerd.carrier_audit.chains import ChainSummary, ShowProgress
 from ledgerd.carrier_audit.checkpoints import Checkpoints, check_batches, check_books
 from ledgerd.carrier_audit.context import AuditContext, Report, Unchecked
@@ -172,5 +172,6 @@ class _CarrierAudit:
             check_books(self._checkpoints, books, self._files, findings)
         report.anchoring = self._checkpoints.describe()
         report.books = BooksHead(len(books.hashes), "".join(books.hashes[-1:]))
-        report.balances = list_balances(books, accounts, self._context.period[1])
+        unbooked = find_unbooked(books, self._agreed, findings)
+        report.balances = list_balances(books, self._files.name, accounts, unbooked, self._context.period[1])
         report.changes += list_book_changes(books, self._context.period)

@@ -331,7 +331,26 @@ class Balance(msgspec.Struct, frozen=True):
     balance: str
 
 
-def list_balances(books: Books, accounts: Mapping[str, Account], last_day: int) -> list[Balance]:
+def find_unbooked(books: Books, agreed: Mapping[str, Closing | None], findings: Findings) -> list[Closing]:
+    """Return the statements that partners have signed, but that the service has yet to book.
+
+    Those that cannot be read, or that overlap another and so may be superseded, are reported instead.
+    """
+
+    def overlaps(one: Closing, other: Closing) -> bool:
+        is_same_account = one is not other and one.statement.period.members == other.statement.period.members
+        return is_same_account and one.days[0] <= other.days[1] and other.days[0] <= one.days[1]
+
+    booked, readable = {digest for _, digest, _ in books.periods()}, list(filter(None, agreed.values()))
+    unbooked = [closing for digest, closing in agreed.items() if digest not in booked]
+    certain = [one for one in filter(None, unbooked) if not any(overlaps(one, other) for other in readable)]
+    findings.skip("Agreed statements that the books and the balances do not have yet", len(unbooked) - len(certain))
+    return certain
+
+
+def list_balances(
+    books: Books, carrier: str, accounts: Mapping[str, Account], unbooked: Collection[Closing], last_day: int
+) -> list[Balance]:
     """Return the balances at the end of a day. Source: docs/settle/books.md, "Balanced entries"."""
     billed = {
         key: period.revenue - period.cost
@@ -345,6 +364,11 @@ def list_balances(books: Books, accounts: Mapping[str, Account], last_day: int) 
                 billed[partner, closing.digest.hex(), currency] = (
                     charges[account.own_side] - charges[1 - account.own_side]
                 )
+    for closing in (each for each in unbooked if each.days[1] <= last_day):
+        (partner,) = set(closing.statement.period.members) - {carrier}
+        side = int(carrier > partner)
+        for currency, charges in closing.charges().items():
+            billed[partner, closing.digest.hex(), currency] = charges[side] - charges[1 - side]
     sums = defaultdict[tuple[str, str], Counter[str]](Counter)
     for (partner, _, currency), units in billed.items():
         sums[partner, currency]["statements"] += units

@@ -75,6 +75,19 @@ def test_only_the_wrong_statement_is_found_and_the_open_call_is_listed(audited):
     assert unproven == [(1, {"EUR": "3.00"}), (1, {"EUR": "0.07"})]
 
 
+def test_the_balance_has_agreed_statements_that_are_not_booked_yet(audited, tmp_path):
+    home = shutil.copytree(audited, tmp_path / "alpha")
+    for name in ("books.log", "books.head"):
+        (home / name).unlink(missing_ok=True)
+    charged, surcharge = Decimal("0.05") * (101 + 90 + 103) + Decimal("0.01") * (50 + 7), 1
+    for source in (audited, home):
+        (balance,) = audit_carrier(source).balances
+        assert (balance.partner, Decimal(balance.balance)) == ("beta", charged + surcharge - 5)
+    write_export(home, tmp_path / "export")
+    unchecked = audit_carrier(tmp_path / "export").not_checked
+    assert [each.count for each in unchecked if each.what.startswith("Agreed statements")] == [3]
+
+
 @pytest.mark.parametrize(
     ("change", "what"),
     [
