@@ -19,7 +19,7 @@ from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier.trunk_changes import TrunkChange, hash_name
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.moves.erased_calls import ErasedCalls
-from ledgerd.carrier_service.moves.recorded_sides import CallKey, RecordedSide, read_records, read_sides
+from ledgerd.carrier_service.moves.recorded_sides import CallKey, RecordedSide, read_records
 from ledgerd.carrier_service.moves.unknown_sides import UnknownSides
 from ledgerd.carrier_service.partner_rates import quote_calls
 from ledgerd.carrier_service.service import CarrierService
@@ -33,7 +33,7 @@ from ledgerd.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
 
 _Kind = Literal["misrouted", "unbilled_side", "uncomparable"]
 _UNITS: Final = 10_000
-_MARGIN_MS: Final = 3 * START_TOLERANCE_MS
+MARGIN_MS: Final = 3 * START_TOLERANCE_MS
 """Includes the records that a call may pair with, and the other calls that may need them."""
 
 
@@ -81,11 +81,14 @@ class _Need(NamedTuple):
 class SlotComparison:
     """The calls that were set up in one quarter of an hour. Methods block, and raise LedgerError."""
 
-    def __init__(self, service: CarrierService, runners: Mapping[str, ChainRunner], slot_ms: int) -> None:
+    def __init__(
+        self, service: CarrierService, runners: Mapping[str, ChainRunner], slot_ms: int, sides: Sequence[RecordedSide]
+    ) -> None:
+        """sides: the records that were set up in it, or within ``MARGIN_MS`` of it."""
         self._service, self._runners, self._router = service, runners, service.router
         self._table, self._hash_name = self._router.table, cache(partial(hash_name, self._router.vault))
         self._slot = range(slot_ms, slot_ms + QUARTER_HOUR_MS)
-        self._sides = read_sides(runners, self._slot.start - _MARGIN_MS, self._slot.stop + _MARGIN_MS)
+        self._sides = sides
         self._by_call = defaultdict[CallKey, list[RecordedSide]](list)
         self._by_second = defaultdict[tuple[str, str, int], list[RecordedSide]](list)
         for side in self._sides:
@@ -223,7 +226,7 @@ class SlotComparison:
         """Return the records from other CDRs that meet some needs. Calls that no change concerns may need them too."""
         if not (near := {other for need in wanted for other in self._records_near(need)}):
             return {}
-        reach = _MARGIN_MS // 1000
+        reach = MARGIN_MS // 1000
         seconds = {other.setup_ms // 1000 + step for other in near for step in range(-reach, reach + 1)}
         records = {
             # A busy quarter of an hour has too many CDRs to keep them in memory.

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -25,6 +27,9 @@ from ledgerd.cdr.call_routes import CallRoute, decode_routes
 CallKey = tuple[int, int, int | None]
 _BATCH_SIZE: Final = 500
 """Records that are read at once. New calls wait for the vault meanwhile."""
+_QUERY_RECORDS_MAX: Final = 5_000
+"""Unless one quarter of an hour has more."""
+_SETUP_MS: Final = attrgetter("setup_ms")
 _OWN_SIDES: Final = f"""SELECT partner, {PLACE} AS place, start_ms, start_ms - coalesce(shift_ms, 0) AS setup_ms,
         recorded_talk_ms AS talk_ms, (coalesce(corrected_talk_ms, recorded_talk_ms) + 999) // 1000 AS seconds,
         direction, trunk, product, price, currency, call_id, prefix
@@ -40,7 +45,7 @@ _ANSWERED: Final = """(SELECT * REPLACE (coalesce(talk_ms, 0) AS talk_ms, coales
     FROM ({sides}) WHERE (talk_ms > 0 OR seconds > 0) AND setup_ms >= $from_ms AND setup_ms < $until_ms)"""
 _ROWS: Final = "SELECT * FROM {answered}"
 _CHECKSUMS: Final = f"""SELECT setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS} AS slot,
-        bit_xor(hash(partner, place, start_ms, seconds, direction, product, price)), list(DISTINCT partner)
+        bit_xor(hash(partner, place, start_ms, seconds, direction, product, price)), list(DISTINCT partner), count(*)
     FROM {{answered}} GROUP BY slot"""  # noqa: S608 - a constant
 
 
@@ -85,16 +90,40 @@ def _query(runner: ChainRunner, query: str, from_ms: int, until_ms: int) -> list
     return query_calls(follower, runner.chain.name, query.format(answered=answered), values)
 
 
-def read_checksums(runner: ChainRunner, from_ms: int, until_ms: int) -> list[tuple[int, int, list[str]]]:
-    """Return each quarter of an hour with a checksum of its calls, and their partners. Blocks; raises StoreError."""
+def read_checksums(runner: ChainRunner, from_ms: int, until_ms: int) -> list[tuple[int, int, list[str], int]]:
+    """Return each quarter of an hour with a checksum of its records, their partners and their count.
+
+    Blocks; raises StoreError.
+    """
     return _query(runner, _CHECKSUMS, from_ms, until_ms)
 
 
-def read_sides(runners: Mapping[str, ChainRunner], from_ms: int, until_ms: int) -> list[RecordedSide]:
-    """Return the records that were set up within a span. Blocks; raises StoreError."""
-    return [
-        RecordedSide(name, *row) for name, runner in runners.items() for row in _query(runner, _ROWS, from_ms, until_ms)
-    ]
+def read_slots(
+    runners: Mapping[str, ChainRunner], slots_ms: Collection[int], counts: Mapping[int, int], margin_ms: int
+) -> Iterator[tuple[int, list[RecordedSide]]]:
+    """Yield quarters of an hour, the latest first, with the records that were set up in or around each.
+
+    counts: the records of every quarter. A query costs as much as a thousand records, so quiet ones share one.
+    Blocks; raises StoreError.
+    """
+    runs, size = list[list[int]](), 0
+    for slot_ms in sorted(counts, reverse=True):
+        size += counts[slot_ms]
+        if slot_ms in slots_ms:
+            if not runs or size > _QUERY_RECORDS_MAX:
+                runs.append([])
+                size = counts[slot_ms]
+            runs[-1].append(slot_ms)
+    for run in runs:
+        span_ms = run[-1] - margin_ms, run[0] + QUARTER_HOUR_MS + margin_ms
+        sides = [
+            RecordedSide(name, *row) for name, runner in runners.items() for row in _query(runner, _ROWS, *span_ms)
+        ]
+        sides.sort(key=_SETUP_MS)
+        for slot_ms in run:
+            first = bisect_left(sides, slot_ms - margin_ms, key=_SETUP_MS)
+            end = bisect_left(sides, slot_ms + QUARTER_HOUR_MS + margin_ms, key=_SETUP_MS)
+            yield slot_ms, sides[first:end]
 
 
 def read_dropped(runner: ChainRunner, first_day: int) -> Iterator[CallCount]:

@@ -30,8 +30,8 @@ from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier.trunk_changes import TrunkChange
 from ledgerd.carrier_service.call_flow import SYNC_WAIT_S, Missing
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.moves.misrouted_calls import Difference, SlotComparison, Total
-from ledgerd.carrier_service.moves.recorded_sides import read_checksums
+from ledgerd.carrier_service.moves.misrouted_calls import MARGIN_MS, Difference, SlotComparison, Total
+from ledgerd.carrier_service.moves.recorded_sides import read_checksums, read_slots
 from ledgerd.carrier_service.moves.retried_calls import RetriedCalls
 from ledgerd.carrier_service.moves.unread_calls import find_uncounted, find_unread
 from ledgerd.carrier_service.rereading.recorded_parties import has_caught_up
@@ -209,10 +209,11 @@ def _compare(
     version = service.router.table.assignments, service.trunk_changes.corrected_routes, tuple(changes)
     earlier = comparisons.by_slot if version == comparisons.version else {}
     span = from_ms, max(change.until_ms for change in changes)
-    checksums, wanted = defaultdict[int, int](int), set[int]()
+    checksums, counts, wanted = defaultdict[int, int](int), Counter[int](), set[int]()
     for runner in runners.values():
-        for slot_ms, checksum, partners in read_checksums(runner, *span):
+        for slot_ms, checksum, partners, count in read_checksums(runner, *span):
             checksums[slot_ms] ^= checksum
+            counts[slot_ms] += count
             if any(_may_concern(change, slot_ms, partners) for change in changes):
                 wanted.add(slot_ms)
     keys = {slot_ms: tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS) for slot_ms in wanted}
@@ -225,8 +226,8 @@ def _compare(
 
     results = {slot_ms: (key, totals) for slot_ms, (key, totals) in earlier.items() if key == key_of(slot_ms, totals)}
     comparisons.version, comparisons.by_slot = version, results
-    for slot_ms in sorted(wanted - results.keys(), reverse=True):
-        totals = SlotComparison(service, runners, slot_ms).compare(changes)
+    for slot_ms, sides in read_slots(runners, wanted - results.keys(), counts, MARGIN_MS):
+        totals = SlotComparison(service, runners, slot_ms, sides).compare(changes)
         results[slot_ms] = key_of(slot_ms, totals), totals
         if time.monotonic() >= deadline_s:
             break
