@@ -28,7 +28,7 @@ from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.partner_profiles import PartnerProfile
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices, RateBy
-from ledgerd.rating.decks.deck_guesses import INCREMENT
+from ledgerd.rating.decks.deck_guesses import INCREMENT, LAYOUT_UNIT, RATE_UNIT
 from ledgerd.rating.decks.deck_questions import refuse_open_questions
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_conditions
@@ -185,7 +185,8 @@ def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff:
 
 def can_stay_open(question: Guess) -> bool:
     """Return whether a deck can be stored without the answer, because it is read literally, as in release 1.2.0."""
-    return question.subject in {INCREMENT, INVALID_CALLER_RATE} or question.confirm == {"rate_unit": "minute"}
+    is_literal_unit = question.confirm == {"rate_unit": "minute"} and question.subject != LAYOUT_UNIT
+    return question.subject in {INCREMENT, INVALID_CALLER_RATE} or is_literal_unit
 
 
 def check_answered(drafts: Sequence[DraftRates]) -> None:
@@ -246,6 +247,8 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     remarks = [*price_list.notes, *(guess.statement() for guess in price_list.guesses)]
     if any(question.subject != INVALID_CALLER_RATE for question in price_list.questions):
         remarks.append("if that is wrong, upload the deck again with the correct increment or unit")
+    if upload.rates and price_list.is_unit_assumed and all(guess.subject != RATE_UNIT for guess in price_list.guesses):
+        remarks.append(f"the deck states no unit, so its rates are read as {upload.terms.currency} per minute")
     remarks += [f'"{text[:160]}": {effect}' for text, effect in price_list.note_readings if effect]
     remarks += [describe_conditions(upload.terms.conditions), describe_rated_number(draft)]
     if upload.terms.rounding != CallRounding():

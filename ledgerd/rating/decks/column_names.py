@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Collection
 from typing import Final
 
-from ledgerd.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names
+from ledgerd.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names, split_column_name
 
 _NO_PRICE: Final = r"fee|increment|interval|setup|connect\w*|date|minimum|code|prefix|name|surcharge"
 _NO_RATE: Final = (
@@ -17,6 +19,9 @@ _NO_SECONDS: Final = r"free|rate|rates|price|cost|charge|fee|pence|cents?|buy\w*
 NEW_WORDS: Final = r"(?:new|revised|updated|neuer?|nouveau|nuev[oa])"
 _REGION: Final = r"(?:eea|eer|eu|europe)\b"
 _OUTSIDE: Final = "non|not|outside|extra|ex|out of"
+_FOLLOW: Final = re.compile(r"\b(?:follow\w*|subsequent|additional|thereafter|after|folge\w*)\b")
+FOLLOW_FIELDS: Final = {field: f"follow_{field}" for field in ("rate", "day", "evening", "weekend")}
+"""For a field of rates, the field of the rate that replaces it after the minimum duration. Only the user names one."""
 
 
 DECK_COLUMNS: Final = ColumnVocabulary(
@@ -72,6 +77,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         next_rate: nextrate nextprice pricen raten price2 rate2 subsequentrate subsequentprice additionalminute
             additionalminutes additionalrate nextintervalprice nextintervalrate newrate newprice futurerate
             futureprice pendingrate
+        follow_rate: follow_day: follow_evening: follow_weekend:
         next_fee: nextconnectionfee newconnectionfee nextfee
         next_minimum: nextinitialincrement newinitialincrement
         next_increment: nextrecurringincrement newrecurringincrement
@@ -129,3 +135,16 @@ DECK_COLUMNS: Final = ColumnVocabulary(
     by_content=True,
     other_sheets=r"(?i)^(?!.*voice).*\b(?:sms|mms|messaging)\b",
 )
+
+
+def is_follow_name(name: str) -> bool:
+    """Return whether a column's name suggests the rate after the minimum duration."""
+    return _FOLLOW.search(split_column_name(name)) is not None
+
+
+def closest_names(name: str, others: Collection[str]) -> list[str]:
+    """Return the column names that have the most words in common with a name, and then the fewest other words."""
+    words = set(split_column_name(name).split())
+    others_words = {other: set(split_column_name(other).split()) for other in others}
+    scores = {other: (len(words & own), -len(own - words) if words & own else 0) for other, own in others_words.items()}
+    return [other for other in others if scores[other] == max(scores.values())]

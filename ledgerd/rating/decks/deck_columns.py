@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
-from ledgerd.rating.decks.column_names import DECK_COLUMNS
+from ledgerd.rating.decks.column_names import DECK_COLUMNS, is_follow_name
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.increments import parse_durations
 from ledgerd.rating.decks.price_conditions import CONDITION_KINDS, CONDITION_WORDS, FALLBACK_CONDITIONS
@@ -240,6 +240,7 @@ class DeckColumns:
         used = {self.candidates[name][0] for name in kind if name != condition}
         # A general rate is already applied if the missing condition has no other to fall back on.
         rates = self.candidates.get("rate", []) if condition in FALLBACK_CONDITIONS else []
+        rates = [column for column in rates if not is_follow_name(self._names[column])]
         unnamed = [column for column in self._amount_columns() if is_unnamed(self._names[column])]
         further = [column for column in (*rates, *unnamed) if column not in used and self._is_varied(column)]
         if further and condition not in self._given:
@@ -270,7 +271,8 @@ class DeckColumns:
         return len(set(self._cells[column])) > 1 or len(self._rows) == 1
 
     def _is_rival_rate(self, column: int) -> bool:
-        return self._is_varied(column) and not NOT_CHARGED.search(split_column_name(self._names[column]))
+        name = self._names[column]
+        return self._is_varied(column) and not (NOT_CHARGED.search(split_column_name(name)) or is_follow_name(name))
 
     def _choose_fee(self) -> None:
         """Take a further column of amounts for the connection fee if it has no name, and doubt it in any case."""
@@ -278,6 +280,7 @@ class DeckColumns:
             return
         rates = guess_columns(self._names, DECK_COLUMNS).get("rate", ())
         columns = [column for column in self._amount_columns() if self._share(column, _is_not_zero)]
+        columns = [column for column in columns if column not in rates or not is_follow_name(self._names[column])]
         for column in [column for column in columns if column not in rates or not self._is_varied(column)][:2]:
             if is_unnamed(self._names[column]) and "fee" not in self.candidates:
                 self.candidates["fee"] = [column]

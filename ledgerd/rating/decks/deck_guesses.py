@@ -16,6 +16,7 @@ from ledgerd.rating.decks.price_conditions import HOURS
 from ledgerd.rating.decks.zone_names import describe_zone
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
 from ledgerd.tables.amounts import find_currency
+from ledgerd.tables.column_names import normalize_column_name
 from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ INCREMENT: Final = "increment"
 STATED_INCREMENT: Final = "increment in the title"
 CALL_ROUNDING: Final = "rounding per call"
 RATE_UNIT: Final = "rate unit"
+LAYOUT_UNIT: Final = "rate unit of the layout"
 PEAK_HOURS: Final = "peak hours"
 DECK_DATE: Final = "rate deck date"
 DECK_ZONE: Final = "rate deck time zone"
@@ -37,6 +39,8 @@ USUAL_RATES: Final = (5 * 10 ** (RATE_PLACES - 4), 5 * 10 ** (RATE_PLACES - 1))
 _LARGE_CURRENCIES: Final = frozenset({"", "EUR", "USD", "GBP", "CHF", "AUD", "CAD", "NZD", "SGD"})
 _DOLLARS: Final = frozenset({"USD", "AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 _PENCE: Final = re.compile(r"\b(?:pence|ppm|gbx|p ?/ ?min|p per min)|\(p\)|^[0-9.]+ ?p$", re.IGNORECASE)
+_SIPWISE_RATE: Final = re.compile(r"o(?:n|ff)peak(?:init|follow)rate")
+"""Sipwise NGCP documents these fields of its billing fees as cents per second."""
 _BILLING_UNIT: Final = re.compile(r"cycle|unit|周期", re.IGNORECASE)
 _LRN_WORD: Final = r"(?:(?<![a-z])lrns?(?![a-z])|location routing number)(?![ -](?:dip|look|quer|fee|charge))"
 _LRN: Final = re.compile(_LRN_WORD, re.IGNORECASE)
@@ -158,6 +162,12 @@ def unit_guesses(
     low, high = USUAL_RATES
     if note:
         yield _stated_unit_guess(reader, note, median)
+    elif reader.is_unit_assumed() and any(
+        _SIPWISE_RATE.fullmatch(normalize_column_name(name)) for name in reader.sheet.names
+    ):
+        other = Alternative("they are cents per second", {"rate_unit": "cents/second"})
+        reading += ", but its columns are those of a Sipwise fee list, which has cents per second"
+        yield Guess(LAYOUT_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
     elif reader.is_ppm_a_price and reader.unit == RateUnit():
         other = Alternative("ppm means pence per minute", {"rate_unit": "cents"})
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})

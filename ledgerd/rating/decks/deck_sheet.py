@@ -18,6 +18,8 @@ from ledgerd.rating.decks.deck_guesses import (
     rounding_guesses,
     time_guesses,
 )
+from ledgerd.rating.decks.further_rates import FurtherRates
+from ledgerd.rating.decks.named_columns import find_idle_columns
 from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.price_list_reader import PriceListReader
 from ledgerd.rating.decks.row_places import find_lines
@@ -52,6 +54,8 @@ class DeckSheet(NamedTuple):
     unused: list[Guess]
     """The guesses about figures that may be terms, and are not applied."""
     unit_note: str
+    idle_columns: dict[str, str]
+    """The fields whose named columns have no effect, each with the cause."""
 
 
 def load_sheet(
@@ -87,7 +91,7 @@ def load_sheet(
     )
     decimals = [] if choices.call_rounding else reader.rounding_decimals()
     times, unit_note = list(time_guesses(reader)), reader.unit_note()
-    origins = list(origin_guesses(reader))
+    origins, idle = list(origin_guesses(reader)), find_idle_columns(reader, choices)
     db.execute("DROP TABLE price_list_text")
     # The figures in a note below the table are not codes.
     db.execute("DELETE FROM deck_row WHERE action = 'rate' AND coalesce(rate_text, '') = ''")
@@ -97,6 +101,8 @@ def load_sheet(
     unused = UnusedTerms(reader, choices, {"fee": fees or (), "minimum_charge": minimums or ()})
     accounted = reader.used_columns() | columns.doubted
     doubts = dict(unused.column_guesses(rows, accounted))
+    rates = FurtherRates(db, reader, columns, choices.price_columns).guesses(accounted)
+    doubts |= {column: guess for column, guess in rates if column not in doubts or guess.alternatives}
     notes: list[str | Text] = [*row_notes, *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys())]
     terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM deck_row WHERE part = {number}")
     seconds = {value for row in terms.fetchall() for value in row}
@@ -109,7 +115,9 @@ def load_sheet(
     figures = [*origins, *noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
     on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
     guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
-    return DeckSheet(reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note)
+    return DeckSheet(
+        reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note, idle_columns=idle
+    )
 
 
 def _account_for_rows(

@@ -29,6 +29,7 @@ from ledger.texts import Setting, Text
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices
 from ledgerd.rating.decks.deck_guesses import (
     CALL_ROUNDING,
+    LAYOUT_UNIT,
     STATED_INCREMENT,
     increment_guesses,
     is_rated_by_dialled_number,
@@ -39,6 +40,7 @@ from ledgerd.rating.decks.deck_guesses import (
 from ledgerd.rating.decks.deck_rows import check_rows, sample_prefixes
 from ledgerd.rating.decks.deck_sheet import DeckSheet
 from ledgerd.rating.decks.increments import CallRounding
+from ledgerd.rating.decks.named_columns import refuse_idle_columns
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
 from ledgerd.rating.decks.prefix_ranges import RANGE_DIGITS_MAX
 from ledgerd.rating.decks.price_conditions import (
@@ -97,6 +99,7 @@ class PriceList:
         readings: how each file was read.
         stated_rounding: the rounding that the list itself states, if any.
         has_rounding_column: a column says that calls are rounded, but it is not applied.
+        is_unit_assumed: nothing states the unit of the rates, so they are read as whole currency units per minute.
         unapplied: for a list that goes into an agreement, its terms that an agreement would not apply.
         scope: ``amendment`` or ``full`` if the last file states which it is.
         scope_evidence: the sentence that states it.
@@ -136,6 +139,7 @@ class PriceList:
     peak_hours: PeakHours = USUAL_PEAK_HOURS
     note_readings: tuple[NoteReading, ...] = ()
     sample_prefixes: tuple[str, ...] = ()
+    is_unit_assumed: bool = False
 
     @property
     def questions(self) -> tuple[Guess, ...]:
@@ -179,12 +183,13 @@ def read_deck(
         files_read.append(
             read_workbook(db, file, folder, number, choices=choices, dates=dates, caller_digits=caller_digits)
         )
+        refuse_idle_columns(files_read[-1].main.idle_columns, choices, files_read[-1].main.reader.sheet.name)
     decks = [read.main for read in files_read]
     readers = [deck.reader for deck in decks]
     currency = _choose_currency(db, readers, choices.currency.upper())
     guesses = [guess for number, reader in enumerate(readers) for guess in check_reverse_charging(db, reader, number)]
     notes = [*check_rows(db, [reader.sheet for reader in readers]), *(n for deck in decks for n in deck.notes)]
-    guesses = [*guesses, *_collect_guesses(db, decks, currency, has_unit=terms.unit is not None)]
+    guesses += [*_collect_guesses(db, decks, currency, has_unit=terms.unit is not None)]
     confirmations = [{"confirm_note": (key,)} for key in choices.confirm_note]
     guesses = [guess for guess in guesses if guess.confirm not in confirmations]
     if terms.increment and not any(reader.uses_default_increment for reader in readers):
@@ -223,6 +228,7 @@ def read_deck(
         peak_hours=next(filter(None, (reader.peak_hours for reader in readers)), USUAL_PEAK_HOURS),
         note_readings=tuple(note for reader in readers for note in reader.stated.readings()),
         sample_prefixes=sample_prefixes(db),
+        is_unit_assumed=any(reader.is_unit_assumed() for reader in readers),
     )
     unused = [guess for deck in decks for guess in deck.unused]
     return replace(price_list, unapplied=_find_unapplied(db, price_list, unused))
@@ -306,7 +312,11 @@ def _find_unapplied(db: DuckDBPyConnection, deck: PriceList, unused: Sequence[Gu
     }
     return (
         *(f"agreements do not support {term}" for term, is_stated in unsupported.items() if is_stated),
-        *(guess.reading for guess in deck.guesses if guess in unused or guess.subject == STATED_INCREMENT),
+        *(
+            guess.reading
+            for guess in deck.guesses
+            if guess in unused or guess.subject in {STATED_INCREMENT, LAYOUT_UNIT}
+        ),
         *(_note_shared_callers(db) if deck.conditions else ()),
     )
 

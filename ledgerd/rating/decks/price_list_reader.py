@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
-from ledgerd.rating.decks.column_names import NEW_WORDS
+from ledgerd.rating.decks.column_names import FOLLOW_FIELDS, NEW_WORDS, closest_names, is_follow_name
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_rows import has_deck_rows
 from ledgerd.rating.decks.increments import (
@@ -54,7 +54,7 @@ PENCE_MIN: Final = 0.5
 """In a column named ppm, a median from this on is pence per minute, and a lower one a price per minute."""
 
 _CENT_CELL: Final = re.compile(r"[0-9.,]+ ?(?:c|ct|cts|cents?|p|pence|¢)", re.IGNORECASE)
-_FIRST_RATE: Final = re.compile(r"initial|first|(?:price|rate)1(?![0-9])")
+_FIRST_RATE: Final = re.compile(r"init(?:ial|rate|price|cost)|first|(?:price|rate)1(?![0-9])")
 """Finds the name of a rate that applies only to the minimum duration."""
 _PPM: Final = re.compile(r"\bpp[mc]\b", re.IGNORECASE)
 _ORIGIN: Final = r"\b(from|origin[a-z]*|callers?|cli)\b.{0,12}\b"
@@ -132,6 +132,8 @@ class PriceListReader:
         self._constants = self._find_constant_columns()
         self._given_unit = terms.unit
         self.increment = terms.increment
+        if "next_rate" in choices.price_columns:
+            self._take_next_rate_as_follow_rate()
         self._prices = self._find_prices()
         self.is_ppm_a_price = self._is_ppm_a_price()
         self.unit = self._unit_of(self._prices[0].rate)
@@ -151,7 +153,7 @@ class PriceListReader:
     def used_columns(self) -> set[int]:
         """Return the numbers of the columns that were read, or are known to have no prices."""
         facts = {fact for price in self._prices for fact in (price.rate, price.fee, price.minimum, price.increment)}
-        facts |= {"next_rate"} if self._has_first_rate() else set()
+        facts |= {self.follow_field(price.rate) for price in self._prices}
         others = set(self._found) - {
             "rate",
             "surcharge",
@@ -174,7 +176,39 @@ class PriceListReader:
         """Return the name of the column for a field, such as ``rate``; empty if there is none."""
         return self.sheet.names[self._found[fact][0]] if fact in self._found else ""
 
+    def cells_of(self, fact: str) -> list[str]:
+        """Return the first cells of a field's column."""
+        return self._sample_cells(self._found[fact][0]) if fact in self._found else []
+
     # -- columns of prices ---------------------------------------------------------------------------------------------
+
+    def rate_fields(self) -> list[str]:
+        """Return the fields whose rates are applied, without those that only follow the minimum duration."""
+        return list(dict.fromkeys(price.rate for price in self._prices))
+
+    def follow_field(self, fact: str) -> str:
+        """Return the field of the rate that replaces another after the minimum duration; empty if there is none."""
+        if self._has_first_rate():
+            return "next_rate"
+        follow = FOLLOW_FIELDS.get(fact, "")
+        return follow if follow in self._found and not self._prices[-1].is_next else ""
+
+    def accepts_follow_rate(self, fact: str) -> bool:
+        """Return whether a field of rates could still be given a rate for the time after the minimum duration."""
+        return not (self.follow_field(fact) or self._prices[-1].is_next)
+
+    def _take_next_rate_as_follow_rate(self) -> None:
+        """Pair the column that the user named as ``next_rate`` with a rate, if the names show that it follows one."""
+        if not (name := self.column_name("next_rate")):
+            return
+        rates = {self.column_name(fact): fact for fact in FOLLOW_FIELDS if fact in self._found}
+        siblings = closest_names(name, rates)
+        if (
+            len(siblings) == 1
+            and is_follow_name(name)
+            and (follow := FOLLOW_FIELDS[rates[siblings[0]]]) not in self._found
+        ):
+            self._found[follow] = self._found.pop("next_rate")
 
     def _find_prices(self) -> list[PriceColumns]:
         """Return the columns of each price that a row has. A row may have prices for several conditions or dates."""
@@ -289,12 +323,11 @@ class PriceListReader:
         )
 
     def _rows_sql(self, price: PriceColumns, number: int) -> str:
-        rate = self._amount_sql(price.rate)
-        if self.has_surcharge and price.condition:
-            rate = f"{rate} + coalesce({self._amount_sql('surcharge')}, 0)"
-        first_rate = self._amount_sql(price.rate) if self._has_first_rate() else "CAST(NULL AS BIGINT)"
-        if self._has_first_rate():
-            rate = self._amount_sql("next_rate")
+        has_surcharge = self.has_surcharge and price.condition
+        surcharge = f" + coalesce({self._amount_sql('surcharge')}, 0)" if has_surcharge else ""
+        rate, first_rate = self._amount_sql(price.rate) + surcharge, "CAST(NULL AS BIGINT)"
+        if follow := self.follow_field(price.rate):
+            first_rate, rate = rate, self._amount_sql(follow) + surcharge
             first_rate = f"nullif({first_rate}, {rate})" if self.unit.seconds else first_rate
         action, from_ms, until_ms = self._validity_sql(price, number)
         cells = f"""coalesce(trim({self._column_sql("destination")}), '') AS destination,
@@ -424,7 +457,7 @@ class PriceListReader:
         if "included" in self._found:
             is_invalid = f"NOT regexp_full_match(trim({self._column_sql('included')}), '([0-9]{{1,6}}([.]0+)?)?')"
             self._refuse_cells("included", f"{is_invalid} AND {is_rate_row}", "invalid number of seconds", "e.g. 30")
-        facts = {"minimum_charge", "next_rate", *(price.fee for price in self._prices)}
+        facts = {"minimum_charge", "next_rate", *FOLLOW_FIELDS.values(), *(price.fee for price in self._prices)}
         for fact in sorted((facts | {"surcharge"} if self.has_surcharge else facts) & self._found.keys()):
             cell = self._column_sql(fact)
             is_unreadable = f"{self._price_sql(fact)} IS NULL AND regexp_matches({cell}, '[0-9]|^#')"
@@ -458,6 +491,13 @@ class PriceListReader:
         shown = detect_rate_unit(self._without_ppm(self.column_name(rate)), self._sample_cells(self._found[rate][0]))
         return "" if self._given_unit or shown == self.unit else next(iter(self.stated.units.values()), "")
 
+    def is_unit_assumed(self) -> bool:
+        """Return whether neither the user nor the deck says that the rates are whole currency units per minute."""
+        is_named = re.search("min", self._without_ppm(self.column_name(self._prices[0].rate)), re.IGNORECASE)
+        return self.unit == RateUnit() and not (
+            self._given_unit or is_named or self.stated.units or "unit" in self._found
+        )
+
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read, and in which units."""
         columns = [ColumnReading("prefix", "prefix", self.column_name("prefix"))]
@@ -470,8 +510,9 @@ class PriceListReader:
                 which = "" if price.is_next else " before the change"
             unit = f"in cents {time}" if is_in_cents else time
             columns.append(ColumnReading(price.rate, f"rate{which}", self.column_name(price.rate), unit))
-        if self._has_first_rate():
-            columns.append(ColumnReading("next_rate", "rate after the minimum duration", self.column_name("next_rate")))
+            if follow := self.follow_field(price.rate):
+                label = f"rate{which} after the minimum duration"
+                columns.append(ColumnReading(follow, label, self.column_name(follow)))
         formats = dict.fromkeys(("valid_from", "valid_to"), self.validity.describe_zone())
         columns += [
             ColumnReading(fact, fact.replace("_", " "), self.column_name(fact), formats.get(fact, ""))
@@ -495,11 +536,12 @@ class PriceListReader:
 
     def _minimum_charge_sql(self) -> str:
         """Return the SQL of the minimum price of a call; null if its column has whole numbers, which are seconds."""
-        if "minimum_charge" not in self._found or self._has_minimum_seconds():
+        if "minimum_charge" not in self._found or self.has_minimum_seconds():
             return "CAST(NULL AS BIGINT)"
         return self._amount_sql("minimum_charge")
 
-    def _has_minimum_seconds(self) -> bool:
+    def has_minimum_seconds(self) -> bool:
+        """Return whether the column for the minimum charge has whole numbers, which are taken for seconds."""
         is_money = find_stated_unit(self.column_name("minimum_charge")).is_in_cents
         return not is_money and all(cell.isdecimal() for cell in self._sample_cells(self._found["minimum_charge"][0]))
 
@@ -509,7 +551,7 @@ class PriceListReader:
             own if own in self._found else usual
             for own, usual in ((price.minimum, "minimum"), (price.increment, "increment"))
         )
-        if least not in self._found and "minimum_charge" in self._found and self._has_minimum_seconds():
+        if least not in self._found and "minimum_charge" in self._found and self.has_minimum_seconds():
             least = "minimum_charge"
         cells = [f"coalesce({self._column_sql(fact)}, '')" for fact in (least, step, "grace", "unit")]
         key = " || '|' || ".join(cells)
