@@ -49,6 +49,10 @@ class ExportOptions:
     direction: Annotated[str, typer.Option(help="How the file marks calls to suppliers: outbound, inbound or all.")] = (
         ""
     )
+    inbound: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMN=VALUE", help="A value that marks inbound calls, or with != outbound calls."),
+    ] = None
 
     def answers(self) -> dict[str, Any]:
         """Return the options that were given, as fields of ``Choices``. Raises ConfigError."""

@@ -142,6 +142,12 @@ class FileOptions(DeckOptions):
     direction: Annotated[
         str, typer.Option(help="Which of our calls to include: outbound, inbound or all. [default: outbound]")
     ] = ""
+    inbound: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="COLUMN=VALUE", help="A value that marks our inbound calls, or with != our outbound calls."
+        ),
+    ] = None
     currency: Annotated[
         str, typer.Option(help="Currency to use, if the rate deck has several or does not specify one.")
     ] = ""

@@ -100,6 +100,11 @@ class CallFile:
         self.numbering = Numbering(DialPlan())
         self.callers_plan, self.callers_country = DialPlan(), ""
 
+    @property
+    def is_from_platform(self) -> bool:
+        """Return whether an adapter has read the file."""
+        return self._platform is not None
+
     def _find_named_columns(self) -> dict[str, list[int]]:
         """Return the columns that the user named, and those whose names suggest a field that no profile decides."""
         hint = Text(

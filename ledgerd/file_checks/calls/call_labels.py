@@ -13,9 +13,11 @@ if TYPE_CHECKING:
 OUTBOUND: Final = "outbound"
 _DIRECTIONS: Final = {
     INBOUND: r"i|in|inc|incoming.*|inbound.*|received|terminating|.*[_ -]in|.*[_ -]inbound|eingehend.*|ankommend"
-    r"|entrante?|entrada|in entrata|inkomend|przychodz.*|входящ.*|呼入",
+    r"|entrante?|entrada|in entrata|inkomend|przychodz.*|входящ.*|呼入"
+    r"|(?-i:.*[a-z]In(?:bound|coming)?)|(?:byot|dr_)in.*",
     OUTBOUND: r"o|out|outgoing.*|outbound.*|dial+ed|originating|trunking-terminating|.*[_ -]out|.*[_ -]outbound"
-    r"|ausgehend.*|abgehend|sortant|saliente|salida|sa[ií]da|uscente|in uscita|uitgaand|wychodz.*|исходящ.*|呼出",
+    r"|ausgehend.*|abgehend|sortant|saliente|salida|sa[ií]da|uscente|in uscita|uitgaand|wychodz.*|исходящ.*|呼出"
+    r"|(?-i:.*[a-z]Out(?:bound|going)?)|(?:byot|dr_)out.*",
     INTERNAL: r"internal|intern[eoa]?|внутренн.*",
 }
 AMBIGUOUS_DIRECTION: Final = re.compile("terminating|originating", re.IGNORECASE)

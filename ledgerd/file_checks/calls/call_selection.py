@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, INBOUND_CONTEXT, OUTBOUND
+from ledgerd.file_checks.calls.column_roles import LABELS_MAX
+from ledgerd.file_checks.calls.direction_columns import find_open_values
 from ledgerd.file_checks.verdict.choices import Condition, parse_condition
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, OTHER_TRUNK
 from ledgerd.runtime.count_format import format_count
@@ -135,7 +137,7 @@ def _rows_with(side: str, column: str, values: Sequence[str]) -> str:
 
 def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, where: Sequence[str]) -> list[Guess]:
     """Leave out the inbound calls of a file that is read alone; return the guesses about direction and trunk."""
-    name, guesses = side.file.name, []
+    name, guesses = side.file.name, list(unknown_direction_guesses(db, side))
     if (column := side.file.columns.get("direction")) and direction != "all":
         query = f"SELECT DISTINCT direction FROM {name} JOIN {name}_text texts ON texts.rowid = row"
         if not direction and db.execute(query).fetchall() == [(INBOUND,)]:
@@ -148,9 +150,34 @@ def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, wh
             other = Alternative("they are the supplier's calls", {"direction": INBOUND})
             reading = f"terminating calls in {side.file.file} are excluded as inbound"
             guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
-    if not (column or direction):
+    if not (column or direction or guesses):
         guesses += islice(inbound_guesses(db, side, where), 1)
     return guesses + list(_trunk_guesses(db, side, where))
+
+
+def unknown_direction_guesses(db: DuckDBPyConnection, side: CallTable, *, is_matched: bool = False) -> Iterator[Guess]:
+    """Yield a question for each column whose values may mark inbound calls. is_matched: both files were matched."""
+    file = side.file
+    filtered = {normalize_column_name(parse_condition(text).column) for text in file.choices.where}
+    for place, column in enumerate(side.kinds if file.choices.direction != "all" else ()):
+        groups = _count_groups(db, file.name, f"kind_{place}", is_matched=is_matched)
+        if len(groups) > 2 * LABELS_MAX or normalize_column_name(column.name) in filtered:
+            continue
+        values = find_open_values(file, column, [group.value for group in groups])
+        # The supplier's file shows that the calls which it has are outbound.
+        groups = [group for group in groups if group.value in values and group.is_absent]
+        if not groups:
+            continue
+        outbound = {group.value: f"{column.name}!={group.value}" for group in groups}
+        alternatives = []
+        for value in outbound:
+            # Of more than two values, several may be inbound, so the others stay open.
+            others = [text for other, text in outbound.items() if other != value and len(outbound) == 2]
+            options = {"inbound": (f"{column.name}={value}", *others)}
+            alternatives.append(Alternative(f"{value} means inbound", options))
+        reading = f"{column.name} in {file.file} may give the direction, but these calls are read as outbound"
+        confirm = {"inbound": tuple(outbound.values())}
+        yield Guess(DIRECTION, f"{reading} ({_list_groups(groups)})", tuple(alternatives), confirm=confirm)
 
 
 def inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
@@ -196,7 +223,7 @@ def _exclude_direction(db: DuckDBPyConnection, side: str, direction: str, *, is_
 
 def _open_groups(side: CallTable, where: Sequence[str]) -> dict[str, str]:
     """Return the file's names for the columns ``group_0`` and so on, except those that the user has selected by."""
-    given = {normalize_column_name(parse_condition(text).column) for text in where}
+    given = {normalize_column_name(parse_condition(text).column) for text in (*where, *side.file.choices.inbound)}
     names = {f"group_{place}": column.name for place, column in enumerate(side.groups)}
     return {group: name for group, name in names.items() if normalize_column_name(name) not in given}
 
@@ -248,7 +275,8 @@ def select_matched_calls(
             kept = kept or (OUTBOUND if name == "ours" and OUTBOUND in groups else "")
             if kept:
                 _exclude_direction(db, name, INBOUND if kept == OUTBOUND else OUTBOUND, is_matched=True)
-    return [guess for side in sides.values() for guess in _select_trunks(db, side, where)]
+    guesses = [guess for side in sides.values() for guess in _select_trunks(db, side, where)]
+    return [*unknown_direction_guesses(db, sides["ours"], is_matched=True), *guesses]
 
 
 def _select_trunks(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:

@@ -29,7 +29,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.file_checks.calls.call_labels import TIMED_OUT, direction_sql, has_failure_sql, is_answered_sql
+from ledgerd.file_checks.calls.call_labels import TIMED_OUT, has_failure_sql, is_answered_sql
+from ledgerd.file_checks.calls.direction_columns import apply_stated_directions, find_direction_columns
 from ledgerd.file_checks.calls.part_columns import PartColumns, find_part_columns
 from ledgerd.file_checks.calls.side_columns import CHANNEL_SUFFIX, trunk_columns, trunks_sql
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
@@ -77,6 +78,8 @@ class CallTable(NamedTuple):
     parts: PartColumns
     empty_answers: EmptyAnswers | None
     """None unless there are so many that they may be failed calls."""
+    kinds: tuple[Column, ...] = ()
+    """The columns ``kind_0`` and so on, which may give the direction."""
 
     @property
     def sheet(self) -> TableFile:
@@ -93,10 +96,12 @@ def load_call_table(
     has_callers: with the callers' whole numbers.
     """
     name, groups = file.name, tuple(file.roles.group_columns())
-    parts = find_part_columns(file)
+    parts, direction = find_part_columns(file), apply_stated_directions(file)
+    kinds = find_direction_columns(file)
     kept = {
         "call_id": file.columns["call_id"].sql if "call_id" in file.columns else "NULL::VARCHAR",
-        "direction": direction_sql(file.columns["direction"]) if "direction" in file.columns else "NULL::VARCHAR",
+        "direction": direction,
+        **{f"kind_{place}": f"coalesce(trim({column.sql}), '')" for place, column in enumerate(kinds)},
         **{
             f"group_{place}": f"regexp_replace(coalesce(trim({column.sql}), ''), '{CHANNEL_SUFFIX}', '-*')"
             for place, column in enumerate(groups)
@@ -119,7 +124,7 @@ def load_call_table(
     empty_answers = _find_empty_answers(db, name) if "answer" in file.columns else None
     for column in values:
         db.execute(f"ALTER TABLE {name}_text DROP COLUMN {column}")
-    return CallTable(file, rows, groups, has_ringing, parts, empty_answers)
+    return CallTable(file, rows, groups, has_ringing, parts, empty_answers, kinds=kinds)
 
 
 def _find_empty_answers(db: DuckDBPyConnection, name: str) -> EmptyAnswers | None:

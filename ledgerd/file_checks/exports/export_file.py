@@ -30,7 +30,7 @@ from ledgerd.cdr.trunks.trunk_fields import NUMBER_FIELD
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
-from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses
+from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses, unknown_direction_guesses
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, PartialRecords, insert_integers
 from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, find_side_columns
@@ -152,8 +152,9 @@ class ExportFile(PricedFiles):
         guesses += prefix_column_guesses(
             self.file, {*self.file.columns.values(), *self.details.columns.values(), *declared}
         )
-        if self.choices.direction:
-            return guesses
+        unknown = list(unknown_direction_guesses(self.db, self.sides["ours"]))
+        if self.choices.direction or unknown:
+            return guesses + unknown
         if column is None:
             guesses += inbound_guesses(self.db, self.sides["ours"], self.choices.where)
         elif any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):

@@ -37,6 +37,7 @@ _CUSTOMER: Final = re.compile(r"\b(?:customer|client|ingress|orig\w*|in|sell\w*|
 _CHARGE: Final = re.compile(r"(?:price|cost|charged?|amount|revenue|debit)\b")
 _BILLED: Final = re.compile(r"\b(?:billed|billing|charged|rated|rounded|bill) (?:duration|time|sec\w*|min\w*)\b")
 _NO_CHARGE: Final = re.compile(r"\b(?:rate|per|unit|tax|vat|connect\w*|setup|id|code|type|cent(?:er|re)|currency)\b")
+_UNIT_PLACES: Final = {r"\bmicro ?cents?\b": 8, r"\bmilli ?cents?\b": 5, r"\bmicros?\b": 6, r"\b(?:cents?|pence)\b": 2}
 
 
 def find_stated_columns(file: CallFile) -> dict[str, Column]:
@@ -70,9 +71,14 @@ def _is_suppliers(name: str) -> bool:
     return bool(_SUPPLIER.search(name) or ("cost" in name and not _CUSTOMER.search(name)))
 
 
-def _read_amount(separator: str, letters: str, cell: str) -> str:
+def _unit_places(name: str) -> int:
+    """Return by how many decimal places the unit in a column's name is smaller than the currency."""
+    return next((places for unit, places in _UNIT_PLACES.items() if re.search(unit, split_column_name(name))), 0)
+
+
+def _read_amount(separator: str, letters: str, places: int, cell: str) -> str:
     # Some switches write what they debit as negative.
-    return "" if (amount := read_amount(cell, separator, letters)) is None else f"{abs(amount):f}"
+    return "" if (amount := read_amount(cell, separator, letters)) is None else f"{abs(amount).scaleb(-places):f}"
 
 
 def _read_seconds(column: Column, cell: str) -> int | None:
@@ -97,7 +103,12 @@ class StatedSampler:
         self.sample, self._columns, self._answered = StatedSample(names, step), columns, 0
         samples = {field: columns[field].filled if columns else [] for field in names if field.endswith("charge")}
         self._amount_readers = {
-            field: partial(_read_amount, detect_decimal_separator(cells) if cells else ".", find_unit_letters(cells))
+            field: partial(
+                _read_amount,
+                detect_decimal_separator(cells) if cells else ".",
+                find_unit_letters(cells),
+                _unit_places(names[field]),
+            )
             for field, cells in samples.items()
         }
 

@@ -91,6 +91,7 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
     # Which calls.
     where: tuple[str, ...] = ()
     direction: str = ""
+    inbound: tuple[str, ...] = ()
     period: str = ""
 
     # Invoices.
@@ -148,6 +149,8 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
             self.layout.check()
         for condition in self.where:
             parse_condition(condition)
+        for condition in self.inbound:
+            parse_condition(condition, "inbound")
         for end in self.period.split("..", 1) if self.period else ():
             parse_period(end, Setting("period"))
         holidays = tuple(parse_holiday(day, Setting("holiday")) for day in self.holiday)
@@ -155,20 +158,20 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
 
 
 class Condition(NamedTuple):
-    """A ``--where`` option."""
+    """A ``--where`` or ``--inbound`` option."""
 
     column: str
     value: str
-    """May contain ``*`` for any text."""
+    """In ``--where``, it may contain ``*`` for any text."""
     is_negated: bool
 
 
-def parse_condition(text: str) -> Condition:
+def parse_condition(text: str, setting: str = "where") -> Condition:
     """Parse ``COLUMN=VALUE`` or ``COLUMN!=VALUE``. Raises ConfigError."""
     column, equals, value = text.partition("=")
     if not (equals and column.removesuffix("!").strip()):
         raise ConfigError(
-            "invalid condition", where=Setting("where"), expected="COLUMN=VALUE, e.g. trunk=alpha", actual=text
+            "invalid condition", where=Setting(setting), expected="COLUMN=VALUE, e.g. trunk=alpha", actual=text
         )
     return Condition(column.removesuffix("!").strip(), value.strip(), column.endswith("!"))
 

@@ -103,6 +103,7 @@ def page_controls() -> list[Control]:
         Control("country", "ours", "Country of national numbers", values=_countries()),
         Control("strip_prefix", "ours", "Prefixes to remove", "list", example="e.g. 4401, 9"),
         Control("direction", "ours", "Direction", values=_labelled(*ALLOWED_VALUES["direction"])),
+        Control("inbound", "ours", "Inbound calls", "list", example="e.g. CallType=Origination"),
         Control("where", "ours", "Filter", "conditions"),
         Control("currency", "price", "Currency", values=_labelled(*currencies.split())),
         Control("increment", "price", "Default increment", values=increments),

@@ -1,0 +1,117 @@
+"""Finds the columns of our call file that may give the direction in unknown words, and applies ``--inbound``.
+
+Source: docs/settle/call-files.md, "Direction".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final
+
+from ledger.errors import ConfigError
+from ledger.texts import Setting
+from ledgerd.file_checks.calls.call_labels import OUTBOUND, direction_of, direction_sql
+from ledgerd.file_checks.calls.column_roles import LABELS_MAX
+from ledgerd.file_checks.calls.side_columns import columns_by_side
+from ledgerd.file_checks.verdict.choices import Condition, parse_condition
+from ledgerd.file_checks.verdict.reconciliation import INBOUND
+from ledgerd.tables.cell_lookup import quote_sql
+from ledgerd.tables.column_names import normalize_column_name, split_column_name
+
+if TYPE_CHECKING:
+    from ledgerd.file_checks.calls.call_file import CallFile
+    from ledgerd.file_checks.calls.column_contents import Column
+
+COLUMNS_MAX: Final = 3
+_NAME: Final = re.compile(r"\b(?:(?:call|traffic|service)?(?:type?|kind)|dir|\w*direction|tipo|anrufart|тип)\b")
+_OTHER_NAME: Final = re.compile(
+    r"\b(?:num\w*|codec|media|payload|device|phone|line|rate|rating|price|charge|bill\w*|payment|dest\w*|dst|caller|"
+    r"called|callee|calling|hangup|release|disconnect|end|cause|transport|protocol|account|user|customer|plan)\b"
+)
+"""Words that make a type that of something other than the call."""
+_ORIGINATION: Final = re.compile("origination|termination", re.IGNORECASE)
+"""Carriers use these words for opposite directions."""
+_CLASS_WORD: Final = (
+    r"mobile?|cell(?:ular)?|wireless|fixed|fix|land|line|landline|wireline|(?:non ?)?geo(?:graphic)?|"
+    r"(?:inter)?national|intl|domestic|local|regional|long|distance|ld|(?:inter|intra) ?(?:state|lata)|indeterminate|"
+    r"premium|special|toll|free|freephone|tollfree|shared|cost|rate|emergency|satellite|service|(?:on|off) ?net|"
+    r"(?:off ?)?peak|weekend|evening|daytime|uk|us|eu|eea|row|mobilfunk|festnetz|ausland|inland|fixe|fijo|m[oó]vil|"
+    r"voice|audio|video|fax|calls?|to|other|standard|normal|start|stop|interim|update|partial|final"
+)
+_CLASS: Final = re.compile(rf"(?:(?:{_CLASS_WORD})(?: |$))*")
+"""Values that classify the destination, the service or the record."""
+
+
+def find_direction_columns(file: CallFile) -> tuple[Column, ...]:
+    """Return the columns whose values may mark inbound calls in words that are not known."""
+    if file.name != "ours" or file.switch or file.is_from_platform or len(columns_by_side(file)) > 1:
+        return ()
+    chosen = file.columns.get("direction")
+    if chosen and (_stated_columns(file).get(chosen) or {INBOUND, OUTBOUND} & set(map(direction_of, chosen.values))):
+        return (chosen,)
+    if "direction" in file.own.columns:
+        return tuple(file.roles.named("direction"))
+    used = {file.talk_sources[0].column, *file.columns.values()} - {chosen}
+    columns = (
+        column
+        for column in file.sample.columns
+        if column not in used and len(column.values) <= LABELS_MAX
+        for name in [split_column_name(column.name)]
+        if column in file.roles.named_columns("direction")
+        or (_NAME.search(name) and not _OTHER_NAME.search(name))
+        or any(map(_ORIGINATION.fullmatch, column.values))
+    )
+    return tuple(column for column in columns if column.filled)[:COLUMNS_MAX]
+
+
+def find_open_values(file: CallFile, column: Column, values: Collection[str]) -> list[str]:
+    """Return those of a column's values whose direction neither their words nor the user has stated."""
+    conditions = _stated_columns(file).get(column, [])
+    stated = {condition.value.lower() for condition in conditions}
+    is_pair_decided = len(values) <= 2 and conditions and not any(each.is_negated for each in conditions)
+    is_constant = len(values) == 1 and not conditions and not any(map(_ORIGINATION.fullmatch, values))
+    if is_pair_decided or is_constant:
+        return []
+    is_understood = column is file.columns.get("direction")
+    return [
+        value
+        for value in values
+        if not (value.lower() in stated or (is_understood and direction_of(value)))
+        and not (_CLASS.fullmatch(split_column_name(value)) and re.search(r"\w|^$", value))
+    ]
+
+
+def apply_stated_directions(file: CallFile) -> str:
+    """Return the SQL of a row's direction, and take a column with inbound values for it. Raises ConfigError."""
+    stated, cases = _stated_columns(file), list[str]()
+    # An inbound value in one column overrides an outbound one in another.
+    for direction in (INBOUND, OUTBOUND):
+        for column, conditions in stated.items():
+            values = [
+                quote_sql(each.value.lower()) for each in conditions if each.is_negated == (direction == OUTBOUND)
+            ]
+            if values:
+                cases.append(
+                    f"WHEN lower(coalesce(trim({column.sql}), '')) IN ({', '.join(values)}) THEN '{direction}'"
+                )
+            if values and direction == INBOUND:
+                file.columns.setdefault("direction", column)
+    if "direction" not in file.columns:
+        return "NULL::VARCHAR"
+    by_words = direction_sql(file.columns["direction"])
+    return f"CASE {' '.join(cases)} ELSE coalesce({by_words}, '{OUTBOUND}') END" if cases else by_words
+
+
+def _stated_columns(file: CallFile) -> dict[Column, list[Condition]]:
+    """Return the user's ``--inbound`` options by column. Raises ConfigError."""
+    columns = {normalize_column_name(column.name): column for column in reversed(file.sample.columns)}
+    stated: dict[Column, list[Condition]] = {}
+    for text in file.choices.inbound if file.name == "ours" else ():
+        condition = parse_condition(text, "inbound")
+        if column := columns.get(normalize_column_name(condition.column)):
+            stated.setdefault(column, []).append(condition)
+        elif not condition.is_negated:
+            names = ", ".join(file.sheet.names)[:400]
+            raise ConfigError("no such column", where=Setting("inbound"), expected=names, actual=condition.column)
+    return stated
