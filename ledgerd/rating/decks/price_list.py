@@ -180,16 +180,15 @@ def read_deck(
     terms, files_read = choices.deck_terms(), list[WorkbookReading]()
     dates = DateOptions(choices.dates, terms.zone, time_range, default_zone)
     for number, file in enumerate(as_file_list(files)):
-        files_read.append(
-            read_workbook(db, file, folder, number, choices=choices, dates=dates, caller_digits=caller_digits)
-        )
-        refuse_idle_columns(files_read[-1].main.idle_columns, choices, files_read[-1].main.reader.sheet.name)
+        read = read_workbook(db, file, folder, number, choices=choices, dates=dates, caller_digits=caller_digits)
+        refuse_idle_columns(read.main.idle_columns, choices, read.main.reader.sheet.name)
+        files_read.append(read)
     decks = [read.main for read in files_read]
     readers = [deck.reader for deck in decks]
     currency = _choose_currency(db, readers, choices.currency.upper())
     guesses = [guess for number, reader in enumerate(readers) for guess in check_reverse_charging(db, reader, number)]
     notes = [*check_rows(db, [reader.sheet for reader in readers]), *(n for deck in decks for n in deck.notes)]
-    guesses += [*_collect_guesses(db, decks, currency, has_unit=terms.unit is not None)]
+    guesses += _collect_guesses(db, decks, currency, has_unit=terms.unit is not None)
     confirmations = [{"confirm_note": (key,)} for key in choices.confirm_note]
     guesses = [guess for guess in guesses if guess.confirm not in confirmations]
     if terms.increment and not any(reader.uses_default_increment for reader in readers):
