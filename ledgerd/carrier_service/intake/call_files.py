@@ -37,7 +37,7 @@ from ledgerd.rating.decks.deck_choices import NONE
 
 _EXPORT_SETTINGS: Final = (
     "switch", "timezone", "dates", "duration_unit", "part_durations", "post_dial_unit", "ringing", "country",
-    "strip_prefix", "direction", "where",
+    "strip_prefix", "direction", "inbound", "where",
 )  # fmt: skip
 _TWO_ZONES: Final = ("UTC", "Asia/Tokyo")
 
@@ -77,6 +77,11 @@ def open_call_file(job: ImportJob, report: ImportReport, stack: ExitStack) -> Op
         if wanted != choices:
             stack.close()
             choices, (file, asked) = wanted, _try_choices(job, wanted, report, stack)
+    # A file with the calls of only one direction raises no question.
+    if saved is not None and use == "answers" and saved.inbound and not choices.inbound:
+        stack.close()
+        choices = replace(choices, inbound=saved.inbound)
+        file, _ = _try_choices(job, choices, report, stack)
     if choices != job.choices:
         report.source.notes.insert(0, _saved_note(choices))
     report.source.is_known = saved is not None

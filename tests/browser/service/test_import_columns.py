@@ -1,5 +1,7 @@
 """An analyst chooses the columns of an unknown table beside their values, and sees the switch's own charges."""
 
+from decimal import Decimal
+
 import pytest
 from playwright.async_api import expect
 
@@ -7,6 +9,7 @@ from ledgerd.file_checks.verdict.profiles import read_profile
 from tests.browser.kit import BROWSER
 from tests.browser.service.test_import import as_file, sign_in
 from tests.integration.service.history_kit import day, newcomer
+from tests.integration.service.whole_way_kit import until_equal
 
 pytestmark = BROWSER
 
@@ -53,3 +56,22 @@ async def test_columns_are_confirmed_once_and_become_a_profile(alpha, page, faul
     await expect(form).to_contain_text("The profile from an earlier import was used, with the time zone Europe/Berlin")
     await expect(form.get_by_role("table", name="First calls")).to_contain_text("+442079460003")
     await page.goto("about:blank")
+
+
+async def test_the_answer_about_a_direction_is_kept_for_the_import(alpha, page, faults):
+    rows = (
+        f"{day(3)} 12:0{n}:07,+44207946000{n},{60 + n},{kind}\n"
+        for n, kind in enumerate(("Termination", "Origination", "Termination", "Termination"))
+    )
+    await sign_in(alpha, page, faults)
+    await page.get_by_role("link", name="Import", exact=True).click()
+    files, form = page.get_by_label("Call files", exact=True), page.get_by_role("form", name="calls.csv").first
+    await files.set_input_files(as_file(f"Start time,B number,Billsec,CallType\n{''.join(rows)}"))
+    await form.get_by_label("Partner", exact=True).fill("beta")
+    await form.get_by_label("Time zone").select_option("UTC")
+    await form.get_by_role("button", name="Origination means inbound").click()
+    await expect(form).not_to_contain_text("may give the direction")
+    await form.get_by_role("button", name="Update the preview").click()
+    await form.get_by_role("button", name="Import", exact=True).click()
+    await expect(form).to_contain_text("The file was imported")
+    until_equal(lambda: alpha.owed_to("beta"), Decimal("1.85"))

@@ -23,7 +23,7 @@ SORTER = CallSorter(Adapters().by_kind, None, JoinTimeouts())
 IN_UTC = Choices(timezone="UTC")
 
 
-def read(file, choices=IN_UTC, declared=None, **request):
+def read(file, choices=IN_UTC, declared=None, saved=None, **request):
     """Return the report, the calls as the router reads them, and the new trunks."""
     job = ImportJob(
         file=str(file),
@@ -35,6 +35,7 @@ def read(file, choices=IN_UTC, declared=None, **request):
         assigned={},
         declared=declared or {},
         oldest_end_ms=0,
+        saved_profiles=saved or {},
     )
     *messages, report = run_job(job)
     batches = [message for message in messages if isinstance(message, Batch)]
@@ -125,6 +126,16 @@ def test_file_without_calls_is_refused(tmp_path, data):
     (file := tmp_path / "calls.csv").write_bytes(data)
     report, calls, _ = read(file)
     assert (bool(report.refusal), calls) == (True, [])
+
+
+def test_a_saved_direction_also_applies_to_a_file_with_only_inbound_calls(tmp_path):
+    file = tmp_path / "calls.csv"
+    file.write_text("Start time,B number,Billsec,CallType\n2026-11-13 12:00:07,+442079460001,61,DID\n")
+    report, _, trunks = read(file, partner="beta")
+    assert [trunk.direction for trunk in trunks.values()] == ["outgoing"]
+    saved = {report.source.layout: Choices(inbound=("CallType=DID", "CallType!=PSTN"))}
+    _, _, trunks = read(file, saved=saved, partner="beta")
+    assert [trunk.direction for trunk in trunks.values()] == ["incoming"]
 
 
 def test_cause_has_no_position_or_personal_data():
