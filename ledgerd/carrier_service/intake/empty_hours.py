@@ -18,6 +18,7 @@ from statistics import fmean, median_high
 from typing import Final, NamedTuple
 
 from ledgerd.agent.routing.sources.source_counts import HourCount
+from ledgerd.carrier_service.intake.day_shares import DayShares
 from ledgerd.rating.periods import EPOCH
 
 DAY_HOURS: Final = 24
@@ -32,6 +33,14 @@ BREAK_HOURS_MAX: Final = 6
 """A gap that no other day can be compared with is judged by the hours around it, unless it may be a night."""
 EVIDENCE_MIN: Final = 14
 """Hours are empty by chance once in e to the power of their evidence. Steady traffic gives as much as it has calls."""
+SHIFTED_EVIDENCE_SHARE: Final = 0.7
+"""Summer time changes on few days, so this share of the evidence is enough for hours that it may have moved."""
+END_EVIDENCE_MIN: Final = 9
+"""For the end of a period after which a source has had no calls. There is only one chance of such a gap."""
+WEEKDAY_FACTOR: Final = 2
+"""Other days show what some hours lack only up to so many times their rows on the same weekday."""
+FADED_LEVEL: Final = 0.25
+"""A gap beside hours with a lower share of their usual calls is part of a day with few calls."""
 NEIGHBOUR_HOURS_MIN: Final = 3
 """The calls of so many hours beside a gap show whether its day is quieter than usual."""
 BUSY_CALLS: Final = 5
@@ -93,6 +102,14 @@ class _Series:
         """Return the calls from one hour until before another."""
         last = self.end - self.first
         return self._sums[min(max(stop - self.first, 0), last)] - self._sums[min(max(start - self.first, 0), last)]
+
+    @cached_property
+    def rows_by_day(self) -> dict[int, list[int]]:
+        """The rows in each hour of the days that have any."""
+        days = {day: [0] * DAY_HOURS for day in self.active_days}
+        for hour, count in self.hours.items():
+            days[hour // DAY_HOURS][hour % DAY_HOURS] = count.rows
+        return days
 
     @cached_property
     def active_days(self) -> list[int]:
@@ -197,6 +214,8 @@ class _Silence:
     def is_unusual(self, days: Sequence[EmptyHours], *, has_pattern: bool) -> bool:
         """Return whether some of the hours are too busy to be empty by chance, or because of a holiday."""
         calls = sum(each.calls for each in days)
+        if has_pattern and self._lacks_its_share(days, EVIDENCE_MIN):
+            return True
         if calls < EVIDENCE_MIN:
             return False
         if self._is_break:
@@ -204,14 +223,62 @@ class _Silence:
             return calls >= 2 * EVIDENCE_MIN
         busiest = max(days, key=lambda each: each.calls).hours
         if calls < WHOLE_DAY_SHARE * self.usual(_whole_day(busiest)):
-            # A change to summer time moves a source's day by an hour.
-            usual = [min(self.usual(each.hours, shift=shift) for shift in (-1, 0, 1)) for each in days]
+            usual = [self._least(each.hours) for each in days]
         elif _is_too_busy_for_days_off(filterfalse(self._may_rest, days), self._level):
             return has_pattern or self._hours.start != self._series.end
         else:
             usual = [0 if self._may_rest(each) else int(HOLIDAY_SHARE * self._quietest(each.hours)) for each in days]
-        evidence = sum(own * self._steadiness(each.hours) for each, own in zip(days, usual, strict=True) if own)
-        return has_pattern and self._level * evidence >= EVIDENCE_MIN
+        return has_pattern and self._evidence(days, usual) >= EVIDENCE_MIN
+
+    def begins_too_early(self, hours: range, *, has_pattern: bool) -> bool:
+        """Return whether the first hours of an unusual gap lack calls by themselves."""
+        days = self.by_day(hours)
+        if self.is_unusual(days, has_pattern=has_pattern) or self._lacks_its_share(days, END_EVIDENCE_MIN):
+            return True
+        return self._evidence(days, [min(self._least(e.hours), self.expected(e)) for e in days]) >= END_EVIDENCE_MIN
+
+    def by_day(self, hours: range) -> list[EmptyHours]:
+        """Return some of the hours by day, with their usual calls."""
+        return [EmptyHours(each, self.usual(each)) for each in _by_day(hours)]
+
+    def expected(self, empty: EmptyHours) -> int:
+        """Return the usual calls of some hours, or fewer if their day may be a day off."""
+        if self._may_rest(empty):
+            return 0
+        is_day_off = is_holiday(empty.hours.start // DAY_HOURS)
+        return int(HOLIDAY_SHARE * self._quietest(empty.hours)) if is_day_off else empty.calls
+
+    def _least(self, hours: range) -> int:
+        """Return the usual calls of some hours, given that summer time may have moved the source's day by an hour."""
+        return min(self.usual(hours, shift=shift) for shift in (-1, 0, 1))
+
+    def _evidence(self, days: Sequence[EmptyHours], usual: Sequence[int]) -> float:
+        pairs = zip(days, usual, strict=True)
+        return self._level * sum(own * self._steadiness(each.hours) for each, own in pairs if own)
+
+    def _lacks_its_share(self, days: Sequence[EmptyHours], evidence_min: int) -> bool:
+        """Return whether the other rows of its days show that the hours should have had some too."""
+        # One weekday has few samples, which may be low by chance.
+        if WEEKDAY_FACTOR * sum(each.calls for each in days) < evidence_min:
+            return False
+        by_day = [self._evidence_by_shift(each.hours) for each in days if each.calls]
+        earlier, unshifted, later = map(sum, zip(*by_day, strict=True))
+        is_enough = unshifted >= evidence_min and min(earlier, later) >= SHIFTED_EVIDENCE_SHARE * evidence_min
+        return is_enough and self._level >= FADED_LEVEL
+
+    def _evidence_by_shift(self, hours: range) -> list[float]:
+        """Return the evidence by their usual share for some hours: an hour earlier, as they are, and an hour later."""
+        rows, day = self._series.rows_by_day, hours.start // DAY_HOURS
+        if day not in rows or is_holiday(day):
+            return [0, 0, 0]
+        alike = [other for other in self._samples(hours) if other in rows and is_weekend(other) == is_weekend(day)]
+        shares, evidence = DayShares([rows[other] for other in alike]), list[float]()
+        for shift in (-1, 0, 1):
+            times = range(hours.start + shift, hours.stop + shift)
+            samples = {other: sum(rows[other][time % DAY_HOURS] for time in times) for other in alike}
+            usual = median_high(_of_weekday(samples, day) or samples.values() or [0])
+            evidence.append(min(shares.evidence(times, sum(rows[day])), WEEKDAY_FACTOR * usual))
+        return evidence
 
     def _may_rest(self, empty: EmptyHours) -> bool:
         """Return whether hours are in a weekend, and nothing shows yet that the source works then."""
@@ -270,7 +337,10 @@ def find_gaps(
     quiet: Mapping[str, Sequence[range]],
     one_offs: Collection[str] = (),
 ) -> list[Gap]:
-    """Return the gaps that reach into a span of hours. Each is judged whole.
+    """Return the gaps that reach into a span of hours.
+
+    Each is judged whole. If no call has followed it, the later calls may just not have been imported yet, so its hours
+    until the end of the span must also lack calls by themselves.
 
     Args:
         sources: by name.
@@ -283,16 +353,32 @@ def find_gaps(
     for name, series in all_series.items():
         others = [other for other in all_series.values() if other is not series]
         has_pattern = series.has_pattern(others, may_be_one_off=name in one_offs)
+        decisions = still_quiet(quiet.get(name, ()), series.hours)
         for last, resumed in pairwise([*series.active, now_hour]):
             if last + 1 < min(resumed, span.stop) and resumed > span.start:
                 silence = _Silence(series, range(last + 1, resumed))
-                confirmed = [own for own in quiet.get(name, ()) if own.stop != FOREVER or own.start > last]
+                confirmed = [own for own in decisions if own.stop != FOREVER or own.start > last]
                 for hours in _runs_of(h for h in silence.unfilled(others) if not any(h in own for own in confirmed)):
                     if hours.start < span.stop and hours.stop > span.start:
-                        days = [EmptyHours(each, silence.usual(each)) for each in _by_day(hours)]
-                        if silence.is_unusual(days, has_pattern=has_pattern):
-                            gaps.append(Gap(name, days, last + 1 == series.end))
+                        gap = Gap(name, silence.by_day(hours), last + 1 == series.end)
+                        gaps += [gap] if _lacks_calls(silence, gap, span.stop, has_pattern=has_pattern) else []
     return gaps
+
+
+def _lacks_calls(silence: _Silence, gap: Gap, until_hour: int, *, has_pattern: bool) -> bool:
+    if not silence.is_unusual(gap.days, has_pattern=has_pattern):
+        return False
+    if not gap.is_open or gap.hours.stop <= until_hour:
+        return True
+    return silence.begins_too_early(range(gap.hours.start, until_hour), has_pattern=has_pattern)
+
+
+def still_quiet(confirmed: Iterable[range], hours: Hours) -> list[range]:
+    """Return the spans that a person has confirmed to be empty, without those for which calls have arrived since.
+
+    The first and the last hour of a span may get calls that were in progress.
+    """
+    return [span for span in confirmed if span.stop == FOREVER or hours.keys().isdisjoint(span[1:-1])]
 
 
 def _is_too_busy_for_days_off(days: Iterable[EmptyHours], level: float) -> bool:

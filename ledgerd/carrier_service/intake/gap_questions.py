@@ -21,7 +21,9 @@ from ledgerd.carrier_service.intake.empty_hours import (
     PATTERN_DAYS_MIN,
     EmptyHours,
     Gap,
+    Hours,
     find_gaps,
+    still_quiet,
 )
 from ledgerd.carrier_service.intake.short_gaps import find_short_gaps, has_call
 from ledgerd.carrier_service.intake.source_facts import SourceFacts, sum_counts
@@ -50,6 +52,9 @@ class GapQuestions:
     @cached_property
     def _quiet(self) -> Mapping[str, Sequence[range]]:
         return self._log.quiet_hours()
+
+    def _confirmed(self, key: str, hours: Hours) -> list[range]:
+        return still_quiet(self._quiet.get(key, ()), hours)
 
     def find(self, span_ms: tuple[int, int], settled_days: Collection[int] = (), partner: str = "") -> list[Question]:
         """Return the questions about a span of time.
@@ -94,10 +99,12 @@ class GapQuestions:
                 questions += self._about_early_stop(source)
         return [question for question in questions if question.missing]
 
-    def _hours_in_question(self, lanes: Iterable[Switch], gaps: Iterable[Question]) -> set[int]:
+    def _hours_in_question(self, lanes: Mapping[Switch, Coverage], gaps: Iterable[Question]) -> set[int]:
         """Return the hours for which the file of one of a source's lanes is, or was, in question."""
         asked = [range(each.from_ms // HOUR_MS, each.until_ms // HOUR_MS) for gap in gaps for each in gap.missing]
-        confirmed = (hours for lane in lanes if lane.lane for hours in self._quiet.get(lane.key, ()))
+        confirmed = (
+            hours for lane, own in lanes.items() if lane.lane for hours in self._confirmed(lane.key, own.hours)
+        )
         asked += (hours[: COMPARED_DAYS * DAY_HOURS] if hours.stop == FOREVER else hours for hours in confirmed)
         return set[int]().union(*asked)
 
@@ -158,7 +165,7 @@ class GapQuestions:
         own = self._facts.hours[source]
         totals, silent = sum_counts(own.values()), range(max(own) + 1, self._now_ms // HOUR_MS)
         days = len({hour // DAY_HOURS for hour in own})
-        is_decided = any(hours.stop > silent.start for hours in self._quiet.get(source, ()))
+        is_decided = any(hours.stop > silent.start for hours in self._confirmed(source, own))
         is_early = days < PATTERN_DAYS_MIN and totals.calls > TRIAL_CALLS_MAX and len(silent) >= DAY_HOURS
         if is_early and not is_decided and not self._is_outlasted(source):
             calls = totals.calls * len(silent) // (days * DAY_HOURS)
@@ -187,7 +194,7 @@ class GapQuestions:
     def _about_short_gaps(
         self, switch: Switch, own: Coverage, others: Sequence[Coverage], span: range
     ) -> Iterator[Question]:
-        confirmed = [hours for hours in self._quiet.get(switch.key, ()) if hours.stop != FOREVER]
+        confirmed = [hours for hours in self._confirmed(switch.key, own.hours) if hours.stop != FOREVER]
         for gap in find_short_gaps(*own, others, span):
             if not all(any(hour in hours for hours in confirmed) for hour in gap.hours):
                 from_ms, until_ms, totals = (

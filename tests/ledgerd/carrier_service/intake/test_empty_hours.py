@@ -140,3 +140,66 @@ def test_gaps_of_a_new_source(rate, missing, gaps):
 def test_two_mornings_are_a_pattern_only_if_one_follows_the_other(days, is_asked):
     gaps = gaps_in(hours_of(lambda day, hour: 9 * (day in days and 8 <= hour < 13)))
     assert any(stop == END for _, stop in gaps) == is_asked
+
+
+DAILY_WEIGHTS = [1, 1, 1, 1, 1, 2, 3, 6, 12, 16, 17, 16, 13, 15, 16, 15, 13, 10, 8, 6, 4, 3, 2, 1]
+
+
+def small_source(seed, without=(), days=14):
+    """Return a source with about 170 rows on a working day and half as many at weekends. Two in three are answered."""
+    draw, rows, calls = Random(seed), Counter(), Counter()
+    for day in range(days):
+        usual = 170 if day % 7 < 5 else 85
+        for hour in draw.choices(range(24), DAILY_WEIGHTS, k=round(draw.gauss(usual, usual**0.5))):
+            rows[24 * day + hour] += 1
+            calls[24 * day + hour] += draw.random() < 0.65
+    return {MONDAY + hour: HourCount(rows[hour], calls[hour], 0) for hour in rows if hour not in without}
+
+
+def stops(hours, until):
+    """Return whether a gap stops a period that ends at an hour."""
+    return bool(find_gaps({"0": hours}, range(MONDAY, MONDAY + until), now_hour=MONDAY + END, quiet={}))
+
+
+@pytest.mark.parametrize("offset", [-1, 0, 1, 5], ids=lambda offset: f"midnight at {offset:+} h")
+def test_the_quiet_end_of_a_period_does_not_wait_for_the_next_import(offset):
+    until = 12 * 24 + offset
+    for seed in range(10):
+        assert not stops(small_source(seed, range(until - 2, END)), until)
+
+
+@pytest.mark.parametrize("last_hour", [0, 12, 16])
+def test_a_feed_that_dies_in_the_last_busy_hours_stops_the_period(last_hour):
+    assert all(stops(small_source(seed, range(11 * 24 + last_hour, END)), 12 * 24) for seed in range(10))
+
+
+def test_an_outage_stops_a_period_that_has_only_its_first_hours():
+    assert stops(small_source(1, range(9 * 24 - 2, 11 * 24)), 9 * 24)
+
+
+@pytest.mark.parametrize(
+    ("missing", "gaps"),
+    [
+        pytest.param(range(400, 520), [(400, 520)], id="calls on both sides"),
+        pytest.param(range(300, 520), [(300, 520)], id="only the later calls"),
+        pytest.param(range(400, END), [(400, END)], id="only the earlier calls"),
+        pytest.param(range(300, 700), [], id="it has resumed"),
+        pytest.param(range(301, 699), [], id="calls that were in progress"),
+    ],
+)
+def test_a_decision_ends_when_its_hours_get_calls(missing, gaps):
+    assert gaps_in(hours_of(steady, missing), quiet=[range(MONDAY + 300, MONDAY + 700)]) == gaps
+
+
+@pytest.mark.parametrize("lost", [range(17, 24), range(13, 15)], ids=["an evening", "two afternoon hours"])
+def test_unanswered_rows_show_the_gaps_of_a_small_source(lost):
+    without = [9 * 24 + hour for hour in lost]
+    assert sum(stops(small_source(seed, without), 14 * 24) for seed in range(40)) >= 36
+
+
+def test_a_small_source_that_varies_by_chance_asks_nothing():
+    assert not any(stops(small_source(seed), 14 * 24) for seed in range(40))
+
+
+def test_a_source_may_close_early_on_fridays():
+    assert gaps_in(hours_of(lambda day, hour: office(day, hour) * (day % 7 != 4 or hour < 13))) == []
