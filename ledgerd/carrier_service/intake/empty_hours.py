@@ -373,6 +373,17 @@ def _lacks_calls(silence: _Silence, gap: Gap, until_hour: int, *, has_pattern: b
     return silence.begins_too_early(range(gap.hours.start, until_hour), has_pattern=has_pattern)
 
 
+def find_missing_start(hours: Hours, since_hour: int) -> list[EmptyHours]:
+    """Return the calls that a source's pattern has before its first, if they are many and span a day."""
+    series = _Series(hours)
+    earlier = range(since_hour, series.first)
+    if len(earlier) < DAY_HOURS or not series.has_pattern((), may_be_one_off=False):
+        return []
+    silence = _Silence(series, earlier)
+    days = [EmptyHours(each.hours, calls) for each in silence.by_day(earlier) if (calls := silence.expected(each))]
+    return days if sum(each.calls for each in days) >= DAY_OFF_CALLS else []
+
+
 def still_quiet(confirmed: Iterable[range], hours: Hours) -> list[range]:
     """Return the spans that a person has confirmed to be empty, without those for which calls have arrived since.
 

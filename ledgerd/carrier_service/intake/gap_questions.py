@@ -133,7 +133,7 @@ class GapQuestions:
                     source=switch.source,
                     text=f"Between {start} and {end} UTC, {title} has only {format_count(calls, 'answered call')} at "
                     f"times that usually have about {usual:,}. Import the calls of that time, or send them again.",
-                    missing=[each._replace(wording="thin_days") for each in _missing_within(span, days, totals)],
+                    missing=[each._replace(wording="thin_days") for each in missing_within(span, days, totals)],
                     confirm=partial(self._log.accept_quiet_hours, key, hours),
                     is_task=False,
                 )
@@ -253,7 +253,7 @@ class GapQuestions:
             id=question_id("gap", gap.source, hours.start),
             source=switch.source,
             text=self._describe_gap(switch, when),
-            missing=list(_missing_within(span, days, totals)),
+            missing=list(missing_within(span, days, totals)),
             confirm=partial(accept, hours),
             retire=partial(accept, range(hours.start, FOREVER)) if gap.is_open else None,
             is_task=False,
@@ -264,7 +264,7 @@ def _common(first: range, second: range) -> range:
     return range(max(first.start, second.start), min(first.stop, second.stop))
 
 
-def _missing_within(span: range, days: Iterable[EmptyHours], totals: HourCount) -> Iterator[Missing]:
+def missing_within(span: range, days: Iterable[EmptyHours], totals: HourCount) -> Iterator[Missing]:
     """Yield the calls that some days lack within a span of hours. totals: for the average duration."""
     for hours, calls in days:
         # A period may begin or end within a day in UTC.

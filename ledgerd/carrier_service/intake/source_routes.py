@@ -25,6 +25,7 @@ from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.file_questions import find_file_questions
 from ledgerd.carrier_service.intake.gap_questions import GapQuestions
 from ledgerd.carrier_service.intake.importing import import_file
+from ledgerd.carrier_service.intake.late_starts import list_late_starts
 from ledgerd.carrier_service.intake.review_questions import find_review_questions
 from ledgerd.carrier_service.intake.running_imports import IMPORTS, RunningImports
 from ledgerd.carrier_service.intake.source_facts import SourceFacts
@@ -117,7 +118,7 @@ async def _find_questions(service: CarrierService) -> list[Question]:
         compare_waiting_charges(service, (0, TIME_MS_MAX), router)
         facts = SourceFacts(router)
         questions = [*unread, *SourceQuestions(facts).unrecorded(), *GapQuestions(facts).find((0, TIME_MS_MAX))]
-        questions += find_file_questions(facts, (0, TIME_MS_MAX))
+        questions += find_file_questions(facts, (0, TIME_MS_MAX)) + list_late_starts(facts)
         visible = (each for each in questions if each.missing[0].kind != "waiting")
         return [
             *(each._replace(source=facts.title_of(each.source)) for each in visible),

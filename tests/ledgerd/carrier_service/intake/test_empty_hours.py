@@ -14,7 +14,7 @@ from harness.reference_carrier.traffic import Traffic
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.routing.sources.source_counts import HourCount
-from ledgerd.carrier_service.intake.empty_hours import FOREVER, find_gaps
+from ledgerd.carrier_service.intake.empty_hours import FOREVER, find_gaps, find_missing_start
 from ledgerd.carrier_service.intake.thin_days import find_thin_days
 
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-3").partition("-")
@@ -203,3 +203,19 @@ def test_a_small_source_that_varies_by_chance_asks_nothing():
 
 def test_a_source_may_close_early_on_fridays():
     assert gaps_in(hours_of(lambda day, hour: office(day, hour) * (day % 7 != 4 or hour < 13))) == []
+
+
+@pytest.mark.parametrize(
+    ("rate", "earlier", "calls"),
+    [
+        pytest.param(steady, range(24), 960, id="a day"),
+        pytest.param(steady, range(1, 24), 0, id="less than a day"),
+        pytest.param(office, range(32), 400, id="a working day"),
+        pytest.param(office, range(120, 176), 0, id="a weekend"),
+        pytest.param(lambda *time: office(*time) // 20, range(32), 0, id="few calls"),
+        pytest.param(lambda day, hour: 40 * (day == 1 and hour < 3), range(24), 0, id="no pattern"),
+    ],
+)
+def test_the_calls_before_the_first_are_estimated_by_the_pattern(rate, earlier, calls):
+    days = find_missing_start(hours_of(rate, range(earlier.stop)), MONDAY + earlier.start)
+    assert sum(each.calls for each in days) == calls
