@@ -133,11 +133,14 @@ def import_file(
     if report["comparison"] and report["comparison"]["unpriced"]:
         print_line("The switch's own charges were not compared for calls that have no trunk or rate yet.")
         print_line("They will be compared when these calls are priced.")
-    skipped = report["reread"] + report["too_old"] + report["too_new"] + report["excluded"]
+    if report["excluded"]:
+        rows = format_count(report["excluded"], "row")
+        print_line(f"Skipped {rows}: excluded by the filter, not a call, internal, or to a name or a short number.")
+    skipped = report["reread"] + report["too_old"] + report["too_new"]
     if left_out := skipped + sum(report["unreadable"].values()):
         print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")
     elif report["doubts"]:
-        print_line("The durations or charges of some calls are in doubt. See: ledgerctl sources list")
+        print_line("Some calls are in doubt. See: ledgerctl sources list")
 
 
 @sources_app.command()

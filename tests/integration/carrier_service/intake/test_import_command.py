@@ -23,3 +23,11 @@ def test_an_answer_can_be_copied_from_the_output(tmp_path):
         until(lambda: alpha.request("GET", "/v1/chains")["calls"]["delivered"], bool)
         alpha.wait_until_idle()
         assert alpha.close_day() == amounts_of([part._replace(talk_s=5_400)])
+
+
+def test_rows_that_the_filter_excludes_are_not_reported_as_failures(tmp_path):
+    rows = (f"{'in' if call.serial % 2 else 'out'},{call.row()}" for call in make_calls(6))
+    (path := tmp_path / "calls.csv").write_text(f"Kind,{HEADER}{''.join(rows)}")
+    with carrier(tmp_path) as alpha:
+        output = alpha.command("sources", "import", path, "--timezone", "UTC", "--choices", '{"where":["Kind=out"]}')
+        assert ("Skipped 3 rows" in output, "could not be imported" in output) == (True, False)
