@@ -93,13 +93,14 @@ class Missing(NamedTuple):
     other_partner: str = ""
     """The partner at their other side, whose account has them."""
     price: Quote | None = None
-    """As in ``OpenSide``."""
+    """As in ``OpenSide``. With the wording ``other_charges``, the estimated difference."""
     wording: Literal[
         "",
         "possible_duplicates",
         "thin_days",
         "missing_numbers",
         "shifted_day",
+        "other_charges",
         "uncounted",
         "unknown_trunks",
         "unknown_side",

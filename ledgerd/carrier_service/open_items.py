@@ -212,6 +212,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "See the reason on the Import page, and correct the calls or confirm them",
         "ledgerctl sources list",
     ),
+    "other_charges": (
+        "{size} for which the switch's own charges show a difference",
+        "See the reason on the Import page, and correct the calls or confirm them",
+        "ledgerctl sources list",
+    ),
     "unclear_attempts": (
         "{size} without an answer, which may be failovers rather than redials",
         "Import them with Call-IDs or the last attempt, or confirm on the Import page that they count as calls",
@@ -283,7 +288,11 @@ def make_open_items(
         ]
         text, remedy, command = (part.format(**values) for part in wording)
         worth = (
-            Worth(format_total(sum(calls.price.units for calls in group if calls.price)), currency)
+            Worth(
+                format_total(sum(calls.price.units for calls in group if calls.price)),
+                currency,
+                is_estimate=case == "other_charges",
+            )
             if currency
             else _estimate(size, [calls for calls in priced if partner in {"", calls.partner}])
         )

@@ -31,6 +31,10 @@ class ChargeFigures(msgspec.Struct, frozen=True, kw_only=True):
     switch_seconds: int
     """With `seconds`, the billed durations."""
     seconds: int
+    step: int = 1
+    """One in so many of the file's calls was compared."""
+    difference_units: int = 0
+    """The sum of the differences between the charges, in either direction; 0 if it is unknown."""
 
 
 class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):

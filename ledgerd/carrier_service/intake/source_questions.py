@@ -31,7 +31,7 @@ from ledgerd.carrier_service.intake.empty_hours import (
 )
 from ledgerd.carrier_service.intake.source_facts import SourceFacts
 from ledgerd.carrier_service.service import CarrierService
-from ledgerd.carrier_service.source_checks.charge_figures import describe_figures
+from ledgerd.carrier_service.source_checks.charge_figures import describe_figures, value_differences
 from ledgerd.carrier_service.source_checks.removed_files import find_removed_files
 from ledgerd.carrier_service.source_checks.unread_files import (
     ROW_BYTES,
@@ -53,7 +53,8 @@ ESTIMATED: Final = frozenset({"silent_days", "unread_files", "unfinished_import"
 STOPPED: Final = "It was stopped, or its file was deleted by an erasure or a restore."
 _FILE_TEXTS: Final[dict[Problem, str]] = {
     "failed": "The watch {watch} could not read {files} to the end. Each file is in failed/, beside its reason. Fix "
-    "the cause and move it back, or import it.",
+    "the cause and move it back, or import it. If the watch has since read a good copy under the same name, delete the "
+    "one in failed/.",
     "unmatched": "The watch {watch} does not read {files}, which may contain calls. Import each file, or give it a "
     "name and a place that the watch reads.",
     "empty": "The watch {watch} found nothing in {files}, not even column names, so a transfer may have failed. Send "
@@ -251,15 +252,22 @@ class SourceQuestions:
     def _about_doubts(self) -> Iterator[Question]:
         for (source, subject), doubts in self._sources.doubts.read().items():
             kind, text = _DOUBT_KINDS[subject], _DOUBT_TEXTS[subject].format(source=self._facts.title_of(source))
+            missing = [Missing(kind, "", d.from_ms, d.until_ms, Size(d.calls, d.seconds)) for d in doubts.values()]
             if subject == "charges":
-                text += describe_figures(self._sources.doubts.read_figures(source))
+                figures = self._sources.doubts.read_figures(source)
+                text += describe_figures(each for own in figures.values() for each in own)
+                values = value_differences([figures[file] for file in doubts])
+                missing = [
+                    calls._replace(price=value, wording="other_charges") if value else calls
+                    for calls, value in zip(missing, values, strict=True)
+                ]
             if names := {self._facts.name_of(file) for file in doubts if file}:
                 text += f" This concerns {list_names(names)}."
             yield Question(
                 id=question_id("doubt", source, subject),
                 source=source,
                 text=f"{text} A confirmation also applies to later files.",
-                missing=[Missing(kind, "", d.from_ms, d.until_ms, Size(d.calls, d.seconds)) for d in doubts.values()],
+                missing=missing,
                 confirm=partial(self._sources.doubts.accept, source, subject),
             )
 

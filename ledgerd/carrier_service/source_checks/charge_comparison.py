@@ -81,14 +81,16 @@ def check_charges(service: ChainHost, stated: StatedCharges) -> ChargeCheck:
         step=stated.step,
     )
     differing = {(each.partner, each.direction) for each in comparison.accounts if each.differs}
-    figures = [_figures_of(key[0], key[2], calls) for key, calls in accounts.items() if key[:2] in differing]
+    figures = [
+        _figures_of(key[0], key[2], calls, stated.step) for key, calls in accounts.items() if key[:2] in differing
+    ]
     unpriced = (each.waiting for each, quote in zip(stated.charges, quotes, strict=True) if quote is None)
     return ChargeCheck(
         comparison, _find_doubts(stated, comparison, figures), [*stated.waiting, *filter(None, unpriced)]
     )
 
 
-def _figures_of(partner: str, currency: str, calls: Sequence[_ComparedCall]) -> ChargeFigures:
+def _figures_of(partner: str, currency: str, calls: Sequence[_ComparedCall], step: int) -> ChargeFigures:
     amounts, seconds = _pairs_of(calls)
     return ChargeFigures(
         partner=partner,
@@ -98,6 +100,8 @@ def _figures_of(partner: str, currency: str, calls: Sequence[_ComparedCall]) -> 
         units=sum(pair.ours for pair in amounts),
         switch_seconds=int(sum(pair.theirs for pair in seconds)),
         seconds=sum(pair.ours for pair in seconds),
+        step=step,
+        difference_units=round(sum(abs(pair.theirs - pair.ours) for pair in amounts if pair.differs)),
     )
 
 

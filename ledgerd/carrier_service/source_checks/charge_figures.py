@@ -11,6 +11,7 @@ from decimal import Decimal
 from typing import Final
 
 from ledgerd.agent.intake.file_summary import ChargeFigures
+from ledgerd.agent.routing.quotes import Quote
 from ledgerd.rating.money import format_total
 from ledgerd.runtime.count_format import format_count
 
@@ -18,7 +19,7 @@ NAMED_ACCOUNTS_MAX: Final = 3
 
 
 def describe_figures(figures: Iterable[ChargeFigures]) -> str:
-    """Return a sentence for each of the accounts that differ most, each after a space."""
+    """Return sentences about the accounts that differ most, each after a space."""
     accounts = defaultdict[tuple[str, str], list[ChargeFigures]](list)
     for each in figures:
         accounts[each.partner, each.currency].append(each)
@@ -28,6 +29,22 @@ def describe_figures(figures: Iterable[ChargeFigures]) -> str:
     return "".join(map(_describe_account, ranked[:NAMED_ACCOUNTS_MAX])) + rest
 
 
+def value_differences(files: Sequence[Sequence[ChargeFigures]]) -> Sequence[Quote | None]:
+    """Return the estimated difference for all calls of each file; None for all unless they can be added up."""
+    currencies = {each.currency for figures in files for each in figures}
+    if len(currencies) != 1 or not all(map(_has_differences, files)):
+        return [None] * len(files)
+    return [Quote(_difference_of(figures), figures[0].currency) for figures in files]
+
+
+def _has_differences(figures: Sequence[ChargeFigures]) -> bool:
+    return bool(figures) and all(each.difference_units for each in figures)
+
+
+def _difference_of(figures: Iterable[ChargeFigures]) -> int:
+    return sum(each.step * each.difference_units for each in figures)
+
+
 def _describe_account(figures: Sequence[ChargeFigures]) -> str:
     units = sum(each.switch_units for each in figures), sum(each.units for each in figures)
     seconds = sum(each.switch_seconds for each in figures), sum(each.seconds for each in figures)
@@ -35,4 +52,9 @@ def _describe_account(figures: Sequence[ChargeFigures]) -> str:
     pairs += [[format_count(own, "billed second") for own in seconds]] if any(seconds) else []
     compared = "; ".join(f"{theirs} by the switch and {ours} by your rates" for theirs, ours in pairs)
     calls = format_count(sum(each.calls for each in figures), "compared call")
-    return f" For {calls} with {figures[0].partner}: {compared}."
+    is_sample = any(each.step > 1 for each in figures)
+    text = f" For {'a sample of ' * is_sample}{calls} with {figures[0].partner}: {compared}."
+    if _has_differences(figures):
+        difference = f"{Decimal(format_total(_difference_of(figures))):,} {figures[0].currency}"
+        text += f" For all calls, the differences add up to {'about ' * is_sample}{difference}."
+    return text

@@ -63,11 +63,13 @@ class DoubtLog:
                 doubts[source, subject][file] = doubt
         return doubts
 
-    def read_figures(self, source: str) -> list[ChargeFigures]:
-        """Return those of a source's doubts about its charges."""
+    def read_figures(self, source: str) -> defaultdict[int, list[ChargeFigures]]:
+        """Return by file those of a source's doubts about its charges."""
+        by_file = defaultdict[int, list[ChargeFigures]](list)
         with self._vault.read_connection() as db:
-            rows = db.execute("SELECT figures FROM differing_charge WHERE source = ?", (source,)).fetchall()
-        return [msgspec.msgpack.decode(figures, type=ChargeFigures) for (figures,) in rows]
+            for file, figures in db.execute("SELECT file, figures FROM differing_charge WHERE source = ?", (source,)):
+                by_file[file].append(msgspec.msgpack.decode(figures, type=ChargeFigures))
+        return by_file
 
     def accept(self, source: str, subject: DoubtSubject | Literal["record_numbers"]) -> None:
         """End a doubt for all files of a source, including later ones."""

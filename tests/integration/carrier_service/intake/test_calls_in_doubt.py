@@ -203,7 +203,8 @@ def test_charges_that_differ_from_the_switchs_stop_the_closing(tmp_path, way):
         assert (question["kind"], "own charges" in question["text"]) == ("misread", True)
         ours = amounts_of(CALLS[12:])["beta"]
         assert f"beta: {2 * ours:.2f} EUR by the switch and {ours:.2f} EUR by your rates" in question["text"]
-        with pytest.raises(RefusedError, match="may be wrong by 8 calls"):
+        assert question["worth"] == {"amount": f"{ours:.2f}", "currency": "EUR", "is_estimate": True}
+        with pytest.raises(RefusedError, match=f"may be wrong by 8 calls .* difference, worth about {ours:.2f} EUR"):
             alpha.close_day()
         confirm(alpha)
         assert alpha.close_day() == amounts_of(CALLS)

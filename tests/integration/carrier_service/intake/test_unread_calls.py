@@ -69,6 +69,7 @@ def test_a_file_that_is_deleted_from_failed_still_stops_the_closing(tmp_path):
         alpha.wait_until_idle()
         listed = list_sources(alpha)
         assert [listed["files"][0]["rows"][fate] for fate in ("read", "recorded", "skipped")] == [11, 10, 1]
+        assert "delete the one in failed/" in listed["questions"][0]["text"]
         (failed / "late.csv").unlink()
         with pytest.raises(RefusedError, match=r"an estimated 10 calls .* worth about"):
             alpha.close_day()
