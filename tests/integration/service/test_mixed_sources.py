@@ -16,7 +16,7 @@ from random import Random
 from typing import NamedTuple
 
 import pytest
-from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks, read_balances
+from harness.reference_carrier.installation import add_partner, chain_path, confirm_start, declare_trunks, read_balances
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import INCOMING, REGION, Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
@@ -268,4 +268,5 @@ def test_a_doubt_stops_the_closing_until_it_is_decided(tmp_path):
             alpha.request("POST", *closing)
         assert discard_doubts(alpha) == sum(-call.talk_ms % 60_000 > 1_000 for call in calls)
         check_accounts(alpha, partners, Model(calls))
+        confirm_start(alpha.request, customer, period)
         alpha.request("POST", *closing)

@@ -10,7 +10,14 @@ from decimal import Decimal
 from functools import partial
 
 import pytest
-from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks, first_terms, read_balances
+from harness.reference_carrier.installation import (
+    add_partner,
+    chain_path,
+    confirm_start,
+    declare_trunks,
+    first_terms,
+    read_balances,
+)
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
@@ -56,6 +63,7 @@ def test_partners_without_ledgerd_get_statements_that_equal_the_model(tmp_path):
         check_accounts(alpha, partners, model)
         for partner in partners:
             path, period = f"{chain_path(partner)}/settlement", f"{shape.first_day}..{last_day}"
+            confirm_start(alpha.request, partner, period)
             alpha.request("POST", f"{path}/balances", {"partner": partner.name, "period": period, "step": "send"})
             (payment,) = alpha.request("GET", f"{path}/statements/{partner.name}/{period}")["payments"]
             assert Decimal(payment["amount"]) == abs(model.balance(partner, shape.first_day, last_day)) > 0
@@ -87,6 +95,7 @@ def test_every_account_equals_the_model(tmp_path, monkeypatch, virtual_machine, 
         two.alpha.rebuild()
         check_accounts(two.alpha, partners, model)
         last_day = TODAY - timedelta(3)
+        confirm_start(two.alpha.request, joined, f"{shape.first_day}..{last_day}")
         assert two.settle(two.alpha, f"{shape.first_day}..{last_day}") == -100 * model.balance(
             joined, shape.first_day, last_day
         )
