@@ -20,6 +20,8 @@ CELL_ROWS_MIN: Final = 1
 CHANCE_DEVIATIONS: Final = 2
 """The dispersion of a few days may be so many standard deviations too high by chance."""
 SHARE_MAX: Final = 0.9
+DAYS_PER_GAP: Final = 7
+"""One in so many of the other days may have a gap too, so those that fit least are left out."""
 
 
 class DayShares:
@@ -34,8 +36,7 @@ class DayShares:
         if len(self._days) < DAYS_MIN:
             return 0
         pairs = [(sum(day[time % len(day)] for time in times), sum(day)) for day in self._days]
-        # The lowest tenth may be other gaps.
-        pairs = sorted(pairs, key=lambda pair: pair[0] / pair[1])[len(pairs) // 10 :]
+        pairs = sorted(pairs, key=lambda pair: pair[0] / pair[1])[len(pairs) // DAYS_PER_GAP :]
         share = min(sum(part for part, _ in pairs) / sum(whole for _, whole in pairs), SHARE_MAX)
         if not share:
             return 0
@@ -52,11 +53,14 @@ class DayShares:
         """The dispersion that bursts cause. Many hours show it better than a few days do."""
         by_time = [sum(rows) for rows in zip(*self._days, strict=True)]
         total = sum(by_time)
-        cells = [
-            (rows - usual) ** 2 / usual
+        by_day = [
+            [
+                (rows - usual) ** 2 / usual
+                for rows, of_time in zip(day, by_time, strict=True)
+                if (usual := of_time * sum(day) / total) >= CELL_ROWS_MIN
+            ]
             for day in self._days
-            for day_share in [sum(day) / total]
-            for rows, of_time in zip(day, by_time, strict=True)
-            if (usual := of_time * day_share) >= CELL_ROWS_MIN
         ]
-        return sum(cells) / max(len(cells) * (1 - 1 / len(self._days)) - len(self._days), 1)
+        kept = sorted(by_day, key=sum)[: len(by_day) - len(by_day) // DAYS_PER_GAP]
+        freedom = sum(map(len, kept)) * (1 - 1 / len(by_day)) - len(kept)
+        return sum(map(sum, kept)) / max(freedom, 1)

@@ -92,10 +92,10 @@ def test_every_account_equals_the_model(tmp_path, monkeypatch, virtual_machine, 
         two.alpha.post_cdrs(traffic.arrivals(calls[1_000:]))
         two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls)))
         check_accounts(two.alpha, partners, model := Model(calls))
-        two.alpha.rebuild()
-        check_accounts(two.alpha, partners, model)
         last_day = TODAY - timedelta(3)
         confirm_start(two.alpha.request, joined, f"{shape.first_day}..{last_day}")
+        two.alpha.rebuild()
+        check_accounts(two.alpha, partners, model)
         assert two.settle(two.alpha, f"{shape.first_day}..{last_day}") == -100 * model.balance(
             joined, shape.first_day, last_day
         )

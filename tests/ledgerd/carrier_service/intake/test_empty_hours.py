@@ -219,3 +219,10 @@ def test_a_source_may_close_early_on_fridays():
 def test_the_calls_before_the_first_are_estimated_by_the_pattern(rate, earlier, calls):
     days = find_missing_start(hours_of(rate, range(earlier.stop)), MONDAY + earlier.start)
     assert sum(each.calls for each in days) == calls
+
+
+def test_several_cut_files_do_not_excuse_each_other():
+    without = [24 * day + hour for day in (2, 10, 15, 21) for hour in range(17, 24)]
+    span = range(MONDAY, MONDAY + 30 * 24)
+    sources = ({"0": small_source(seed, without, days=30)} for seed in range(20))
+    assert sum(len(find_gaps(each, span, now_hour=span.stop, quiet={})) for each in sources) >= 76
