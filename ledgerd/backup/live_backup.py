@@ -291,5 +291,8 @@ def _open_files(stack: ExitStack, parts: list[FileToCopy]) -> dict[str, tuple[Bi
         # Files of a spool are deleted once their CDRs were delivered.
         with suppress(FileNotFoundError):
             file = Path(part.path).open("rb")  # noqa: SIM115 - closed by the stack
-            found[part.name] = (stack.enter_context(file), part.size)
+            stack.enter_context(file)
+            # The others, such as the cursor, may have been replaced since they were listed.
+            only_grows = part.name.startswith("vault/") or part.name.endswith((".seg", ".jsonl"))
+            found[part.name] = file, part.size if only_grows else os.fstat(file.fileno()).st_size
     return found

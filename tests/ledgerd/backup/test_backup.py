@@ -23,8 +23,8 @@ from ledgerd.agent.spool.spool import Spool
 from ledgerd.backup import backup as backup_module
 from ledgerd.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.backup.backup_file import BackupReader
-from ledgerd.backup.files_to_copy import save_spool_path
-from ledgerd.runtime.spool_files import RESTORING
+from ledgerd.backup.files_to_copy import save_spool_path, spool_files
+from ledgerd.runtime.spool_files import RESTORING, SpoolPosition, read_cursor, write_cursor
 from tests.ledgerd.audit.chains import NODE_KEYS, Cluster, fill, make_genesis, rules_of
 from tests.ledgerd.backup.kit import files, rows
 
@@ -102,6 +102,24 @@ def test_agent_spool_is_backed_up_only_while_closed(tmp_path: Path) -> None:
     restored(file.getvalue(), tmp_path / "new")
     assert files(tmp_path / "new") == files(tmp_path / "spool") | {"resend": ANY}
     assert Spool(tmp_path / "new", reserve_bytes=0).backlog == 1
+
+
+@pytest.mark.parametrize("offsets", [(1_000_000, 0), (0, 1_000_000)])
+def test_a_cursor_that_is_replaced_after_it_was_listed_is_copied_whole(tmp_path, monkeypatch, offsets) -> None:
+    listed, replaced = (SpoolPosition(1, offset, 1) for offset in offsets)
+    Spool(tmp_path / "spool").close()
+    write_cursor(tmp_path / "spool", listed)
+
+    def list_and_advance(directory):
+        parts = spool_files(directory)
+        write_cursor(directory, replaced)
+        return parts
+
+    monkeypatch.setattr("ledgerd.backup.live_backup.spool_files", list_and_advance)
+    file = io.BytesIO()
+    write_backup(tmp_path / "spool", file, with_chain=True, now_ms=NOW_MS)
+    restored(file.getvalue(), tmp_path / "new")
+    assert read_cursor(tmp_path / "new") == replaced
 
 
 def test_backup_of_a_stopped_node_includes_its_agents_spool(node: Path, tmp_path: Path) -> None:
