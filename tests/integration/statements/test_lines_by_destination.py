@@ -205,6 +205,22 @@ def check_without_particulars(alpha, number, owed):
     assert {row[-1] for row in sheets["Statement"]} == {"current records, which may differ from the signed statement"}
 
 
+def check_first_pdfs(pdfs, traffic, sold, bought, number):
+    """Check both carriers' PDFs, and return the amounts that each has charged by destination."""
+    owed = traffic.total(sold) - traffic.total(bought)
+    for text in map(text_of, pdfs):
+        head, by_alpha, by_beta = re.split("Calls charged by (?:Alpha SA|Beta Ltd)\n", text)
+        amounts = traffic.check(by_alpha, sold), traffic.check(by_beta, bought)
+        assert f"Approved the statement: Beta Ltd pays Alpha SA {owed} EUR" in head
+        assert {f"Interconnect statement {number}", "IBAN FR11 Old Street", f"Total {owed}"} <= set(head.splitlines())
+        assert f"Payment is due by {DAY + timedelta(30)}, with the reference {number}" in head
+        assert re.search(r"over 51 calls, with 6 rated poor.* g CO2e for 51 calls", head, re.DOTALL)
+        assert NOT_ITEMISED not in text
+    assert f"{DAY} Balance {owed}" in text_of(pdfs[0])
+    assert f"{DAY} Balance {-owed}" in text_of(pdfs[1])
+    return amounts
+
+
 @pytest.mark.usefixtures("virtual_machine")
 def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
     traffic = Traffic(3, 60)
@@ -229,18 +245,7 @@ def test_the_pdf_of_a_private_chain_is_complete_and_does_not_change(tmp_path):
 
         pdfs = [read_pdf(service, DAY) for service in two.both]
         number = f"{DAY:%Y%m%d}-{alpha.review(DAY)['digest'][:8]}"
-        for text in map(text_of, pdfs):
-            head, by_alpha, by_beta = re.split("Calls charged by (?:Alpha SA|Beta Ltd)\n", text)
-            amounts = traffic.check(by_alpha, sold), traffic.check(by_beta, bought)
-            assert f"Approved the statement: Beta Ltd pays Alpha SA {owed} EUR" in head
-            assert {f"Interconnect statement {number}", "IBAN FR11 Old Street", f"Total {owed}"} <= set(
-                head.splitlines()
-            )
-            assert f"Payment is due by {DAY + timedelta(30)}, with the reference {number}" in head
-            assert re.search(r"over 51 calls, with 6 rated poor.* g CO2e for 51 calls", head, re.DOTALL)
-            assert NOT_ITEMISED not in text
-        assert f"{DAY} Balance {owed}" in text_of(pdfs[0])
-        assert f"{DAY} Balance {-owed}" in text_of(pdfs[1])
+        amounts = check_first_pdfs(pdfs, traffic, sold, bought, number)
 
         payment = {"partner": "beta", "period": str(DAY), "date": str(DAY), "reference": "Bank 1", "amount": "1"}
         until(lambda: alpha.request("POST", "/v1/payments", payment))
