@@ -132,6 +132,12 @@ def quality_of(rtpengine: dict, label: str, observer: Observer) -> SourceQuality
     return SourceQuality(observer, samples, reading("average MOS"), reading("lowest MOS"), reading("highest MOS"))
 
 
+def worse_mos_milli(rtpengine: dict) -> int:
+    """Return the lower of the two sides' mean MOS. On a busy machine, either side of a clean call may have it."""
+    sides = (quality_of(rtpengine, "A", Observer.CALLER), quality_of(rtpengine, "B", Observer.CALLEE))
+    return min(side.average.mos_milli for side in sides)
+
+
 @pytest.mark.system
 @needs_programs
 def test_every_call_has_one_cdr(lab):
@@ -209,7 +215,7 @@ def test_failed_call_has_its_sip_code_and_no_answer_time(lab, kind, code, by):
 @pytest.mark.system
 @needs_programs
 def test_every_cdr_becomes_a_record(lab):
-    """From the proxy's JSON to canonical bytes, with the MOS of rtpengine, and nothing to warn about."""
+    """From the proxy's JSON to canonical bytes, with rtpengine's MOS of the worse side, and no warning."""
     mos_milli = {}
     for cdr in lab["cdrs"]:
         record, _, warnings = build_record(parse_cdr(cdr), CarrierProfile(bytes(32)), fresh_salts())
@@ -217,9 +223,7 @@ def test_every_cdr_becomes_a_record(lab):
         assert decode(encode(record), CallRecord) == record
         mos_milli[cdr["call_id"]] = record.quality and record.quality.mean.mos_milli
     assert mos_milli == {
-        call["call_id"]: quality_of(call["rtpengine"], "A", Observer.CALLER).average.mos_milli
-        if call["kind"] in ("answered", "baresip")
-        else None
+        call["call_id"]: worse_mos_milli(call["rtpengine"]) if call["kind"] in ("answered", "baresip") else None
         for call in lab["calls"]
     }
 
