@@ -95,7 +95,7 @@ class SlotComparison:
             self._by_call[side.call].append(side)
             self._by_second[side.partner, side.direction, side.setup_ms // 1000].append(side)
         self._erased = ErasedCalls(self._table, self._hash_name)
-        self._unknown_sides = UnknownSides(self._table, self._by_call)
+        self._unknown_sides = UnknownSides(self._table, self._by_call, self._read_called)
         self._totals = defaultdict[Difference, Total](Total)
         self._lacking: list[tuple[Difference, QuotedCall]] = []
         """The sides that partners lack, until they are priced."""
@@ -131,6 +131,9 @@ class SlotComparison:
             for side, fields, route in read_records(self._runners[chain], partner, own):
                 cdr = CallSides.of_record(fields, side.setup_ms) if "raw" in fields and "callee" in fields else None
                 yield _Record(side, fields, route, cdr, unmatched if cdr is None else self._table.references.match(cdr))
+
+    def _read_called(self, sides: Sequence[RecordedSide]) -> dict[RecordedSide, bytes]:
+        return {record.side: _called_digits(record) for record in self._read(sides)}
 
     def _count(self, difference: Difference, seconds: int, quote: Quote | None) -> None:
         units, currency, _ = quote or Quote(0, "")
@@ -286,11 +289,15 @@ def _find_removal(record: _Record, changes: Sequence[TrunkChange]) -> TrunkChang
     return None
 
 
+def _called_digits(record: _Record) -> bytes:
+    """Return the part of the called number that is the same in any format."""
+    return record.fields.get("callee", b"")[-DIGITS_MIN:]
+
+
 def _distance(record: _Record, other: _Record) -> tuple[int, int] | None:
     """Return how much two records differ that began together; None if they cannot be of one call."""
     talk_ms = abs(other.side.talk_ms - record.side.talk_ms)
-    callee, other_callee = (each.fields.get("callee", b"")[-DIGITS_MIN:] for each in (record, other))
-    mismatches = (talk_ms > START_TOLERANCE_MS) + (callee != other_callee)
+    mismatches = (talk_ms > START_TOLERANCE_MS) + (_called_digits(record) != _called_digits(other))
     # The CDRs may name different carriers at one side, as when the call has passed two of the carrier's switches.
     owners = {
         (trunk.side, trunk.rule.partner) for each in (record, other) for trunk in each.matched.trunks if trunk.side

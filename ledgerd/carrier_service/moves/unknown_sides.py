@@ -9,7 +9,7 @@ Source: docs/operate/trunks.md, "Correct earlier calls".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 
 from ledgerd.agent.routing.table import RoutingTable
@@ -24,16 +24,26 @@ from ledgerd.cdr.trunks.matching import MatchedTrunks
 class UnknownSides:
     """Examines the records of a short span of time, each at most once."""
 
-    def __init__(self, table: RoutingTable, by_call: Mapping[CallKey, Sequence[RecordedSide]]) -> None:
-        self._table, self._by_call = table, by_call
+    def __init__(
+        self,
+        table: RoutingTable,
+        by_call: Mapping[CallKey, Sequence[RecordedSide]],
+        read_called: Callable[[Sequence[RecordedSide]], Mapping[RecordedSide, bytes]],
+    ) -> None:
+        """read_called: returns the last digits of each record's called number; none if it was erased."""
+        self._table, self._by_call, self._read_called = table, by_call, read_called
 
     @cached_property
-    def _unpaired(self) -> defaultdict[tuple[str, int], list[RecordedSide]]:
-        """The records that are the only ones from their CDRs, by direction and second of setup."""
-        records = defaultdict[tuple[str, int], list[RecordedSide]](list)
-        for first, *others in filter(None, self._by_call.values()):
-            if not others:
-                records[first.direction, first.setup_ms // 1000].append(first)
+    def _called(self) -> Mapping[RecordedSide, bytes]:
+        """For the records that are the only ones from their CDRs."""
+        return self._read_called([sides[0] for sides in self._by_call.values() if len(sides) == 1])
+
+    @cached_property
+    def _unpaired(self) -> defaultdict[tuple[str, bytes, int], list[RecordedSide]]:
+        """The same records, by direction, called number and second of setup."""
+        records = defaultdict[tuple[str, bytes, int], list[RecordedSide]](list)
+        for side, called in self._called.items():
+            records[side.direction, called, side.setup_ms // 1000].append(side)
         return records
 
     def may_lack_side(self, side: RecordedSide, cdr: CallSides, matched: MatchedTrunks) -> bool:
@@ -50,7 +60,8 @@ class UnknownSides:
     def _pair(self, side: RecordedSide, direction: str) -> bool:
         """Take a record from another CDR as a call's other side; return False if none fits."""
         second, reach = side.setup_ms // 1000, START_TOLERANCE_MS // 1000
-        for records in (self._unpaired[direction, near] for near in range(second - reach, second + reach + 1)):
+        called = self._called[side]
+        for records in (self._unpaired[direction, called, near] for near in range(second - reach, second + reach + 1)):
             for other in records:
                 if other.partner != side.partner and abs(other.talk_ms - side.talk_ms) <= START_TOLERANCE_MS:
                     records.remove(other)

@@ -134,6 +134,22 @@ def test_a_side_without_a_trunk_is_a_task_after_an_upgrade(alpha, monkeypatch, s
     assert alpha.close_day() == amounts_of(CALLS)
 
 
+@pytest.mark.parametrize("is_one_call", [True, False])
+def test_old_single_sides_are_one_call_only_if_they_have_one_called_number(alpha, monkeypatch, is_one_call):
+    others = CALLS if is_one_call else [call._replace(called=f"{call.called[:-3]}999") for call in CALLS]
+    with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.agent.routing.router.HOLD_MS", 1)
+        patch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 20)
+        post(alpha, CALLS, dst_ip="192.0.2.77")
+        post(
+            alpha, [call._replace(serial=call.serial + 10 * (not is_one_call)) for call in others], src_ip="192.0.2.78"
+        )
+        alpha.restart()
+        alpha.advance(40)
+    forget_trunks(alpha)
+    assert tasks(alpha) == ({} if is_one_call else {("unbilled_side", ""): (8, sum(amounts_of(CALLS).values()))})
+
+
 def reject(alpha, monkeypatch, calls):
     def build_none(_builder, sides, _now_ms):
         return [RejectedDocument("a rule refuses the record")] * len(sides)
