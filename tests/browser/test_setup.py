@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 from playwright.async_api import Page
 
-from tests.browser.conftest import PATIENCE_MS
 from tests.browser.kit import BROWSER, DevNode
+from tests.waiting import until
 
 pytestmark = BROWSER
 
@@ -31,9 +29,6 @@ async def test_a_page_reads_from_the_node(page: Page, node: DevNode, tx_ids: lis
 async def test_page_errors_are_detected(page: Page, node: DevNode, faults: list[str], script: str, fault: str) -> None:
     await page.goto(node.url + "/v1/status")
     await page.evaluate(script + "; null")
-    for _ in range(PATIENCE_MS // 50):
-        if faults:
-            break
-        await asyncio.sleep(0.05)
+    await until(lambda: faults, "the page reports a fault")
     assert [found[: len(fault)] for found in faults] == [fault]
     faults.clear()

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from aiokafka import AIOKafkaClient, AIOKafkaConsumer, TopicPartition
 from aiokafka.protocol.admin import CreateAclsRequest, DescribeAclsRequest
-from harness.kafka_broker import START_S, KafkaBroker
+from harness.kafka_broker import KafkaBroker
 
 from ledgerd.setup.free_ports import free_ports
 from tests.tls_kit import write_certificate
+from tests.waiting import until
 
 USER: Final = "agent"
 PASSWORD: Final = 'a "test" password'
@@ -68,9 +68,11 @@ class Broker(KafkaBroker):
             broker = client.get_random_node()
             ((error, message),) = (await client.send(broker, CreateAclsRequest(*rule))).creation_responses
             assert not error, message
-            async with asyncio.timeout(START_S):
-                while not (await client.send(broker, DescribeAclsRequest(*rule))).resources:  # noqa: ASYNC110
-                    await asyncio.sleep(0.05)
+
+            async def is_known() -> bool:
+                return bool((await client.send(broker, DescribeAclsRequest(*rule))).resources)
+
+            await until(is_known, "the broker knows the rule", pause_s=0.05)
         finally:
             await client.close()
 

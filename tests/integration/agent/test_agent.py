@@ -139,9 +139,12 @@ async def test_changed_tokens_take_effect_without_a_restart(tmp_path: Path, monk
         await until(lambda: agent.backlog == 0)
         with edit_tokens(tmp_path / "tokens.json") as tokens:
             del tokens[0]
-        async with asyncio.timeout(WAIT_S):
-            while (answer := await proxy.post(cdr(2)))[0] == 202:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+
+        async def refusal():
+            answer = await proxy.post(cdr(2))
+            return answer[0] != 202 and answer
+
+        answer = await until(refusal)
         assert (answer[0], answer[1]["detail"]) == (401, "Authorization: invalid token")
 
 
@@ -324,11 +327,10 @@ async def test_failed_post_does_not_keep_its_body_in_memory(tmp_path: Path, monk
         try:
             before = sys.getrefcount(body)
             answer = await agent._node_client.ask("POST", "http://127.0.0.1:9/v1/transactions", body)
-            await asyncio.sleep(0.1)
-            after = sys.getrefcount(body)
+            await until(lambda: sys.getrefcount(body) == before, "the request is freed")
         finally:
             gc.enable()
-    assert (answer.status, after) == (0, before)
+    assert answer.status == 0
 
 
 async def test_metrics_and_health_report_backlog_and_dead_letters(tmp_path: Path) -> None:

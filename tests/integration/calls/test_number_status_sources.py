@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sqlite3
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
@@ -18,6 +17,7 @@ from ledgerd.calls.sent_calls import SentCalls
 from ledgerd.calls.service import number_status_sources
 from ledgerd.calls.service.number_responder import NumberResponder
 from ledgerd.calls.service.number_status_sources import use_number_status_source
+from tests.waiting import until
 
 ANNA, PORTED = "442079460101", "442079460102"
 EXCLUSIVE = NumberStatus(is_exclusive=True)
@@ -42,8 +42,11 @@ async def test_a_file_is_read_again_when_it_changes(responder, tmp_path: Path, m
         path.write_text("number,status\n+4420,exklusiv\n")
         (tmp_path / "next.csv").write_text(f"number,status,member\n+{ANNA},ported,beta\n")
         (tmp_path / "next.csv").replace(path)
-        while await responder.find_status(ANNA) != TO_BETA:  # noqa: ASYNC110 - as a node does
-            await asyncio.sleep(0.01)
+
+        async def is_ported():
+            return await responder.find_status(ANNA) == TO_BETA
+
+        await until(is_ported)
 
 
 @pytest.mark.parametrize("is_number", [True, False])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 import subprocess
-import time
 from pathlib import Path
 
 import msgspec
@@ -66,11 +65,12 @@ def test_equivocating_producer_is_ejected(
         wait_until("the first record is final", lambda: all(is_final(honest[1], tx) for tx in feeder.sent))
         assert liar.process is not None
         liar.process.send_signal(number)
-        deadline = time.monotonic() + 60
-        while not all(struck(node).get("delta", {}).get("is_out") for node in honest):
-            assert time.monotonic() < deadline, statuses(honest) + str([struck(node) for node in honest])
+
+        def is_ejected():
             feeder.send(honest[0])
-            time.sleep(0.3)
+            return all(struck(node).get("delta", {}).get("is_out") for node in honest)
+
+        wait_until(lambda: statuses(honest) + str([struck(node) for node in honest]), is_ejected, pause_max_s=0.3)
         for node in honest:
             assert list(struck(node)) == ["delta"]
             assert (struck(node)["delta"]["fault"], seats(node)) == (fault, ["alpha", "beta", "gamma"])

@@ -7,7 +7,6 @@ import re
 import shlex
 import shutil
 import subprocess
-import time
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -26,6 +25,7 @@ from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
 from tests.integration.operations.kit import FOLDER, ROOT, Rule, rules
 from tests.manual import commands_of, read_page
 from tests.metric_kit import LABELS_OF_EVERYTHING, PROMTOOL
+from tests.waiting import wait_until
 
 METRICS_MD = (ROOT / "docs" / "reference" / "metrics.md").read_text()
 LABELS = {
@@ -272,13 +272,7 @@ def test_panels_return_data_from_a_running_network(tmp_path: Path) -> None:
                         and not (ask(url, "query", query=as_asked(expr).replace("[1m]", "[5s]")) or {}).get("result")
                     ]
 
-                missing = ["not asked yet"]
-                for _ in range(30):
-                    missing = undrawn()
-                    if not missing:
-                        break
-                    time.sleep(0.5)
-                assert missing == []
+                wait_until(lambda: f"panels without data: {undrawn()}", lambda: not undrawn(), pause_max_s=0.5)
                 groups = ask(url, "rules")["groups"]
                 judged = [rule for group in groups for rule in group["rules"]]
                 assert [(rule["name"], rule["health"]) for rule in judged if rule["health"] != "ok"] == []

@@ -410,14 +410,15 @@ async def test_revoked_link_can_neither_call_nor_be_called(tmp_path: Path) -> No
         return made.username, made.password
 
     async with browsers(tmp_path, 2) as (proxy, node, (thief, ben)):
+
+        async def registration_gets(status):
+            return await thief.register(ANNA, *account(stolen)) == status
+
         for revocation in (Revocation(ANNA[1:], stolen), Revocation(ANNA[1:], None, (other,))):
             node.answer = {}
-            async with asyncio.timeout(20):
-                while await thief.register(ANNA, *account(stolen)) != 200:  # noqa: ASYNC110 - the proxy has no event
-                    await asyncio.sleep(0.2)
-                node.answer = {"revoked": RevokedCertificates([revocation]).for_proxies}
-                while await thief.register(ANNA, *account(stolen)) != 401:  # noqa: ASYNC110
-                    await asyncio.sleep(0.2)
+            await until(lambda: registration_gets(200), pause_s=0.2)
+            node.answer = {"revoked": RevokedCertificates([revocation]).for_proxies}
+            await until(lambda: registration_gets(401), pause_s=0.2)
             assert await dial(thief, call_from(ANNA, BUSY), account=account(stolen)) == 407
             assert await dial(thief, call_from(ANNA, BUSY), account=credentials(ANNA)) == 407
             assert await dial(thief, call_from(ANNA, BUSY), account=account(other)) == 486

@@ -178,8 +178,7 @@ async def test_scrubbing_pauses_on_a_busy_node_while_the_round_is_on_schedule(mo
         clock=lambda: 500 if disk.read else 0,
     )
     task = asyncio.create_task(scrubber.run_round())
-    while len(disk.read) < 5:  # noqa: ASYNC110 - a counter
-        await asyncio.sleep(0.001)
+    await until(lambda: len(disk.read) >= 5)
     await asyncio.sleep(0.02)
     task.cancel()
     assert len(disk.read) == 5

@@ -95,14 +95,12 @@ async def test_it_is_restarted_if_it_ends_or_hangs(
         assert [event async for event in subscription] == []
         with pytest.raises(ServiceDown):
             await calls.request(CallEndpoints.request, *KEEP_ALIVE)
-        async with asyncio.timeout(60):
-            while True:
-                try:
-                    reply = await calls.request(CallEndpoints.request, *KEEP_ALIVE)
-                except LedgerError:
-                    await asyncio.sleep(0.05)
-                else:
-                    break
+
+        async def try_request():
+            with suppress(LedgerError):
+                return await calls.request(CallEndpoints.request, *KEEP_ALIVE)
+
+        reply = await until(try_request, "the service answers again", pause_s=0.05)
         assert (reply.status, supervisor.address) == (200, address)
 
 

@@ -21,6 +21,7 @@ from ledgerd.runtime.histogram import Histogram
 from ledgerd.runtime.node_counters import VOTERS_MAX, NodeCounters
 from ledgerd.runtime.program_version import program_version
 from tests.ledger.ledger_samples import make_record
+from tests.waiting import until
 
 BOUNDS = (0.1, 1.0, 10.0)
 
@@ -96,10 +97,8 @@ async def test_loop_lag_is_the_overrun_of_a_sleep(monkeypatch: pytest.MonkeyPatc
     task = asyncio.create_task(node_counters.measure_loop_lag(lag_s))
     await asyncio.sleep(0)
     time.sleep(0.05)  # noqa: ASYNC251 - blocks the event loop
-    for _ in range(20):
-        await asyncio.sleep(0.002)
+    await until(lambda: lag_s.count >= 5)
     task.cancel()
-    assert lag_s.count >= 5
     assert lag_s.sum > 0.04
     with pytest.raises(asyncio.CancelledError):
         await task

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from itertools import islice
 from typing import Any
 
@@ -19,6 +18,7 @@ from ledgerd.api.calls import routing
 from tests.integration.api.api_kit import AUTH, Api
 from tests.integration.api.calls.test_numbers_api import Say, api, say
 from tests.integration.api_node import KEY, MEMBER
+from tests.waiting import until
 
 __all__ = ["api", "say"]
 
@@ -85,11 +85,12 @@ async def test_points_are_ranked_by_the_quality_of_final_records(api: Api, monke
     records = [record for _, _, record in sorted(rated, key=lambda one: one[:2])]
     half = len(records) // 2
     await make_final(api, [carried_in("NO" if place < half else "PL", one) for place, one in enumerate(records)])
-    found: dict[str, dict[str, Any]] = {}
-    async with asyncio.timeout(30):
-        while not found or not found["warsaw"]["mos_records"]:
-            await asyncio.sleep(0.1)
-            found = {point["name"]: point for point in await route(api, 0)}
+
+    async def measured_points():
+        points = {point["name"]: point for point in await route(api, 0)}
+        return points["warsaw"]["mos_records"] and points
+
+    found = await until(measured_points, pause_s=0.1)
     assert (found["oslo"]["mos_records"], found["warsaw"]["mos_records"]) == (half, len(records) - half)
     assert found["oslo"]["mos_milli"] < found["warsaw"]["mos_milli"]
     assert (next(iter(found)), list(found)[-1]) == ("warsaw", "oslo")

@@ -102,11 +102,10 @@ async def receiver(store: Store, tmp_path: Path, vault: Vault) -> AsyncIterator[
 
 async def arrived(receiver: HepReceiver, count: int) -> None:
     """Return when so many packets have come in."""
-    for _ in range(1000):
-        if receiver.packets.read + receiver.packets.refused + receiver.packets.invalid >= count:
-            return
-        await asyncio.sleep(0.01)
-    raise AssertionError(receiver.packets)
+    await until(
+        lambda: receiver.packets.read + receiver.packets.refused + receiver.packets.invalid >= count,
+        lambda: receiver.packets,
+    )
 
 
 def pass_time(receiver: HepReceiver, seconds: int) -> None:

@@ -25,7 +25,7 @@ from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.cli.agent import agent
 from ledgerd.runtime.clock import now_ms
 from tests.service_kit import kamailio_cdr
-from tests.waiting import WAIT_S
+from tests.waiting import until
 
 ADDRESSES = {"beta": "192.0.2.1", "gamma": "192.0.2.2", "delta": "192.0.2.3", "alpha": "10.0.0.1", "": "198.51.100.9"}
 FIXTURES = Path(__file__).parents[2] / "fixtures"
@@ -342,9 +342,7 @@ async def test_steady_calls_wait_for_their_group_unless_one_is_an_emergency_call
     monkeypatch.setattr("ledgerd.runtime.commit_pace.UNDELAYED_COMMITS", 1)
 
     async def until_delivered(count):
-        async with asyncio.timeout(WAIT_S):
-            while len(alpha.spools["beta"]) < count:  # noqa: ASYNC110 - a plain list
-                await asyncio.sleep(0.01)
+        await until(lambda: len(alpha.spools["beta"]) >= count)
 
     async with Installation(tmp_path) as alpha:
         alpha.assign("beta")

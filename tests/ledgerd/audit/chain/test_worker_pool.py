@@ -5,7 +5,6 @@ from __future__ import annotations
 import fcntl
 import struct
 import termios
-import time
 from multiprocessing.connection import Connection
 
 from ledger.codec import encode
@@ -13,6 +12,7 @@ from ledgerd.audit.chain.prechecks import PrecheckResult
 from ledgerd.audit.chain.read_ahead import PrecheckBatch
 from ledgerd.audit.chain.worker_pool import WorkerProcesses
 from tests.ledgerd.audit.tamper import Parts
+from tests.waiting import wait_until
 
 NOTHING_FOUND = len(encode(PrecheckResult([], []))) + 4
 """Bytes of the answer to an empty batch, after its length."""
@@ -33,9 +33,7 @@ def test_collect_takes_all_available_results_at_once(parts: Parts) -> None:
         for batch in batches:
             workers.send(batch)
         [worker] = workers._workers
-        until = time.monotonic() + 30
-        while waiting_in(worker.answers) < len(batches) * NOTHING_FOUND and time.monotonic() < until:
-            time.sleep(0.01)
+        wait_until("all answers wait", lambda: waiting_in(worker.answers) >= len(batches) * NOTHING_FOUND)
         workers.collect(wait=False)
         assert [batch.result for batch in batches] == [([], [])] * len(batches)
         assert not worker.batches
