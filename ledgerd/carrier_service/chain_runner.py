@@ -21,6 +21,7 @@ from aiohttp import web
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts
+from ledger.util.time_units import DAY_MS
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.routing.chain_inlets import ChainInlet, Committer
 from ledgerd.agent.routing.router import Router
@@ -199,6 +200,13 @@ class ChainRunner:
     def cover(self) -> dict[str, Cover]:
         """What the agreements with each partner cover."""
         return cover_of_agreements(self.linking.links, self._starts) if self.linking is not None else {}
+
+    @property
+    def expected_cover(self) -> dict[str, Cover]:
+        """The same, but with the first day of an agreement whose terms settlement has yet to read."""
+        links = self.linking.links if self.linking is not None else ()
+        first_days = {(link.member_id, link.number): link.day * DAY_MS for link in links}
+        return cover_of_agreements(links, {**first_days, **self._starts, **self.settlement.starts})
 
     @property
     def record_window_ms(self) -> int:

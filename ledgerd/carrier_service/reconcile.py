@@ -43,7 +43,7 @@ from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
 from ledgerd.carrier_service.intake.file_questions import find_file_questions
 from ledgerd.carrier_service.intake.gap_questions import GapQuestions
-from ledgerd.carrier_service.intake.late_starts import check_late_starts
+from ledgerd.carrier_service.intake.late_starts import check_late_starts, read_terms
 from ledgerd.carrier_service.intake.review_questions import find_questioned_calls
 from ledgerd.carrier_service.intake.source_facts import SourceFacts
 from ledgerd.carrier_service.intake.source_questions import (
@@ -261,7 +261,8 @@ def _find_at_sources(
     questions += find_file_questions(facts, span_ms, scope.partner) if span_ms else []
     notices = list[str]()
     if span_ms:
-        late_starts, notices = check_late_starts(facts, scope.partner, span_ms, settled_days)
+        terms = read_terms(service, scope.partner)
+        late_starts, notices = check_late_starts(facts, scope.partner, span_ms, terms=terms, settled_days=settled_days)
         questions += late_starts
         notices += [
             question.text

@@ -13,11 +13,13 @@ from typing import Final
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.routing.delivered_calls import KEEP_MS
+from ledgerd.agent.routing.table import ALWAYS, Cover
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS, DAY_HOURS, WEEK_DAYS, Hours, find_missing_start
 from ledgerd.carrier_service.intake.gap_questions import missing_within
 from ledgerd.carrier_service.intake.source_facts import SourceFacts, sum_counts
 from ledgerd.carrier_service.intake.source_questions import Question, format_minute, question_id
+from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.count_format import format_count
 
 LATE_HOURS_MIN: Final = DAY_HOURS
@@ -25,8 +27,17 @@ COVERED_SHARE: Final = 0.5
 """The partner's other sources cover the earlier time if they have this share of the calls to expect."""
 
 
+def read_terms(service: CarrierService, partner: str) -> Cover:
+    """Return the times that a partner's terms cover; any time if no chain has read them yet.
+
+    The router's table lacks them while a chain starts or is rebuilt, so it would let a closing pass then.
+    """
+    runners = list(service.chains.values())
+    return tuple(span for runner in runners for span in runner.expected_cover.get(partner, ())) or ALWAYS
+
+
 def check_late_starts(
-    facts: SourceFacts, partner: str, span_ms: tuple[int, int], settled_days: Collection[int]
+    facts: SourceFacts, partner: str, span_ms: tuple[int, int], *, terms: Cover, settled_days: Collection[int]
 ) -> tuple[list[Question], list[str]]:
     """Return the questions and notices about the sources of a partner that begin late. Blocks; raises StoreError.
 
@@ -39,7 +50,7 @@ def check_late_starts(
     heard_days = {hour // DAY_HOURS for hours in facts.hours.values() for hour in hours}
     for source, expected in _find_late_sources(facts, partner, span):
         first_hour = min(facts.hours[source])
-        if missing := _estimate(facts, source, partner, span, set(settled_days) - heard_days):
+        if missing := _estimate(facts, source, terms, span, set(settled_days) - heard_days):
             questions.append(_ask(facts, source, missing))
             asked[source] = {**asked.get(source, {}), partner: span}
         elif first_hour < span.stop:
@@ -51,13 +62,13 @@ def check_late_starts(
     return questions, notices
 
 
-def list_late_starts(facts: SourceFacts) -> list[Question]:
+def list_late_starts(service: CarrierService, facts: SourceFacts) -> list[Question]:
     """Return the open questions that periods have raised, one for each source. Blocks; raises StoreError."""
     questions = []
     for source, spans in sorted(facts.router.sources.files.late_starts.items()):
         for partner, span in sorted(spans.items(), key=lambda pair: pair[1].start):
             is_late = source in dict(_find_late_sources(facts, partner, span))
-            if is_late and (missing := _estimate(facts, source, partner, span, ())):
+            if is_late and (missing := _estimate(facts, source, read_terms(service, partner), span, ())):
                 questions.append(_ask(facts, source, missing))
                 break
     return questions
@@ -85,11 +96,11 @@ def _find_late_sources(facts: SourceFacts, partner: str, span: range) -> Iterato
             yield source, expected
 
 
-def _estimate(facts: SourceFacts, source: str, partner: str, span: range, recorded: Collection[int]) -> list[Missing]:
+def _estimate(facts: SourceFacts, source: str, terms: Cover, span: range, recorded: Collection[int]) -> list[Missing]:
     """Return the calls that a span lacks before a source's first, as far as the partner's terms cover them."""
-    hours, destination = facts.hours[source], facts.router.table.destinations.get(partner)
-    first_hour, cover = min(hours), destination.cover if destination else ()
-    terms_hour = min((start // HOUR_MS for start, end in cover if end > span.start * HOUR_MS), default=first_hour)
+    hours = facts.hours[source]
+    first_hour = min(hours)
+    terms_hour = min((start // HOUR_MS for start, end in terms if end > span.start * HOUR_MS), default=first_hour)
     if span.stop <= first_hour and terms_hour < first_hour - COMPARED_DAYS * DAY_HOURS:
         # By default, terms begin a year ago, which does not mean that the empty periods since then had calls.
         return []

@@ -118,7 +118,7 @@ async def _find_questions(service: CarrierService) -> list[Question]:
         compare_waiting_charges(service, (0, TIME_MS_MAX), router)
         facts = SourceFacts(router)
         questions = [*unread, *SourceQuestions(facts).unrecorded(), *GapQuestions(facts).find((0, TIME_MS_MAX))]
-        questions += find_file_questions(facts, (0, TIME_MS_MAX)) + list_late_starts(facts)
+        questions += find_file_questions(facts, (0, TIME_MS_MAX)) + list_late_starts(service, facts)
         visible = (each for each in questions if each.missing[0].kind != "waiting")
         return [
             *(each._replace(source=facts.title_of(each.source)) for each in visible),

@@ -4,12 +4,13 @@ from datetime import timedelta
 
 import pytest
 
+from ledgerd.carrier_service import service
 from ledgerd.carrier_service.intake import empty_hours
 from tests.integration.carrier_service.intake.sources_kit import list_sources
 from tests.integration.carrier_service.intake.test_unread_calls import make_day
 from tests.integration.legs.kit import DAY, Carrier, amounts_of
 from tests.integration.service.virtual_kit import virtual_carrier
-from tests.integration.service.whole_way_kit import RefusedError
+from tests.integration.service.whole_way_kit import RefusedError, until
 
 
 @pytest.fixture
@@ -60,3 +61,27 @@ def test_days_before_the_terms_are_no_question(alpha):
     alpha.add_partners(DAY - timedelta(2))
     alpha.deliver([call for back in (2, 1, 0) for call in make_day(back)], "file")
     assert (review(alpha, f"{DAY - timedelta(4)}..{DAY}")["obstacles"], questions_about_starts(alpha)) == ([], [])
+
+
+@pytest.mark.parametrize("mishap", ["restart", "rebuild", "no routes"])
+def test_a_closing_needs_no_earlier_review_to_find_the_missing_first_file(alpha, monkeypatch, mishap):
+    alpha.add_partners(DAY - timedelta(3))
+    alpha.deliver([call for back in (2, 1, 0) for call in make_day(back)], "file")
+    alpha.stop()
+    if mishap == "rebuild":
+        (alpha.carrier.own_chain.settlement / "calls.duckdb").unlink()
+    elif mishap == "no routes":
+        # As while the agent of the partner's chain starts.
+        monkeypatch.setattr(service, "destinations_of", lambda *_: {})
+    alpha.restart()
+    closing = {"partner": "beta", "period": f"{DAY - timedelta(3)}..{DAY}", "step": "send"}
+
+    def read_refusal():
+        with pytest.raises(RefusedError) as refusal:
+            alpha.request("POST", "/chains/beta-own/v1/settlement/balances", closing)
+        return str(refusal.value)
+
+    # A rebuild is an obstacle of its own at first. No attempt may pass meanwhile.
+    until(read_refusal, lambda text: "an estimated 72 calls" in text)
+    (question,) = questions_about_starts(alpha)
+    assert question["can_confirm"]
