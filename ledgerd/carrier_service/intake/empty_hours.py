@@ -37,6 +37,8 @@ SHIFTED_EVIDENCE_SHARE: Final = 0.7
 """Summer time changes on few days, so this share of the evidence is enough for hours that it may have moved."""
 END_EVIDENCE_MIN: Final = 9
 """For the end of a period after which a source has had no calls. There is only one chance of such a gap."""
+BURST_ROWS_MAX: Final = 8
+"""Hours that vary by more than such bursts explain are taken to vary in their rate, which leaves few of them empty."""
 WEEKDAY_FACTOR: Final = 2
 """Other days show what some hours lack only up to so many times their rows on the same weekday."""
 FADED_LEVEL: Final = 0.25
@@ -57,7 +59,7 @@ STAND_IN_SHARE: Final = 0.5
 ROUND_THE_CLOCK_HOURS: Final = 19
 """A source that has had calls in so many hours of the day is taken to work at weekends too."""
 FOREVER: Final = 1 << 32
-"""Ends the quiet hours of a source that is no longer used. They really end with its next call."""
+"""Ends the quiet hours of a source that is no longer used. They lapse with its next call."""
 _FIXED_HOLIDAYS: Final = frozenset({(1, 1), (5, 1), (12, 24), (12, 25), (12, 26), (12, 31)})
 _SATURDAY: Final = 5
 
@@ -308,7 +310,19 @@ class _Silence:
         mean = fmean(samples)
         dispersion = sum((calls - mean) ** 2 for calls in samples) / max(len(samples) - 1, 1) / mean
         # By the chance of zero in a negative binomial distribution.
-        return log(dispersion) / (dispersion - 1) if dispersion > 1 else 1
+        return min(log(dispersion) / (dispersion - 1) if dispersion > 1 else 1, self._bursts_per_call(hours))
+
+    def _bursts_per_call(self, hours: range) -> float:
+        """Return the bursts that each answered call stands for. One time of day has too few samples to show that."""
+        series, day = self._series, hours.start // DAY_HOURS
+        alike = [other for other in self._samples(hours) if is_weekend(other) == is_weekend(day)]
+        days = [other for other in alike if other in series.rows_by_day]
+        rows = [series.rows_by_day[other] for other in days]
+        calls = sum(series.calls(other * DAY_HOURS, (other + 1) * DAY_HOURS) for other in days)
+        if not calls:
+            return 1
+        rate = fmean(own[hour % DAY_HOURS] for own in rows for hour in hours)
+        return sum(map(sum, rows)) / calls / min(DayShares(rows).burst_size(rate), BURST_ROWS_MAX)
 
     @cached_property
     def _level(self) -> float:
@@ -353,11 +367,10 @@ def find_gaps(
     for name, series in all_series.items():
         others = [other for other in all_series.values() if other is not series]
         has_pattern = series.has_pattern(others, may_be_one_off=name in one_offs)
-        decisions = still_quiet(quiet.get(name, ()), series.hours)
+        confirmed = still_quiet(quiet.get(name, ()), series.hours)
         for last, resumed in pairwise([*series.active, now_hour]):
             if last + 1 < min(resumed, span.stop) and resumed > span.start:
                 silence = _Silence(series, range(last + 1, resumed))
-                confirmed = [own for own in decisions if own.stop != FOREVER or own.start > last]
                 for hours in _runs_of(h for h in silence.unfilled(others) if not any(h in own for own in confirmed)):
                     if hours.start < span.stop and hours.stop > span.start:
                         gap = Gap(name, silence.by_day(hours), last + 1 == series.end)
@@ -387,9 +400,15 @@ def find_missing_start(hours: Hours, since_hour: int) -> list[EmptyHours]:
 def still_quiet(confirmed: Iterable[range], hours: Hours) -> list[range]:
     """Return the spans that a person has confirmed to be empty, without those for which calls have arrived since.
 
-    The first and the last hour of a span may get calls that were in progress.
+    The first and the last hour of a span may get calls that were in progress. A source that was retired is in use again
+    after any later call.
     """
-    return [span for span in confirmed if span.stop == FOREVER or hours.keys().isdisjoint(span[1:-1])]
+    last = max(hours, default=0)
+    return [
+        span
+        for span in confirmed
+        if (last < span.start if span.stop == FOREVER else hours.keys().isdisjoint(span[1:-1]))
+    ]
 
 
 def _is_too_busy_for_days_off(days: Iterable[EmptyHours], level: float) -> bool:

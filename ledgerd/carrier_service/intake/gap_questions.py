@@ -25,11 +25,11 @@ from ledgerd.carrier_service.intake.empty_hours import (
     find_gaps,
     still_quiet,
 )
-from ledgerd.carrier_service.intake.short_gaps import find_short_gaps, has_call
+from ledgerd.carrier_service.intake.short_gaps import find_short_gaps, has_call, hours_of, still_silent, whole_hours
 from ledgerd.carrier_service.intake.source_facts import SourceFacts, sum_counts
 from ledgerd.carrier_service.intake.source_questions import Question, format_minute, question_id
 from ledgerd.carrier_service.intake.switches import SPAN_HOURS_MIN, Switch, find_late_files, split_source
-from ledgerd.carrier_service.intake.thin_days import find_thin_days
+from ledgerd.carrier_service.intake.thin_days import find_thin_days, unconfirmed_days
 from ledgerd.runtime.count_format import format_count
 
 TRIAL_CALLS_MAX: Final = 100
@@ -85,7 +85,7 @@ class GapQuestions:
         wholes = {source: Coverage.sum_of(own.values()) for source, own in parts.items() if source in hours}
         for source, whole in sorted(wholes.items()):
             others = {name: own for name, own in wholes.items() if name != source}
-            questions += self._about_short_gaps(Switch(source), whole, [*others.values()], span)
+            questions += self._about_short_gaps(Switch(source), whole, [*others.values()], span, gaps)
             switches = split_source(source, parts[source])
             of_switches = list(self._about_switches(switches, whole, others, span)) if switches else []
             questions += of_switches
@@ -106,6 +106,7 @@ class GapQuestions:
             hours for lane, own in lanes.items() if lane.lane for hours in self._confirmed(lane.key, own.hours)
         )
         asked += (hours[: COMPARED_DAYS * DAY_HOURS] if hours.stop == FOREVER else hours for hours in confirmed)
+        asked += (hours_of(slots) for lane in lanes if lane.lane for slots in self._quiet.get(_minutes_key(lane), ()))
         return set[int]().union(*asked)
 
     def _about_thin_days(
@@ -118,18 +119,17 @@ class GapQuestions:
         for switch, own in switches.items():
             rest = [each.hours for each in (*others.values(), *switches.values()) if each is not own]
             key, totals = f"few calls of {switch.key}", sum_counts(own.hours.values())
-            for days in find_thin_days(own.hours, rest, left_out):
-                hours = range(days[0].hours.start, days[-1].hours.stop)
-                # A decision also covers the days by which a loss has grown since.
-                if any(_common(hours, confirmed) for confirmed in self._quiet.get(key, ())):
+            compared = {hour: count for hour, count in own.hours.items() if hour not in left_out}
+            for loss in find_thin_days(own.hours, rest, left_out):
+                if not (days := unconfirmed_days(loss, compared, self._quiet.get(key, ()))):
                     continue
-                present = (hour for each in days for hour in each.hours if hour in own.hours and hour not in left_out)
-                calls = sum(own.hours[hour].calls for hour in present)
+                hours = range(days[0].hours.start, days[-1].hours.stop)
+                calls = sum(compared[hour].calls for each in days for hour in each.hours if hour in compared)
                 usual = calls + sum(each.calls for each in days)
                 start, end = format_minute(hours.start * HOUR_MS), format_minute(hours.stop * HOUR_MS)
                 title = switch.describe(self._facts.title_of(switch.source))
                 yield Question(
-                    id=question_id("thin days", switch.key, hours.start),
+                    id=question_id("thin days", switch.key, hours.start, hours.stop),
                     source=switch.source,
                     text=f"Between {start} and {end} UTC, {title} has only {format_count(calls, 'answered call')} at "
                     f"times that usually have about {usual:,}. Import the calls of that time, or send them again.",
@@ -170,7 +170,6 @@ class GapQuestions:
         if is_early and not is_decided and not self._is_outlasted(source):
             calls = totals.calls * len(silent) // (days * DAY_HOURS)
             size = Size(calls, calls * totals.seconds // totals.calls)
-            retire = partial(self._log.accept_quiet_hours, source, range(silent.start, FOREVER))
             yield Question(
                 id=question_id("early stop", source, silent.start),
                 source=source,
@@ -178,8 +177,8 @@ class GapQuestions:
                 f"{self._facts.title_of(source)}, which had only just started. Unless that was a trial, check its "
                 "connection, and import the calls since then.",
                 missing=[Missing("silent_days", "", silent.start * HOUR_MS, silent.stop * HOUR_MS, size)],
-                confirm=retire,
-                retire=retire,
+                confirm=partial(self._log.accept_quiet_hours, source, silent),
+                retire=self._retire(source, silent),
                 stops_closing=False,
             )
 
@@ -192,25 +191,35 @@ class GapQuestions:
         return self._partners[source] <= {partner for name in others for partner in self._partners[name]}
 
     def _about_short_gaps(
-        self, switch: Switch, own: Coverage, others: Sequence[Coverage], span: range
+        self, switch: Switch, own: Coverage, others: Sequence[Coverage], span: range, gaps: Iterable[Gap]
     ) -> Iterator[Question]:
-        confirmed = [hours for hours in self._confirmed(switch.key, own.hours) if hours.stop != FOREVER]
-        for gap in find_short_gaps(*own, others, span):
-            if not all(any(hour in hours for hours in confirmed) for hour in gap.hours):
-                from_ms, until_ms, totals = (
-                    gap.slots.start * SLOT_MS,
-                    gap.slots.stop * SLOT_MS,
-                    sum_counts(own.hours.values()),
-                )
+        """Yield the questions about silences, except those that the questions about some gaps cover."""
+        asked = [gap.hours for gap in gaps if gap.source == switch.key]
+        decided = still_silent(self._quiet.get(_minutes_key(switch), ()), own.slots)
+        for gap in find_short_gaps(*own, others, span, self._confirmed(switch.key, own.hours)):
+            is_decided = any(_common(gap.slots, slots) == gap.slots for slots in decided)
+            if not is_decided and not any(_common(gap.hours, hours) for hours in asked):
+                from_ms, until_ms = gap.slots.start * SLOT_MS, gap.slots.stop * SLOT_MS
+                totals = sum_counts(own.hours.values())
                 size = Size(gap.calls, gap.calls * totals.seconds // totals.calls)
                 yield Question(
-                    id=question_id("short gap", switch.key, gap.slots.start),
+                    id=question_id("short gap", switch.key, gap.slots.start, gap.slots.stop),
                     source=switch.source,
                     text=self._describe_gap(switch, f"between {format_minute(from_ms)} and {format_minute(until_ms)}"),
                     missing=[Missing("silent_days", "", from_ms, until_ms, size)],
-                    confirm=partial(self._log.accept_quiet_hours, switch.key, gap.hours),
+                    confirm=partial(self._accept_silence, switch, gap.slots),
                     is_task=False,
                 )
+
+    def _accept_silence(self, switch: Switch, slots: range) -> None:
+        # Its whole hours may become a gap once there are more days to compare.
+        hours = [whole] if (whole := whole_hours(slots)) else []
+        self._log.accept_quiet_hours(switch.key, *hours)
+        self._log.accept_quiet_hours(_minutes_key(switch), slots)
+
+    def _retire(self, key: str, hours: range) -> Callable[[], None]:
+        """Return the decision that a source is no longer used. Should it resume, only some hours stay confirmed."""
+        return partial(self._log.accept_quiet_hours, key, hours, range(hours.stop, FOREVER))
 
     def _about_switches(
         self, switches: Mapping[Switch, Coverage], whole: Coverage, others: Mapping[str, Coverage], span: range
@@ -221,13 +230,14 @@ class GapQuestions:
         lanes = {key for key, switch in known.items() if switch.lane}
         # Whichever file is missing, the last lane lacks it.
         hours = {key: own.hours for key, own in everything.items() if key not in lanes or known[key].lane > 1}
-        for gap in find_gaps(hours, span, now_hour=self._now_ms // HOUR_MS, quiet=self._quiet, one_offs=lanes):
+        gaps = find_gaps(hours, span, now_hour=self._now_ms // HOUR_MS, quiet=self._quiet, one_offs=lanes)
+        for gap in gaps:
             if gap.source in known:
                 # The times without any call are a question of their own.
                 yield self._about_gap(known[gap.source], gap, span, whole.hours.keys().isdisjoint)
         for key, switch in known.items():
             rest = [own for name, own in everything.items() if name != key]
-            for question in self._about_short_gaps(switch, switches[switch], rest, span):
+            for question in self._about_short_gaps(switch, switches[switch], rest, span, gaps):
                 slots = range(question.missing[0].from_ms // SLOT_MS, question.missing[0].until_ms // SLOT_MS)
                 if any(has_call(whole.slots, slot) for slot in slots):
                     yield question
@@ -247,17 +257,23 @@ class GapQuestions:
         hours, days = gap.hours, (each for each in gap.days if each.calls and not is_recorded(each.hours))
         start, end = format_minute(hours.start * HOUR_MS), format_minute(hours.stop * HOUR_MS)
         is_running = gap.is_open and hours.stop == self._now_ms // HOUR_MS
-        accept = partial(self._log.accept_quiet_hours, gap.source)
+        # A decision is refused if the gap has grown since it was listed: by a day, if it grows with the clock.
+        length = len(hours) // DAY_HOURS if is_running else len(hours)
         when = f"after {start}" if is_running else f"between {start} and {end}"
         return Question(
-            id=question_id("gap", gap.source, hours.start),
+            id=question_id("gap", gap.source, hours.start, is_running, length),
             source=switch.source,
             text=self._describe_gap(switch, when),
             missing=list(missing_within(span, days, totals)),
-            confirm=partial(accept, hours),
-            retire=partial(accept, range(hours.start, FOREVER)) if gap.is_open else None,
+            confirm=partial(self._log.accept_quiet_hours, gap.source, hours),
+            retire=self._retire(gap.source, hours) if gap.is_open else None,
             is_task=False,
         )
+
+
+def _minutes_key(switch: Switch) -> str:
+    """Return the name under which the confirmed slots of a switch are stored."""
+    return f"slots of {switch.key}"
 
 
 def _common(first: range, second: range) -> range:

@@ -34,6 +34,8 @@ THIN_SHARE: Final = 0.85
 """A thin day has at most this share of its usual answered calls, however steady its source is."""
 DEEP_SHARE: Final = 0.25
 """A loss that leaves at most this share is not explained by the weekday, unless that is in a weekend."""
+FURTHER_LOSS_SHARE: Final = 0.5
+"""A confirmed loss is questioned again if at most this share of the remaining calls is left."""
 MIDWEEK: Final = frozenset({1, 2, 3})
 """Tuesday to Thursday, which can be compared with other working days."""
 HOUR_DEVIATIONS_MIN: Final = 2
@@ -254,3 +256,23 @@ def find_thin_days(hours: Hours, others: Sequence[Hours], left_out: Collection[i
             is_normal = calls >= normal_calls and comparison.has_recovered(day, normal_share)
             normal_calls = 0 if is_normal or day - max(comparison.thin) > WEEK_DAYS else normal_calls
     return losses
+
+
+def unconfirmed_days(loss: Sequence[EmptyHours], hours: Hours, confirmed: Collection[range]) -> list[EmptyHours]:
+    """Return the days of a loss that no decision covers. One covers further days too, unless they are far thinner."""
+
+    def present(day: EmptyHours) -> int:
+        return sum(hours[hour].calls for hour in day.hours if hour in hours)
+
+    seen = [day for day in loss if any(day.hours.start < own.stop and own.start < day.hours.stop for own in confirmed)]
+    if not seen:
+        return list(loss)
+    share = min(present(day) / (present(day) + day.calls) for day in seen)
+
+    def is_far_thinner(day: EmptyHours) -> bool:
+        calls = present(day)
+        expected = share * (calls + day.calls)
+        is_beyond_chance = expected - calls >= max(DAY_OFF_CALLS, DEVIATIONS_MIN * sqrt(expected + calls))
+        return is_beyond_chance and calls <= FURTHER_LOSS_SHARE * expected
+
+    return list(filter(is_far_thinner, loss))

@@ -17,7 +17,7 @@ from ledgerd.vault.vault import Vault
 DIGEST_BYTES: Final = 8
 NAME_DIGITS_MAX: Final = 6
 """Fewer than a telephone number has."""
-_DATE: Final = re.compile(
+NAME_DATE: Final = re.compile(
     r"((?<![0-9+])20[0-9]{2}(?:[-_.]?(?:0[1-9]|1[0-2])[-_.]?[0-3][0-9](?:[-_T]?[0-2][0-9](?:[0-5][0-9]){0,2})?"
     r"|[-_.](?:0[1-9]|1[0-2]))(?![0-9]))"
 )
@@ -31,6 +31,9 @@ _SCHEMA: Final = (
     "CREATE TABLE IF NOT EXISTS quiet_hours (source TEXT, first INTEGER, end INTEGER, PRIMARY KEY (source, first))",
     "CREATE TABLE IF NOT EXISTS ignored_input (name BLOB PRIMARY KEY) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS failed_file (key BLOB PRIMARY KEY, body BLOB NOT NULL)",
+    """CREATE TABLE IF NOT EXISTS file_without_calls (
+        name TEXT PRIMARY KEY, is_empty INTEGER, read_ms INTEGER
+    ) WITHOUT ROWID""",
     """CREATE TABLE IF NOT EXISTS watched_file (
         number INTEGER, source TEXT, name TEXT, skipped INTEGER, read_ms INTEGER, PRIMARY KEY (number, source)
     ) WITHOUT ROWID""",
@@ -169,7 +172,7 @@ class SkippedRows(NamedTuple):
 
 def without_numbers(name: str) -> str:
     """Return a file's name for display. Its digits are masked, except in dates, if they may be a telephone number."""
-    parts = _DATE.split(name)
+    parts = NAME_DATE.split(name)
     if sum(map(str.isdigit, "".join(parts[::2]))) > NAME_DIGITS_MAX:
         parts[::2] = [re.sub(r"\d", "*", part) for part in parts[::2]]
     return "".join(parts)
@@ -238,6 +241,19 @@ class FileLog:
         """Stop counting the skipped rows of a watched file that is undone."""
         db.execute("UPDATE watched_file SET skipped = 0 WHERE number = ?", (number,))
 
+    def note_without_calls(self, names: Iterable[str], read_ms: int, *, is_empty: bool) -> None:
+        """Remember the names of watched files that have added no calls. is_empty: they had none."""
+        rows = [(without_numbers(name.encode(errors="replace").decode()), is_empty, read_ms) for name in names]
+        # A masked name has no place in a sequence.
+        if rows := [row for row in rows if "*" not in row[0]]:
+            with self._vault.transaction() as db:
+                db.executemany("INSERT OR IGNORE INTO file_without_calls VALUES (?, ?, ?)", rows)
+
+    def without_calls(self) -> dict[str, bool]:
+        """Return whether each file that was passed to ``note_without_calls`` was empty, by its name."""
+        with self._vault.read_connection() as db:
+            return {name: bool(is_empty) for name, is_empty, _ in db.execute("SELECT * FROM file_without_calls")}
+
     def skipped(self) -> list[SkippedRows]:
         """Return the skipped rows about which no person has decided."""
         with self._vault.read_connection() as db:
@@ -267,10 +283,11 @@ class FileLog:
                 by_source.setdefault(source, []).append(range(first, end))
         return by_source
 
-    def accept_quiet_hours(self, source: str, hours: range) -> None:
+    def accept_quiet_hours(self, source: str, *spans: range) -> None:
         """Note that a source really had no calls."""
+        rows = [(source, span.start, span.stop) for span in spans]
         with self._vault.transaction() as db:
-            db.execute("INSERT OR REPLACE INTO quiet_hours VALUES (?, ?, ?)", (source, hours.start, hours.stop))
+            db.executemany("INSERT OR REPLACE INTO quiet_hours VALUES (?, ?, ?)", rows)
 
     def is_ignored(self, name: bytes) -> bool:
         """Return whether a name was passed to ``ignore``."""
@@ -307,3 +324,4 @@ class FileLog:
         with self._vault.transaction() as db:
             db.executemany("DELETE FROM source_file WHERE number = ?", [(file.number,) for file in old])
             db.execute("DELETE FROM watched_file WHERE number AND read_ms < ?", (before_ms,))
+            db.execute("DELETE FROM file_without_calls WHERE read_ms < ?", (before_ms,))
