@@ -99,6 +99,7 @@ class Missing(NamedTuple):
         "possible_duplicates",
         "thin_days",
         "missing_numbers",
+        "missing_files",
         "shifted_day",
         "other_charges",
         "uncounted",

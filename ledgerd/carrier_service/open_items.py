@@ -187,6 +187,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Import these rows" + _OR_CONFIRM,
         "ledgerctl sources list",
     ),
+    "missing_files": (
+        "an estimated {size} in files that are missing from a numbered or dated sequence",
+        "Import these files" + _OR_CONFIRM,
+        "ledgerctl sources list",
+    ),
     "shifted_day": (
         "{size} that may have been read in the wrong time zone",
         "See the reason on the Import page, and import the files again or confirm them",

@@ -151,5 +151,8 @@ class FileObserver(Protocol):
     def note_read(self, adapter: Adapter, name: str, summary: FileSummary) -> None:
         """Account for a file whose documents are stored."""
 
+    def note_empty(self, name: str) -> None:
+        """Account for an export that has column names, but no calls."""
+
     def note_moved(self, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:
         """Account for files that have left a watched directory. It may be told about a file again."""

@@ -453,18 +453,22 @@ class WatchedFolder:
         finally:
             os.close(fd)
         if self._observer is not None and summaries:
-            await asyncio.to_thread(self._observer.note_read, self._adapter, path.name, summaries[0])
+            if summaries[0].export or summaries[0].skipped:
+                await asyncio.to_thread(self._observer.note_read, self._adapter, path.name, summaries[0])
+            else:
+                await asyncio.to_thread(self._observer.note_empty, path.name)
         return faults
 
     def _recent_chunks(self, fd: int, summaries: list[FileSummary]) -> Iterator[DocumentChunk]:
         """Yield a file's chunks without old calls. At its end, add its summary if there is anything to report."""
-        summary, skipped, since_ms = FileSummary(), 0, self._settings.since_ms
+        summary, skipped, since_ms, is_export = FileSummary(), 0, self._settings.since_ms, False
         for chunk in self._read_file(lambda size: os.read(fd, size)):
             recent, summary = without_old_calls(self._adapter, chunk.found, since_ms), chunk.summary or summary
             skipped += len(chunk.left_out) + len(chunk.found) - len(recent)
+            is_export |= chunk.summary is not None
             yield chunk._replace(found=recent)
         summary.skipped += skipped
-        if summary.export or summary.skipped:
+        if is_export or summary.skipped:
             summaries.append(summary.since(since_ms))
 
     async def _store_and_list_faults(self, pieces: Iterator[DocumentChunk]) -> list[str]:

@@ -25,6 +25,7 @@ from ledgerd.carrier_service.intake.empty_hours import (
     find_gaps,
     still_quiet,
 )
+from ledgerd.carrier_service.intake.missing_files import find_missing_files
 from ledgerd.carrier_service.intake.short_gaps import find_short_gaps, has_call, hours_of, still_silent, whole_hours
 from ledgerd.carrier_service.intake.source_facts import SourceFacts, sum_counts
 from ledgerd.carrier_service.intake.source_questions import Question, format_minute, question_id
@@ -97,7 +98,18 @@ class GapQuestions:
             questions += self._about_late_files(source, parts[source], whole)
             if source not in imported and not any(gap.source == source and gap.is_open for gap in gaps):
                 questions += self._about_early_stop(source)
-        return [question for question in questions if question.missing]
+        questions = [question for question in questions if question.missing]
+        return [*questions, *find_missing_files(self._facts, span, partial(self._is_covered, questions))]
+
+    def _is_covered(self, questions: Iterable[Question], source: str, hours: range) -> bool:
+        """Return whether a source's calls in some hours are in question already, or were confirmed to be none."""
+        asked = (each for own in questions if own.source == source and own.stops_closing for each in own.missing)
+        spans = [range(each.from_ms // HOUR_MS, -(-each.until_ms // HOUR_MS)) for each in asked]
+        spans += self._confirmed(source, self._facts.hours.get(source, {}))
+        spans += map(hours_of, self._quiet.get(_minutes_key(Switch(source)), ()))
+        # The first and the last hour also have calls of the files on either side.
+        inner = hours[1:-1] or hours
+        return 2 * sum(any(hour in own for own in spans) for hour in inner) >= len(inner)
 
     def _hours_in_question(self, lanes: Mapping[Switch, Coverage], gaps: Iterable[Question]) -> set[int]:
         """Return the hours for which the file of one of a source's lanes is, or was, in question."""

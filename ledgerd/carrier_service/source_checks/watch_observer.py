@@ -41,6 +41,9 @@ class WatchObserver:
         notes = list_notes(check, is_talk_time_assumed=summary.is_talk_time_assumed)
         waiting = tag_charges(self._carrier, check.waiting if check else [])
         shown = without_numbers(name.encode(errors="replace").decode()) if number else ""
+        if number and any(known.name != shown for known in sources.files.watched(number)):
+            # The same content keeps its first name.
+            sources.files.note_without_calls([name], now_ms(), is_empty=False)
         with self._router.vault.transaction() as db:
             sources.files.add_watched(db, WatchedFile(number, source, shown, summary.skipped, now_ms()))
             if not summary.is_continued:
@@ -52,6 +55,14 @@ class WatchObserver:
             sources.numbers.save(db, number, source, summary.numbers, has_grown=summary.is_continued)
             sources.notes.save(db, number, source, notes, read_ms=now_ms())
 
+    def note_empty(self, name: str) -> None:
+        """Account for an export that has column names, but no calls."""
+        self._router.sources.files.note_without_calls([name], now_ms(), is_empty=True)
+
     def note_moved(self, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:
         """Account for files that have left a watched directory."""
-        note_moved_files(self._router.sources.files, watch, directory, files)
+        log = self._router.sources.files
+        note_moved_files(log, watch, directory, files)
+        # These have questions of their own, and are not missing from a sequence.
+        unread = (file.name for file in files if file.failed_path or not file.size)
+        log.note_without_calls(unread, now_ms(), is_empty=False)
