@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
+from fractions import Fraction
 from typing import Final
 
 from ledgerd.agent.intake.file_summary import ChargeFigures
@@ -16,6 +17,18 @@ from ledgerd.rating.money import format_total
 from ledgerd.runtime.count_format import format_count
 
 NAMED_ACCOUNTS_MAX: Final = 3
+FACTOR_TOLERANCE: Final = Fraction(3, 100)
+"""Allows for the rounding of each call."""
+_UNIT_FACTORS: Final[dict[int, dict[str, str]]] = {
+    10: {"billed durations": "tenths of a second"},
+    60: {"charges": "rates per second and per minute", "billed durations": "seconds and minutes"},
+    100: {"charges": "cents and whole currency units"},
+    1_000: {"charges": "thousandths of the currency", "billed durations": "milliseconds"},
+    6_000: {},
+    10_000: {},
+    100_000: {},
+    1_000_000: {"charges": "millionths of the currency"},
+}
 
 
 def describe_figures(figures: Iterable[ChargeFigures]) -> str:
@@ -57,4 +70,15 @@ def _describe_account(figures: Sequence[ChargeFigures]) -> str:
     if _has_differences(figures):
         difference = f"{Decimal(format_total(_difference_of(figures))):,} {figures[0].currency}"
         text += f" For all calls, the differences add up to {'about ' * is_sample}{difference}."
-    return text
+    return text + _describe_factor(*units, noun="charges") + _describe_factor(*seconds, noun="billed durations")
+
+
+def _describe_factor(theirs: int, ours: int, *, noun: str) -> str:
+    """Return a sentence after a space if two totals differ by a factor that a wrong unit explains."""
+    smaller, larger = sorted((theirs, ours))
+    for factor, causes in _UNIT_FACTORS.items():
+        if smaller > 0 and abs(larger - factor * smaller) <= FACTOR_TOLERANCE * factor * smaller:
+            ratio = f"{factor:,} times" if theirs > ours else f"1/{factor:,} of"
+            cause = f", such as {causes[noun]}" if noun in causes else ""
+            return f" The switch's {noun} are about {ratio} yours, which suggests different units{cause}."
+    return ""

@@ -1,6 +1,7 @@
 """The question about a switch's charges states the difference for all calls, not only for a sample."""
 
 import msgspec
+import pytest
 
 from ledgerd.agent.intake.file_summary import ChargeFigures
 from ledgerd.agent.routing.quotes import Quote
@@ -24,3 +25,19 @@ def test_figures_without_a_difference_or_a_common_currency_have_no_value():
     assert "add up to" not in describe_figures([earlier, SAMPLE])
     assert value_differences([[SAMPLE], [earlier]]) == value_differences([[SAMPLE], []]) == [None, None]
     assert value_differences([[SAMPLE, msgspec.structs.replace(SAMPLE, currency="USD")]]) == [None]
+
+
+@pytest.mark.parametrize(
+    ("switch_units", "words"),
+    [
+        (111_960_000, "are about 100 times yours, which suggests different units, such as cents"),
+        (18_700, "are about 1/60 of yours"),
+        (1_119_000_000, "are about 1,000 times yours"),
+        (2_239_200, ""),
+        (0, ""),
+    ],
+)
+def test_a_factor_that_suggests_a_wrong_unit_is_named(switch_units, words):
+    text = describe_figures([msgspec.structs.replace(SAMPLE, switch_units=switch_units)])
+    assert words in text
+    assert ("different units" in text) == bool(words)
