@@ -169,6 +169,8 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
     if export.assumed_talk_time:
         yield export.assumed_talk_time
     yield from export.details.notes
+    if labels := export.unused_labels:
+        yield f"these columns are not used: {'; '.join(map(str, labels))}"
     if unclear := export.unclear_attempts:
         yield (
             f"{format_count(unclear.calls, 'unanswered row')} may be a failover or a redial, because the file has "

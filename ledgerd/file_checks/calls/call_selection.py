@@ -13,7 +13,7 @@ from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, INBOUND_CONTEXT, OUTBOUND
 from ledgerd.file_checks.calls.column_roles import LABELS_MAX
-from ledgerd.file_checks.calls.direction_columns import find_open_values
+from ledgerd.file_checks.calls.direction_columns import VALUES_MAX, find_open_values
 from ledgerd.file_checks.verdict.choices import Condition, parse_condition
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, OTHER_TRUNK
 from ledgerd.runtime.count_format import format_count
@@ -161,7 +161,7 @@ def unknown_direction_guesses(db: DuckDBPyConnection, side: CallTable, *, is_mat
     filtered = {normalize_column_name(parse_condition(text).column) for text in file.choices.where}
     for place, column in enumerate(side.kinds if file.choices.direction != "all" else ()):
         groups = _count_groups(db, file.name, f"kind_{place}", is_matched=is_matched)
-        if len(groups) > 2 * LABELS_MAX or normalize_column_name(column.name) in filtered:
+        if len(groups) > VALUES_MAX or normalize_column_name(column.name) in filtered:
             continue
         values = find_open_values(file, column, [group.value for group in groups])
         # The supplier's file shows that the calls which it has are outbound.
@@ -170,14 +170,14 @@ def unknown_direction_guesses(db: DuckDBPyConnection, side: CallTable, *, is_mat
             continue
         outbound = {group.value: f"{column.name}!={group.value}" for group in groups}
         alternatives = []
-        for value in outbound:
+        for value in islice(outbound, LABELS_MAX):
             # Of more than two values, several may be inbound, so the others stay open.
             others = [text for other, text in outbound.items() if other != value and len(outbound) == 2]
             options = {"inbound": (f"{column.name}={value}", *others)}
             alternatives.append(Alternative(f"{value} means inbound", options))
         reading = f"{column.name} in {file.file} may give the direction, but these calls are read as outbound"
         confirm = {"inbound": tuple(outbound.values())}
-        yield Guess(DIRECTION, f"{reading} ({_list_groups(groups)})", tuple(alternatives), confirm=confirm)
+        yield Guess(DIRECTION, f"{reading} ({_list_groups(groups, VALUES_MAX)})", tuple(alternatives), confirm=confirm)
 
 
 def inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
@@ -254,9 +254,9 @@ def _trunk_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]
             return
 
 
-def _list_groups(groups: Sequence[_Group]) -> str:
-    listed = [f"{group.value or 'none'}: {format_count(group.calls, 'call')}" for group in groups[:TRUNKS_MAX]]
-    return ", ".join([*listed, *(["..."] if len(groups) > TRUNKS_MAX else [])])
+def _list_groups(groups: Sequence[_Group], limit: int = TRUNKS_MAX) -> str:
+    listed = [f"{group.value or 'none'}: {format_count(group.calls, 'call')}" for group in groups[:limit]]
+    return ", ".join([*listed, *(["..."] if len(groups) > limit else [])])
 
 
 # -- two files -------------------------------------------------------------------------------------------------------

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.file_checks.calls.call_labels import OUTBOUND, direction_of, direction_sql
-from ledgerd.file_checks.calls.column_roles import LABELS_MAX
 from ledgerd.file_checks.calls.side_columns import columns_by_side
 from ledgerd.file_checks.verdict.choices import Condition, parse_condition
 from ledgerd.file_checks.verdict.reconciliation import INBOUND
@@ -24,6 +23,8 @@ if TYPE_CHECKING:
     from ledgerd.file_checks.calls.column_contents import Column
 
 COLUMNS_MAX: Final = 3
+VALUES_MAX: Final = 100
+"""A column with more values does not classify calls."""
 _NAME: Final = re.compile(r"\b(?:(?:call|traffic|service)?(?:type?|kind)|dir|\w*direction|tipo|anrufart|тип)\b")
 _OTHER_NAME: Final = re.compile(
     r"\b(?:num\w*|codec|media|payload|device|phone|line|rate|rating|price|charge|bill\w*|payment|dest\w*|dst|caller|"
@@ -53,16 +54,17 @@ def find_direction_columns(file: CallFile) -> tuple[Column, ...]:
     if "direction" in file.own.columns:
         return tuple(file.roles.named("direction"))
     used = {file.talk_sources[0].column, *file.columns.values()} - {chosen}
-    columns = (
-        column
-        for column in file.sample.columns
-        if column not in used and len(column.values) <= LABELS_MAX
-        for name in [split_column_name(column.name)]
-        if column in file.roles.named_columns("direction")
-        or (_NAME.search(name) and not _OTHER_NAME.search(name))
-        or any(map(_ORIGINATION.fullmatch, column.values))
-    )
-    return tuple(column for column in columns if column.filled)[:COLUMNS_MAX]
+    free = [column for column in file.sample.columns if column not in used and 0 < len(column.values) <= VALUES_MAX]
+    likely = [column for column in free if _suggests_direction(file, column)][:COLUMNS_MAX]
+    # Any other column is asked about once, when a second value appears beside the one that was confirmed.
+    stated = _stated_columns(file)
+    return (*likely, *(column for column in free if column not in likely and len(stated.get(column, ())) == 1))
+
+
+def _suggests_direction(file: CallFile, column: Column) -> bool:
+    name = split_column_name(column.name)
+    is_named = column in file.roles.named_columns("direction") or (_NAME.search(name) and not _OTHER_NAME.search(name))
+    return bool(is_named) or any(map(_ORIGINATION.fullmatch, column.values))
 
 
 def find_open_values(file: CallFile, column: Column, values: Collection[str]) -> list[str]:
@@ -70,16 +72,21 @@ def find_open_values(file: CallFile, column: Column, values: Collection[str]) ->
     conditions = _stated_columns(file).get(column, [])
     stated = {condition.value.lower() for condition in conditions}
     is_pair_decided = len(values) <= 2 and conditions and not any(each.is_negated for each in conditions)
-    is_constant = len(values) == 1 and not conditions and not any(map(_ORIGINATION.fullmatch, values))
-    if is_pair_decided or is_constant:
-        return []
     is_understood = column is file.columns.get("direction")
+    # Such a column may name the batch or the site, which differs from file to file.
+    is_file_label = len(values) == 1 and not (is_understood or _suggests_direction(file, column))
+    if is_pair_decided or (is_file_label and direction_of(next(iter(values))) != INBOUND):
+        return []
     return [
         value
         for value in values
-        if not (value.lower() in stated or (is_understood and direction_of(value)))
-        and not (_CLASS.fullmatch(split_column_name(value)) and re.search(r"\w|^$", value))
+        if not (value.lower() in stated or (is_understood and direction_of(value)) or is_class(value))
     ]
+
+
+def is_class(value: str) -> bool:
+    """Return whether a value is empty, or classifies the destination, the service or the record."""
+    return bool(_CLASS.fullmatch(split_column_name(value)) and re.search(r"\w|^$", value))
 
 
 def apply_stated_directions(file: CallFile) -> str:

@@ -33,14 +33,16 @@ from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
 from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses, unknown_direction_guesses
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, PartialRecords, insert_integers
-from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, find_side_columns
+from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, columns_by_side, find_side_columns, trunk_columns
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns, find_unclear_rows
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
 from ledgerd.file_checks.exports.record_numbers import find_record_numbers
 from ledgerd.file_checks.exports.ringing import explain_ringing, is_talk_time_assumed
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
+from ledgerd.file_checks.exports.stated_columns import find_stated_columns
 from ledgerd.file_checks.exports.time_precision import time_step_ms
+from ledgerd.file_checks.exports.unused_labels import LabelColumn, find_unused_labels, label_guesses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
 from ledgerd.tables.guesses import Alternative, Guess
@@ -156,12 +158,31 @@ class ExportFile(PricedFiles):
         if self.choices.direction or unknown:
             return guesses + unknown
         if column is None:
-            guesses += inbound_guesses(self.db, self.sides["ours"], self.choices.where)
+            inbound = list(inbound_guesses(self.db, self.sides["ours"], self.choices.where))
+            guesses += inbound if inbound or self.is_transit else label_guesses(self.file.file, self.unused_labels)
         elif any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):
             other = Alternative("they went to a supplier", {"direction": INBOUND})
             reading = f"terminating calls in {self.file.file} are read as inbound"
             guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
         return guesses
+
+    @property
+    def is_transit(self) -> bool:
+        """Whether the file names both trunks of a call, which then decide its direction."""
+        return len(columns_by_side(self.file)) > 1
+
+    @cached_property
+    def unused_labels(self) -> list[LabelColumn]:
+        """The columns with few values that have no effect, unless a profile or an adapter describes the file."""
+        file, side = self.file, self.sides["ours"]
+        if file.switch is not None or file.is_from_platform:
+            return []
+        declared = (column for field in file.own.columns for column in file.roles.named(field)[:1])
+        used = {*file.columns.values(), *self.details.columns.values(), *find_stated_columns(file).values(), *declared}
+        used |= {*side.kinds, *trunk_columns(file)}
+        part_sql = f"{side.parts.number_sql} {side.parts.flag_sql}"
+        used.update(column for column in file.sample.columns if re.search(rf"\b{column.sql}\b", part_sql))
+        return find_unused_labels(self.db, file, {*used, file.talk_sources[0].column})
 
     @cached_property
     def ringing(self) -> str:

@@ -68,6 +68,10 @@ def settled_choices(path: Path, export: ExportFile) -> Choices:
     }
     if talk.unit_option in ALLOWED_VALUES["duration_unit"] and talk.mean_ms:
         options["duration_unit"] = talk.unit_option
+    if "direction" not in file.columns and not (export.is_transit or given.direction == "all"):
+        # A column with one value has not been asked about.
+        constants = (label for label in export.unused_labels if len(label.calls) == 1)
+        options["inbound"] = tuple(f"{label.name}!={value}" for label in constants for value in label.calls)
     if file.switch is not None:
         options |= {"switch": file.switch.name, "columns": {}}
     settled = add_options(given, options)

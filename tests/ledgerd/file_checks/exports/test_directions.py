@@ -84,3 +84,37 @@ def test_a_comparison_asks_only_about_values_that_the_supplier_lacks(tmp_path, s
 def test_an_unknown_column_is_refused(tmp_path):
     with pytest.raises(ConfigError, match="no such column"):
         imported(export(tmp_path, ("A", "B")), Choices(inbound=("Way=A",)))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "values"), [("Leg", ("A", "B")), ("Billing type", ("MT", "MO")), ("X7", ("1", "2"))])
+def test_a_column_with_an_unrelated_name_is_asked_about_once(tmp_path, name, values):
+    path = export(tmp_path, (values[0], values[1], values[1]), name)
+    (question,) = imported(path)[1]
+    assert f"{name} ({values[1]}: 8 calls, {values[0]}: 4 calls)" in question.reading
+    answers = [add_options(IN_UTC, each) for each in (question.confirm, *(o.options for o in question.alternatives))]
+    assert [imported(path, answer) for answer in answers] == [(0, []), (8, []), (4, [])]
+    (question,) = imported(export(tmp_path, (values[0], "9"), name), answers[2])[1]
+    assert "(9: 6 calls)" in question.reading
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "values"), [("Direction", "E"), ("Flow", ["Inbound"]), ("Kind", "ABCDEFGHJKLM")])
+def test_a_single_value_and_many_values_are_asked_about(tmp_path, name, values):
+    path = export(tmp_path, values, name)
+    (question,) = imported(path)[1]
+    assert all(f"{value}: " in question.reading for value in values)
+    assert imported(path, add_options(IN_UTC, question.confirm)) == (0, [])
+    assert imported(path, add_options(IN_UTC, question.alternatives[0].options))[0] == 12 // len(values)
+
+
+@pytest.mark.slow
+def test_a_profile_asks_when_a_constant_column_gets_a_second_value(tmp_path):
+    path = export(tmp_path, "B", "Leg")
+    with ExportFile(path, IN_UTC) as file:
+        assert (open_questions(path, file), list(map(str, file.unused_labels))) == ([], ["Leg (B: 12 calls)"])
+        profile = settled_choices(path, file)
+    assert imported(export(tmp_path, "C", "Leg"), profile) == (0, [])
+    (question,) = imported(export(tmp_path, "AB", "Leg"), profile)[1]
+    assert imported(path, add_options(profile, question.alternatives[0].options)) == (6, [])
+    assert imported(export(tmp_path, "ABC", "Leg"), add_options(profile, question.confirm)) == (0, [])
