@@ -101,6 +101,7 @@ class Missing(NamedTuple):
         "missing_numbers",
         "shifted_day",
         "other_charges",
+        "assumed_terms",
         "uncounted",
         "unknown_trunks",
         "unknown_side",

@@ -217,6 +217,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "See the reason on the Import page, and correct the calls or confirm them",
         "ledgerctl sources list",
     ),
+    "assumed_terms": (
+        "{size}{with_partner} priced by a rate deck with an open question",
+        "See the question on the Import page, and upload the deck again or confirm how it was read",
+        "ledgerctl sources list",
+    ),
     "unclear_attempts": (
         "{size} without an answer, which may be failovers rather than redials",
         "Import them with Call-IDs or the last attempt, or confirm on the Import page that they count as calls",

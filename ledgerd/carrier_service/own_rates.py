@@ -160,6 +160,10 @@ class OwnRates:
         """Return the rates as they are stored now. A running service takes a moment to notice an upload."""
         return self._read_account().schedule
 
+    def zone(self) -> str:
+        """Return the account's time zone."""
+        return read_present_terms(self._journal).zone
+
     def _read_account(self) -> RatedAccount:
         schedule, terms = self._schedule.read(), read_present_terms(self._journal)
         has_statements = self._journal.has_closed_period

@@ -107,4 +107,5 @@ def _as_question(guess: Guess, upload: str) -> DeckQuestion:
         confirm=dict(guess.confirm),
         alternatives={other.reading: dict(other.options) for other in guess.alternatives},
         upload=upload,
+        stops_closing=not guess.is_default,
     )

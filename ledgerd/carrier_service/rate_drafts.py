@@ -28,7 +28,7 @@ from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.partner_profiles import PartnerProfile
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices, RateBy
-from ledgerd.rating.decks.deck_guesses import INCREMENT, LAYOUT_UNIT, RATE_UNIT
+from ledgerd.rating.decks.deck_guesses import INCREMENT, LAYOUT_UNIT
 from ledgerd.rating.decks.deck_questions import refuse_open_questions
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_conditions
@@ -184,7 +184,10 @@ def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff:
 
 
 def can_stay_open(question: Guess) -> bool:
-    """Return whether a deck can be stored without the answer, because it is read literally, as in release 1.2.0."""
+    """Return whether a deck can be stored without the answer, because it is read literally, as in release 1.2.0.
+
+    Unless that reading is the default, the question then stops the closing of the deck's calls.
+    """
     is_literal_unit = question.confirm == {"rate_unit": "minute"} and question.subject != LAYOUT_UNIT
     return question.subject in {INCREMENT, INVALID_CALLER_RATE} or is_literal_unit
 
@@ -247,14 +250,25 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     remarks = [*price_list.notes, *(guess.statement() for guess in price_list.guesses)]
     if any(question.subject != INVALID_CALLER_RATE for question in price_list.questions):
         remarks.append("if that is wrong, upload the deck again with the correct increment or unit")
-    if upload.rates and price_list.is_unit_assumed and all(guess.subject != RATE_UNIT for guess in price_list.guesses):
-        remarks.append(f"the deck states no unit, so its rates are read as {upload.terms.currency} per minute")
+    if not all(question.is_default for question in price_list.questions):
+        remarks.append(
+            "periods with calls at these rates cannot be closed until you answer, or confirm this on the Import page"
+        )
+    if upload.rates:
+        remarks += [price_list.describe_assumed_unit(upload.terms.currency), describe_default_increment(draft)]
     remarks += [f'"{text[:160]}": {effect}' for text, effect in price_list.note_readings if effect]
     remarks += [describe_conditions(upload.terms.conditions), describe_rated_number(draft)]
     if upload.terms.rounding != CallRounding():
         remarks.append(f"calls are {describe_rounding(upload.terms.rounding)}")
     for text in filter(None, (Text(remark).plain() for remark in remarks)):
         yield text if text.startswith(upload.file) else f"{upload.file}: {text}"
+
+
+def describe_default_increment(draft: DraftRates) -> str:
+    """Return which chosen or saved increment applies to the rows that have none; empty if none does."""
+    increment = draft.choices.deck_terms().increment
+    applies = increment and draft.deck.price_list.uses_default_increment
+    return f"rates without an increment are billed {increment}, as specified for this partner" if applies else ""
 
 
 def describe_rated_number(draft: DraftRates) -> str:

@@ -58,6 +58,7 @@ from ledgerd.carrier_service.moves.resumption import find_unfinished
 from ledgerd.carrier_service.moves.trunk_check import find_misrouted
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
+from ledgerd.carrier_service.rate_review.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.rate_review.rated_numbers import as_open_item, find_calls_in_doubt
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.carrier_service.source_checks.later_comparison import compare_waiting_charges
@@ -262,7 +263,7 @@ def _find_at_sources(
     notices = list[str]()
     if span_ms:
         late_starts, notices = check_late_starts(facts, scope.partner, span_ms, settled_days)
-        questions += late_starts
+        questions += late_starts + find_deck_questions(service, span_ms, scope.partner)
         notices += [
             question.text
             for question in questions

@@ -38,6 +38,8 @@ class Guess(NamedTuple):
     """The settings that state the reading that was chosen."""
     advice: Text | None = None
     """How to resolve a doubt that has no alternatives."""
+    is_default: bool = False
+    """The reading is the documented default, and nothing in the file speaks against it."""
 
     def statement(self) -> Text:
         """Return the reading with its advice."""

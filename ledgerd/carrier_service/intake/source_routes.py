@@ -34,6 +34,7 @@ from ledgerd.carrier_service.intake.source_questions import Question, SourceQues
 from ledgerd.carrier_service.intake.undoing import UNDOER, Undoer
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json, read_query
 from ledgerd.carrier_service.open_items import make_open_items
+from ledgerd.carrier_service.rate_review.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.source_checks.later_comparison import compare_waiting_charges
 from ledgerd.carrier_service.uploads.routes import UPLOADS
@@ -119,6 +120,7 @@ async def _find_questions(service: CarrierService) -> list[Question]:
         facts = SourceFacts(router)
         questions = [*unread, *SourceQuestions(facts).unrecorded(), *GapQuestions(facts).find((0, TIME_MS_MAX))]
         questions += find_file_questions(facts, (0, TIME_MS_MAX)) + list_late_starts(facts)
+        questions += find_deck_questions(service, (0, TIME_MS_MAX))
         visible = (each for each in questions if each.missing[0].kind != "waiting")
         return [
             *(each._replace(source=facts.title_of(each.source)) for each in visible),

@@ -23,6 +23,7 @@ _EARLIER_DECK: Final = Guess(
     INCREMENT,
     "the account rates calls per second, which earlier versions assumed if a deck specified no billing increments",
     confirm={"increment": "1/1"},
+    is_default=True,
 )
 
 
@@ -100,6 +101,11 @@ def answer_deck_questions(profile: PartnerProfile, answer_ids: Collection[str]) 
 
     if answer_ids:
         profile.update(change)
+
+
+def confirm_deck_question(profile: PartnerProfile, key: str, question: DeckQuestion) -> None:
+    """Close the questions about one subject for all decks of a direction and product."""
+    answer_deck_questions(profile, {_answer_id(key, question)})
 
 
 def _answer_id(key: str, question: DeckQuestion, reading: str = "as read") -> str:

@@ -41,6 +41,7 @@ def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
         *deck.notes,
         *(f"{guess.reading}, because {guess.evidence}" for guess in deck.guesses if guess.evidence),
         *(f"{column.label}: {column.format}" for column in deck.readings[0].columns if not column.column),
+        deck.describe_assumed_unit(upload.terms.currency),
         describe_conditions(upload.terms.conditions),
         f"calls are {describe_rounding(upload.terms.rounding)}",
         describe_rated_number(draft),

@@ -47,6 +47,7 @@ class DeckQuestion(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     """The settings that select each other reading."""
     upload: str = ""
     """Identifies the deck among the account's uploads."""
+    stops_closing: bool = False
 
 
 class DeckProfile(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

@@ -36,6 +36,9 @@ DECK_COLUMN: Final = "rate deck column"
 """The subjects of the guesses."""
 USUAL_RATES: Final = (5 * 10 ** (RATE_PLACES - 4), 5 * 10 ** (RATE_PLACES - 1))
 """The median rate of a deck is between 0.0005 and 0.50 per minute, in the currencies below."""
+EXPENSIVE_PREFIXES_MAX: Final = 3
+EXPENSIVE_RATE_MAX: Final = 10 * 10**RATE_PLACES
+"""A deck with so few prefixes may have only premium or satellite rates, up to this much per minute."""
 _LARGE_CURRENCIES: Final = frozenset({"", "EUR", "USD", "GBP", "CHF", "AUD", "CAD", "NZD", "SGD"})
 _DOLLARS: Final = frozenset({"USD", "AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 _PENCE: Final = re.compile(r"\b(?:pence|ppm|gbx|p ?/ ?min|p per min)|\(p\)|^[0-9.]+ ?p$", re.IGNORECASE)
@@ -121,10 +124,11 @@ def rounding_guesses(reader: PriceListReader, decimals: Sequence[int]) -> Iterat
         )
 
 
-def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int) -> Iterator[Guess]:
-    """Yield a guess if rows of a file in the table ``deck_row`` have no increment."""
+def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int, *, hint: str) -> Iterator[Guess]:
+    """Yield a guess if rows of a file in the table ``deck_row`` have no increment. hint: what may state one."""
     file = Path(reader.sheet.name).name
-    ((rows, without),) = db.execute(f"""SELECT count(*), count(*) FILTER (NOT has_increment) FROM deck_row
+    ((rows, without, coarse),) = db.execute(f"""SELECT count(*), count(*) FILTER (NOT has_increment),
+            count(*) FILTER (has_own_increment AND greatest(minimum_s, increment_s) > 1) FROM deck_row
         WHERE action = 'rate' AND part = {part}""").fetchall()
     lines = [text for text, where in reader.stated.sentences if not where]
     lines = [text for text in lines if text not in reader.stated.applied_increments]
@@ -139,11 +143,13 @@ def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int
         )
     elif without and not stated:
         which = "" if without == rows else f" for {without:,} of its {rows:,} prefixes"
+        although = f", although {hint}" if hint else ""
         yield Guess(
             INCREMENT,
-            f"{file} specifies no billing increments{which}, so calls are rated per second",
+            f"{file} specifies no billing increments{which}, so calls are rated per second{although}",
             (Alternative("they are billed per minute", {"increment": str(PER_MINUTE)}),),
             confirm={"increment": str(PER_SECOND)},
+            is_default=not (hint or coarse),
         )
     elif without:
         for text in (text for text, _ in reader.stated.sentences if find_stated_increments(text) == {PER_SECOND}):
@@ -155,7 +161,8 @@ def unit_guesses(
 ) -> Iterator[Guess]:
     """Yield a guess if the unit of a file's rates is in doubt. note: the sentence that states it, if any."""
     file = Path(reader.sheet.name).name
-    ((median,),) = db.execute(f"SELECT median(rate) FROM deck_row WHERE rate > 0 AND part = {part}").fetchall()
+    ((median, prefixes, has_currency),) = db.execute(f"""SELECT median(rate), count(DISTINCT prefix),
+        bool_or(currency <> '') FROM deck_row WHERE rate > 0 AND part = {part}""").fetchall()
     if median is None:
         return
     reading = f"the rates in {file} are read as {currency or 'whole units of the currency'} per minute"
@@ -173,7 +180,10 @@ def unit_guesses(
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
     elif part == 0 and reader.unit == RateUnit() and currency in _LARGE_CURRENCIES and not low <= median < high:
         text, unit = ("they are in cents", "cents") if median >= high else ("they are per second", "second")
-        yield Guess(RATE_UNIT, reading, (Alternative(text, {"rate_unit": unit}),), confirm={"rate_unit": "minute"})
+        is_stated = has_currency or stated_currency(reader.currency_texts, currency)
+        is_default = bool(is_stated) and prefixes <= EXPENSIVE_PREFIXES_MAX and high <= median < EXPENSIVE_RATE_MAX
+        other = Alternative(text, {"rate_unit": unit})
+        yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"}, is_default=is_default)
     elif reader.unit == RateUnit() and _may_be_per_increment(reader):
         other = Alternative(f"they are per {reader.column_name('increment')}", {"rate_unit": "increment"})
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})

@@ -19,6 +19,7 @@ from ledgerd.rating.decks.deck_guesses import (
     time_guesses,
 )
 from ledgerd.rating.decks.further_rates import FurtherRates
+from ledgerd.rating.decks.increment_hints import find_increment_column
 from ledgerd.rating.decks.named_columns import find_idle_columns
 from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.price_list_reader import PriceListReader
@@ -56,6 +57,8 @@ class DeckSheet(NamedTuple):
     unit_note: str
     idle_columns: dict[str, str]
     """The fields whose named columns have no effect, each with the cause."""
+    increment_hint: str = ""
+    """A clause about an unused column or text that may state the increments."""
 
 
 def load_sheet(
@@ -115,8 +118,16 @@ def load_sheet(
     figures = [*origins, *noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
     on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
     guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
+    hint = find_increment_column(reader, rows, accounted | doubts.keys()) or unused.increment_hint
     return DeckSheet(
-        reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note, idle_columns=idle
+        reader,
+        reading,
+        guesses=guesses,
+        notes=notes,
+        unused=figures,
+        unit_note=unit_note,
+        idle_columns=idle,
+        increment_hint=hint,
     )
 
 

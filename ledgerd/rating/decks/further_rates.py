@@ -50,14 +50,16 @@ class FurtherRates:
         known = guess_columns(self._names, DECK_COLUMNS)
         declined = {at for field, name in self._given.items() if name == NO_COLUMN for at in known.get(field, ())}
         rates = {column for field in _RATE_FIELDS for column in known.get(field, ())} - set(known.get("fee", ()))
-        # Whoever chooses the column of rates thereby declines the other products.
+        # Whoever chooses the column of rates thereby declines the other products, but not the rates for some calls.
+        conditional = {column for kind in CONDITION_KINDS for field in kind for column in known.get(field, ())}
         is_chosen = "rate" in self._given or any("rate" in doubt.other for doubt in self._columns.doubts)
         currencies = set(map(find_currency, self._applied)) - {""}
         for column in sorted(rates.difference(used, declined)):
             name = self._names[column]
             is_other_currency = currencies and find_currency(name) not in {"", *currencies}
             is_other = is_other_currency or NOT_CHARGED.search(split_column_name(name))
-            is_decided = name == self._reader.undated_next_rate or (is_chosen and not is_follow_name(name))
+            is_product = not (is_follow_name(name) or column in conditional or _BAND.search(split_column_name(name)))
+            is_decided = name == self._reader.undated_next_rate or (is_chosen and is_product)
             if not (is_other or is_decided):
                 yield column
 

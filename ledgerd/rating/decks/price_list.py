@@ -30,6 +30,7 @@ from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices
 from ledgerd.rating.decks.deck_guesses import (
     CALL_ROUNDING,
     LAYOUT_UNIT,
+    RATE_UNIT,
     STATED_INCREMENT,
     increment_guesses,
     is_rated_by_dialled_number,
@@ -100,6 +101,7 @@ class PriceList:
         stated_rounding: the rounding that the list itself states, if any.
         has_rounding_column: a column says that calls are rounded, but it is not applied.
         is_unit_assumed: nothing states the unit of the rates, so they are read as whole currency units per minute.
+        uses_default_increment: some rows have no increment of their own.
         unapplied: for a list that goes into an agreement, its terms that an agreement would not apply.
         scope: ``amendment`` or ``full`` if the last file states which it is.
         scope_evidence: the sentence that states it.
@@ -140,6 +142,7 @@ class PriceList:
     note_readings: tuple[NoteReading, ...] = ()
     sample_prefixes: tuple[str, ...] = ()
     is_unit_assumed: bool = False
+    uses_default_increment: bool = False
 
     @property
     def questions(self) -> tuple[Guess, ...]:
@@ -152,6 +155,12 @@ class PriceList:
         if self.is_by_lrn == self.is_by_dialled_number:
             return ""
         return BY_LRN if self.is_by_lrn else BY_NUMBER
+
+    def describe_assumed_unit(self, currency: str) -> str:
+        """Return a note if nothing states the unit of the rates, and no guess says so already."""
+        if not self.is_unit_assumed or any(guess.subject in {RATE_UNIT, LAYOUT_UNIT} for guess in self.guesses):
+            return ""
+        return f"the deck states no unit, so its rates are read as {currency or 'whole currency units'} per minute"
 
     def price_conditions(self, holidays: tuple[str, ...], default_zone: str = "") -> PriceListConditions:
         """Return the conditions on which the rates depend. default_zone: for a deck that states none."""
@@ -189,9 +198,9 @@ def read_deck(
     guesses = [guess for number, reader in enumerate(readers) for guess in check_reverse_charging(db, reader, number)]
     notes = [*check_rows(db, [reader.sheet for reader in readers]), *(n for deck in decks for n in deck.notes)]
     guesses += _collect_guesses(db, decks, currency, has_unit=terms.unit is not None)
-    confirmations = [{"confirm_note": (key,)} for key in choices.confirm_note]
-    guesses = [guess for guess in guesses if guess.confirm not in confirmations]
-    if terms.increment and not any(reader.uses_default_increment for reader in readers):
+    guesses = _unconfirmed(guesses, choices.confirm_note)
+    uses_default_increment = any(reader.uses_default_increment for reader in readers)
+    if terms.increment and not uses_default_increment:
         notes.append(Text(Setting("increment"), " is ignored because the rate deck specifies its own increments"))
     lengths, has_more_terms, has_grace, has_included = db.execute("""SELECT list(DISTINCT length(prefix)),
         bool_or(first_rate <> rate OR least IS NOT NULL), bool_or(grace_s > 0), bool_or(included_s > 0)
@@ -228,9 +237,9 @@ def read_deck(
         note_readings=tuple(note for reader in readers for note in reader.stated.readings()),
         sample_prefixes=sample_prefixes(db),
         is_unit_assumed=any(reader.is_unit_assumed() for reader in readers),
+        uses_default_increment=uses_default_increment,
     )
-    unused = [guess for deck in decks for guess in deck.unused]
-    return replace(price_list, unapplied=_find_unapplied(db, price_list, unused))
+    return replace(price_list, unapplied=_find_unapplied(db, price_list, decks))
 
 
 def load_price_list(
@@ -252,9 +261,14 @@ def _collect_guesses(
     db: DuckDBPyConnection, decks: Sequence[DeckSheet], currency: str, *, has_unit: bool
 ) -> Iterator[Guess]:
     for number, deck in enumerate(decks):
-        yield from (*deck.guesses, *increment_guesses(db, deck.reader, number))
+        yield from (*deck.guesses, *increment_guesses(db, deck.reader, number, hint=deck.increment_hint))
         if not has_unit:
             yield from unit_guesses(db, deck.reader, number, currency=currency, note=deck.unit_note)
+
+
+def _unconfirmed(guesses: Sequence[Guess], keys: Sequence[str]) -> list[Guess]:
+    confirmations = [{"confirm_note": (key,)} for key in keys]
+    return [guess for guess in guesses if guess.confirm not in confirmations]
 
 
 def _find_full_decks(readers: Sequence[PriceListReader]) -> dict[int, int]:
@@ -295,8 +309,9 @@ def _read_scope(reader: PriceListReader) -> tuple[str, str]:
     return scope, text
 
 
-def _find_unapplied(db: DuckDBPyConnection, deck: PriceList, unused: Sequence[Guess]) -> tuple[str, ...]:
-    """Return the terms of a deck that an agreement would not apply. unused: the guesses about unused figures."""
+def _find_unapplied(db: DuckDBPyConnection, deck: PriceList, sheets: Sequence[DeckSheet]) -> tuple[str, ...]:
+    """Return the terms of a deck that an agreement would not apply."""
+    unused = [guess for sheet in sheets for guess in sheet.unused]
     unsupported = {
         "rating by LRN": deck.is_by_lrn,
         "a grace period": deck.has_grace,

@@ -111,12 +111,17 @@ class Note(NamedTuple):
 
 
 class UnusedTerms:
-    """The figures of one deck that do not enter the prices of calls."""
+    """The figures of one deck that do not enter the prices of calls.
+
+    Attributes:
+        increment_hint: after ``note_guesses``, a clause about a text that may state the increments that rows lack.
+    """
 
     def __init__(self, reader: PriceListReader, choices: DeckChoices, amounts: Mapping[str, Collection[str]]) -> None:
         """amounts: those that the rows have as ``fee`` and as ``minimum_charge``."""
         self._reader, self._file, self._amounts = reader, Path(reader.sheet.name).name, amounts
         self._given, self._confirmed = choices.price_columns, choices.confirm_note
+        self.increment_hint = ""
 
     def read_comments(
         self, db: DuckDBPyConnection, rows: Sequence[Sequence[str]], used: Collection[int]
@@ -183,6 +188,12 @@ class UnusedTerms:
         stated |= {part for increment in find_stated_increments(text) for part in increment[:2]}
         # The increment of rows that have none is a guess of its own.
         is_guessed = self._reader.uses_default_increment and self._reader.increment is None
+        if is_guessed and not (
+            stated <= {1} or _NOT_BILLING.search(text) or text in self._reader.stated.applied_increments
+        ):
+            self.increment_hint = (
+                self.increment_hint or f'it contains the text "{text.removeprefix("Billing: ")[:160]}"'
+            )
         return "" if is_guessed or stated.issubset(seconds) else "minimum"
 
     def _is_charged(self, text: str, field: str) -> bool:

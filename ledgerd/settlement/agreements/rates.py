@@ -294,4 +294,5 @@ def _parse_rates(
     if not rows:
         raise ConfigError("the file contains no rates", where=str(file))
     rounding = f"calls are {describe_rounding(agreed)} as agreed, whatever the file's rounding column says"
-    return rows, [*(Text(note).plain() for note in deck.notes), *([rounding] if deck.has_rounding_column else [])]
+    remarks = [rounding * deck.has_rounding_column, deck.describe_assumed_unit(currency)]
+    return rows, [*(Text(note).plain() for note in deck.notes), *filter(None, remarks)]

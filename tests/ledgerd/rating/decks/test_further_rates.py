@@ -124,3 +124,38 @@ def test_the_unit_of_a_sipwise_fee_list_must_be_stated(tmp_path):
 def test_a_deck_says_whether_its_unit_is_assumed(tmp_path, name, is_assumed):
     deck, _ = read(tmp_path, f"Prefix,{name},Increment\n44,0.06,1/1\n", rate_unit="")
     assert deck.is_unit_assumed == is_assumed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("other", ["Off-peak", "Weekend rate", "Rate non-EEA", "Night price"])
+def test_naming_the_rate_column_does_not_drop_the_rates_for_some_calls(tmp_path, other):
+    text = f"Prefix,Main,Increment,{other}\n44,0.06,60/1,0.02\n33,0.05,60/1,0.01\n"
+    deck, rates = read(tmp_path, text, price_columns={"rate": "Main"})
+    assert (2, 2) in rates.values() or any(other in each.reading and not can_stay_open(each) for each in deck.questions)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("other", ["Connection fee", "Setup", "Call charge"])
+def test_naming_the_rate_column_does_not_drop_a_fee(tmp_path, other):
+    text = f"Prefix,Main,Increment,{other}\n44,0.06,60/1,0.02\n33,0.05,60/1,0.01\n"
+    deck, _ = read(tmp_path, text, price_columns={"rate": "Main"})
+    is_applied = any(column.column == other for column in deck.readings[0].columns)
+    assert is_applied or any(other in each.reading and not can_stay_open(each) for each in deck.questions)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("text", "is_default"),
+    [
+        ("Prefix,Rate\n44,0.06\n33,0.05\n", True),
+        ("Rates are per minute\nPrefix,Rate,Priority\n44,0.06,10\n33,0.05,20\n", True),
+        ("Prefix,Rate,Class\n44,0.06,60\n33,0.05,60\n", False),
+        ("Prefix,Rate,Comment\n44,0.06,30 second minimum\n33,0.05,\n", False),
+        ("Calls last at least 30 seconds\nPrefix,Rate\n44,0.06\n33,0.05\n", False),
+        ("Prefix,Rate,Increment\n44,0.06,60/60\n33,0.05,\n", False),
+    ],
+)
+def test_per_second_is_the_default_only_if_nothing_speaks_against_it(tmp_path, text, is_default):
+    questions = read(tmp_path, text)[0].questions
+    assert questions
+    assert all(question.is_default for question in questions) == is_default
