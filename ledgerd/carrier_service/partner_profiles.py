@@ -10,7 +10,7 @@ from ledger.codec import MemberId
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.carrier.directory import Carrier, locked
-from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.profiles import (
     PROFILE_BYTES_MAX,
     DeckProfile,
@@ -78,6 +78,17 @@ class PartnerProfile:
             return profile._replace(
                 decks={**profile.decks, key: DeckProfile(choices, (*of_other_uploads, *questions), days)}
             )
+
+        self.update(change)
+
+    def confirm_deck(self, key: str, question: DeckQuestion) -> None:
+        """Close the questions about one subject, and save the answer for the next deck. key: from ``deck_key``."""
+
+        def change(profile: Profile) -> Profile:
+            deck = profile.decks.get(key, DeckProfile())
+            still_open = tuple(other for other in deck.questions if other.subject != question.subject)
+            confirmed = DeckProfile(add_options(deck.choices, question.confirm), still_open, deck.notice_days)
+            return profile._replace(decks={**profile.decks, key: confirmed})
 
         self.update(change)
 

@@ -39,6 +39,7 @@ from ledgerd.carrier_service.call_flow import (
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.erased_calls import find_erased, find_unrecognised
+from ledgerd.carrier_service.intake.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
 from ledgerd.carrier_service.intake.file_questions import find_file_questions
@@ -58,7 +59,6 @@ from ledgerd.carrier_service.moves.resumption import find_unfinished
 from ledgerd.carrier_service.moves.trunk_check import find_misrouted
 from ledgerd.carrier_service.open_items import make_open_items
 from ledgerd.carrier_service.partner_rates import list_tariffs
-from ledgerd.carrier_service.rate_review.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.rate_review.rated_numbers import as_open_item, find_calls_in_doubt
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.carrier_service.source_checks.later_comparison import compare_waiting_charges

@@ -21,6 +21,7 @@ from ledgerd.billing.corrections.corrections import normalize_reason
 from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.carrier.activity import record_activity
+from ledgerd.carrier_service.intake.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.file_questions import find_file_questions
 from ledgerd.carrier_service.intake.gap_questions import GapQuestions
@@ -34,7 +35,6 @@ from ledgerd.carrier_service.intake.source_questions import Question, SourceQues
 from ledgerd.carrier_service.intake.undoing import UNDOER, Undoer
 from ledgerd.carrier_service.json_requests import as_invalid_input, read_json, read_query
 from ledgerd.carrier_service.open_items import make_open_items
-from ledgerd.carrier_service.rate_review.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.service import SERVICE, CarrierService
 from ledgerd.carrier_service.source_checks.later_comparison import compare_waiting_charges
 from ledgerd.carrier_service.uploads.routes import UPLOADS

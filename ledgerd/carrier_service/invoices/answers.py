@@ -103,10 +103,5 @@ def answer_deck_questions(profile: PartnerProfile, answer_ids: Collection[str]) 
         profile.update(change)
 
 
-def confirm_deck_question(profile: PartnerProfile, key: str, question: DeckQuestion) -> None:
-    """Close the questions about one subject for all decks of a direction and product."""
-    answer_deck_questions(profile, {_answer_id(key, question)})
-
-
 def _answer_id(key: str, question: DeckQuestion, reading: str = "as read") -> str:
     return f"{key}: {question.subject}: {reading}"

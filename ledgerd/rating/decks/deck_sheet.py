@@ -19,7 +19,6 @@ from ledgerd.rating.decks.deck_guesses import (
     time_guesses,
 )
 from ledgerd.rating.decks.further_rates import FurtherRates
-from ledgerd.rating.decks.increment_hints import find_increment_column
 from ledgerd.rating.decks.named_columns import find_idle_columns
 from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.price_list_reader import PriceListReader
@@ -118,7 +117,7 @@ def load_sheet(
     figures = [*origins, *noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
     on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
     guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
-    hint = find_increment_column(reader, rows, accounted | doubts.keys()) or unused.increment_hint
+    hint = unused.find_increment_column(rows, accounted | doubts.keys()) or unused.increment_hint
     return DeckSheet(
         reader,
         reading,

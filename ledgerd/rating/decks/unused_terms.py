@@ -231,6 +231,17 @@ class UnusedTerms:
                 others = tuple(Alternative(words, {"price_columns": {term: name}}) for term, words in meanings)
                 yield column, Guess(DECK_COLUMN, reading, others, confirm=confirm)
 
+    def find_increment_column(self, rows: Sequence[Sequence[str]], used: Collection[int]) -> str:
+        """Return a clause about an unused column that may have increments in any row; empty if there is none."""
+        for column, name in enumerate(self._reader.sheet.names):
+            if column in used or _is_other_figure(name):
+                continue
+            cells = {row[column]: _seconds_in([row[column]]) for row in rows}
+            coarse = [cell for cell, seconds in cells.items() if max(seconds, default=0) >= NAMED_SECONDS_MIN]
+            if coarse and all(seconds <= USUAL_SECONDS for seconds in cells.values()):
+                return f'the unused column {name.removeprefix("column ")} contains "{coarse[0][:40]}"'
+        return ""
+
     def _is_unexplained(self, rows: Sequence[Sequence[str]], column: int) -> bool:
         """Return whether nothing shows that a named column of figures is irrelevant, and nobody has confirmed it.
 

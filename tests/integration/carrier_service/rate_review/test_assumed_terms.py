@@ -12,7 +12,7 @@ from tests.integration.service.whole_way_kit import RefusedError
 CALLS = make_calls(20)
 AMOUNT = amounts_of(CALLS)["beta"]
 IN_CENTS = "Prefix,Rate,Increment\n44,6,60/60\n447,18,60/60\n"
-WITH_TERMS = "Prefix,Rate,Class\n44,0.06,60\n447,0.18,60\n"
+WITH_TERMS = "Calls last at least 60 seconds\nPrefix,Rate\n44,0.06\n447,0.18\n"
 PER_SECOND = sum(Decimal("0.003" if "+447" in call.called else "0.001") * call.talk_s for call in CALLS)
 
 

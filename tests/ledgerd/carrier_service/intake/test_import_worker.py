@@ -128,12 +128,13 @@ def test_file_without_calls_is_refused(tmp_path, data):
     assert (bool(report.refusal), calls) == (True, [])
 
 
-def test_a_saved_direction_also_applies_to_a_file_with_only_inbound_calls(tmp_path):
+@pytest.mark.parametrize(("column", "questions", "directions"), [("CallType", 1, []), ("Leg", 0, ["outgoing"])])
+def test_a_saved_direction_also_applies_to_a_file_with_only_inbound_calls(tmp_path, column, questions, directions):
     file = tmp_path / "calls.csv"
-    file.write_text("Start time,B number,Billsec,CallType\n2026-11-13 12:00:07,+442079460001,61,DID\n")
+    file.write_text(f"Start time,B number,Billsec,{column}\n2026-11-13 12:00:07,+442079460001,61,DID\n")
     report, _, trunks = read(file, partner="beta")
-    assert [trunk.direction for trunk in trunks.values()] == ["outgoing"]
-    saved = {report.source.layout: Choices(inbound=("CallType=DID", "CallType!=PSTN"))}
+    assert (len(report.questions), [trunk.direction for trunk in trunks.values()]) == (questions, directions)
+    saved = {report.source.layout: Choices(inbound=(f"{column}=DID", f"{column}!=PSTN"))}
     _, _, trunks = read(file, saved=saved, partner="beta")
     assert [trunk.direction for trunk in trunks.values()] == ["incoming"]
 

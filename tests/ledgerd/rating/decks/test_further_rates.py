@@ -159,3 +159,12 @@ def test_per_second_is_the_default_only_if_nothing_speaks_against_it(tmp_path, t
     questions = read(tmp_path, text)[0].questions
     assert questions
     assert all(question.is_default for question in questions) == is_default
+
+
+def test_a_column_with_increments_in_only_some_rows_is_named(tmp_path):
+    rows = "".join(
+        f"{code},Zone {code},0.0{code % 7 + 1},{'60' if code == 44 else 'see contract'}\n" for code in range(43, 49)
+    )
+    (question,) = read(tmp_path, f"Prefix,Destination,Rate,Plan\n{rows}")[0].questions
+    assert question.reading.endswith('although the unused column Plan contains "60"')
+    assert not question.is_default

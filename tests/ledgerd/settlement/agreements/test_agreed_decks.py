@@ -161,3 +161,16 @@ def test_both_carriers_are_told_who_charges_whom(pair: Carriers, tmp_path: Path)
     ]
     received = describe_offer(pair.beta.client, "alpha", send_offer(pair.alpha.client, offer).terms.hex())
     assert describe_charges(received)[1] == "You charge alpha for its calls to you: 1 rate, up to 0.0050 EUR/min (+44)."
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("column", "is_assumed"), [("rate", True), ("rate per minute", False)])
+def test_offers_and_notices_state_an_assumed_unit(
+    pair: Carriers, tmp_path: Path, column: str, is_assumed: bool
+) -> None:
+    offer = draft(tmp_path, PLAIN.replace("rate", column), PLAIN.replace("rate", column))
+    (deck := tmp_path / "agreed.csv").write_text(PLAIN)
+    accept(pair, deck, None, notice_days=0)
+    deck.write_text(PLAIN.replace("rate", column).replace("0.005", "0.006"))
+    notice = draft_notice(pair.alpha.client, "beta", deck, "", is_complete=False, actor="")
+    assert ["states no unit" in " ".join(map(str, each.notes)) for each in (offer, notice)] == [is_assumed] * 2

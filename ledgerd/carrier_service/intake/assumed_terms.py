@@ -20,7 +20,6 @@ from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.reconciliation import Size
 from ledgerd.carrier_service.call_flow import Missing
 from ledgerd.carrier_service.intake.source_questions import Question, question_id
-from ledgerd.carrier_service.invoices.answers import confirm_deck_question
 from ledgerd.carrier_service.own_rates import OwnRates
 from ledgerd.carrier_service.partner_profiles import PartnerProfile, deck_key
 from ledgerd.carrier_service.rate_drafts import format_start
@@ -95,7 +94,7 @@ def _about_partner(
                 "answer. The value is what its calls cost as it is read now. A confirmation also applies to later "
                 "decks.",
                 missing=[_as_missing(partner, calls) for calls in priced.values()],
-                confirm=partial(confirm_deck_question, profile, key, by_upload[number]),
+                confirm=partial(profile.confirm_deck, key, by_upload[number]),
             )
 
 
