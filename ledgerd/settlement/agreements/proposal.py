@@ -245,8 +245,8 @@ def _parse_deck(path: Path, currency: str, holidays: tuple[str, ...], zone: str)
         raise ConfigError("the file contains no rates", where=str(path))
     conditions = deck.price_conditions(holidays, zone)
     # An offer has none of the settings of the file checks, so their advice is left out.
-    remarks = [*(Text(note).plain() for note in deck.notes), deck.describe_assumed_unit(deck.currency)]
-    remarks.append(describe_conditions(conditions))
+    unit = deck.describe_assumed_unit(deck.currency)
+    remarks = [*(Text(note).plain() for note in deck.notes), unit, describe_conditions(conditions)]
     notes = [
         Text("" if str(remark).startswith(path.name) else f"{path.name}: ", remark) for remark in remarks if remark
     ]
