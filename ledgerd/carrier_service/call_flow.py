@@ -102,6 +102,7 @@ class Missing(NamedTuple):
         "missing_files",
         "shifted_day",
         "other_charges",
+        "assumed_terms",
         "uncounted",
         "unknown_trunks",
         "unknown_side",

@@ -39,6 +39,7 @@ from ledgerd.carrier_service.call_flow import (
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
 from ledgerd.carrier_service.erased_calls import find_erased, find_unrecognised
+from ledgerd.carrier_service.intake.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.empty_hours import COMPARED_DAYS
 from ledgerd.carrier_service.intake.file_questions import find_file_questions
@@ -263,7 +264,7 @@ def _find_at_sources(
     if span_ms:
         terms = read_terms(service, scope.partner)
         late_starts, notices = check_late_starts(facts, scope.partner, span_ms, terms=terms, settled_days=settled_days)
-        questions += late_starts
+        questions += late_starts + find_deck_questions(service, span_ms, scope.partner)
         notices += [
             question.text
             for question in questions

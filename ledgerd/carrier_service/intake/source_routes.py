@@ -21,6 +21,7 @@ from ledgerd.billing.corrections.corrections import normalize_reason
 from ledgerd.billing.statements.own_calls import OwnCalls
 from ledgerd.bookkeeping.requests import ShortText
 from ledgerd.carrier.activity import record_activity
+from ledgerd.carrier_service.intake.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.intake.chain_counts import count_chain
 from ledgerd.carrier_service.intake.file_questions import find_file_questions
 from ledgerd.carrier_service.intake.gap_questions import GapQuestions
@@ -119,6 +120,7 @@ async def _find_questions(service: CarrierService) -> list[Question]:
         facts = SourceFacts(router)
         questions = [*unread, *SourceQuestions(facts).unrecorded(), *GapQuestions(facts).find((0, TIME_MS_MAX))]
         questions += find_file_questions(facts, (0, TIME_MS_MAX)) + list_late_starts(service, facts)
+        questions += find_deck_questions(service, (0, TIME_MS_MAX))
         visible = (each for each in questions if each.missing[0].kind != "waiting")
         return [
             *(each._replace(source=facts.title_of(each.source)) for each in visible),

@@ -23,6 +23,7 @@ _EARLIER_DECK: Final = Guess(
     INCREMENT,
     "the account rates calls per second, which earlier versions assumed if a deck specified no billing increments",
     confirm={"increment": "1/1"},
+    is_default=True,
 )
 
 
