@@ -28,6 +28,7 @@ from ledgerd.doctor.findings import Finding, bad, warn
 from ledgerd.http.certificates import read_certificate
 from ledgerd.runtime.keyfile import read_key, read_secret, read_token, read_tokens
 from ledgerd.runtime.spool_files import FORMAT_LINE
+from ledgerd.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.settlement.messages.key_store import KeyStore
 from ledgerd.vault.key_files import check_key_file_lengths
 
@@ -212,6 +213,9 @@ def _check_watches(carrier: Carrier) -> Iterator[Finding]:
     positions = carrier.spool / "watch"
     with suppress(LedgerError):
         for name in sorted({path.name.partition(".")[0] for path in positions.glob("*")} - _watch_names(carrier)):
+            has_gap = any(path.name.endswith(EXPIRED_SUFFIX) for path in positions.glob(f"{name}.*"))
+            resend = "send its lost CDRs again, run ledgerctl resent, and " if has_gap else ""
+            if_removed = f"{resend}delete {positions}/{name}.*"
             what = f"watch.{name} is no longer configured, so its CDRs are not read"
-            todo = f"Restore this file from your latest backup. If you removed the source, delete {positions}/{name}.*"
+            todo = f"Restore this file from your latest backup. If you removed the source, {if_removed}"
             yield warn("files", str(carrier.agent_config), what, todo)

@@ -20,6 +20,7 @@ from ledgerd.client.tls import incomplete_certificate_hint
 from ledgerd.kafka.client_properties import ClientProperties, read_client_properties
 from ledgerd.kafka.partition_states import PartitionState, TopicState
 from ledgerd.kafka.topic_address import TopicAddress
+from ledgerd.runtime.clock import now_ms
 
 CLIENT_NAME: Final = "ledgerd"
 """Client id in the logs of brokers, unless ``client.properties`` has another one."""
@@ -351,17 +352,20 @@ async def _read_partitions(consumer: Any, partitions: Sequence[Any], count: int)
 
 async def read_partition_states(address: TopicAddress, client_file: Path | None, timeout_s: float) -> TopicState:
     """Return the offsets of each partition. Raises LedgerError."""
-    async with _whole_topic(address, client_file, timeout_s) as (consumer, partitions):
-        readable_ends = await consumer.end_offsets(partitions)
-    async with _whole_topic(address, client_file, timeout_s, sees_uncommitted=True) as (consumer, _):
+    async with _whole_topic(address, client_file, timeout_s, sees_uncommitted=True) as (consumer, partitions):
         starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
         oldest = await consumer.offsets_for_times(dict.fromkeys(partitions, 0))
+        newer = await consumer.offsets_for_times(dict.fromkeys(partitions, time_ms := now_ms()))
+    # Last, so that messages which arrive in between are not taken for those of an open transaction.
+    async with _whole_topic(address, client_file, timeout_s) as (consumer, _):
+        readable_ends = await consumer.end_offsets(partitions)
     return {
         each.partition: PartitionState(
             start=starts[each],
             readable_end=max(starts[each], min(readable_ends[each], ends[each])),
             end=ends[each],
             oldest=oldest[each] and (oldest[each].offset, oldest[each].timestamp or 0),
+            older_than=(min(newer[each].offset, ends[each]) if newer[each] else ends[each], time_ms),
         )
         for each in partitions
     }

@@ -5,9 +5,10 @@ Source: docs/operate/workers.md, "Offsets and closing".
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 
 class PartitionState(msgspec.Struct, frozen=True):
@@ -19,14 +20,19 @@ class PartitionState(msgspec.Struct, frozen=True):
     end: int
     oldest: tuple[int, int] | None = None
     """The offset and the timestamp of its first message; None if it has none."""
+    older_than: tuple[int, int] | None = None
+    """An offset and a time: all messages before that offset have earlier timestamps."""
 
     def continues(self, earlier: PartitionState) -> bool:
         """Return whether this can be a later state of the same log."""
         if self.start < earlier.start or self.end < earlier.readable_end:
             return False
-        if self.oldest is None or earlier.oldest is None:
+        if self.oldest is None:
             return True
-        return self.oldest == earlier.oldest or self.oldest[0] > earlier.oldest[0]
+        offset, time_ms = self.oldest
+        if earlier.older_than is not None and offset < earlier.older_than[0] and time_ms >= earlier.older_than[1]:
+            return False
+        return earlier.oldest is None or self.oldest == earlier.oldest or offset > earlier.oldest[0]
 
 
 TopicState = Mapping[int, PartitionState]
@@ -37,12 +43,9 @@ def was_replaced(earlier: TopicState, later: TopicState) -> bool:
     return not all(number in later and later[number].continues(state) for number, state in earlier.items())
 
 
-def count_expired_before_reading(earlier: TopicState, later: TopicState, *, read: Collection[int]) -> int:
-    """Return the messages that expired in partitions which have never had a reader, who would have noticed it.
-
-    read: the partitions that have had one. What a topic lacks when it is first seen does not count.
-    """
-    if not (earlier or read):
-        return 0
-    unread = (number for number in later if number not in read)
-    return sum(later[number].start - (earlier[number].start if number in earlier else 0) for number in unread)
+def has_same_offsets(earlier: TopicState, later: TopicState) -> bool:
+    """Return whether only time has passed. The earlier state then rules out more than the later one."""
+    return earlier.keys() == later.keys() and all(
+        state.older_than is not None and replace(later[number], older_than=state.older_than) == state
+        for number, state in earlier.items()
+    )

@@ -125,6 +125,11 @@ class ConfiguredSources:
             import_aiokafka()
             consumer_group(kafka_config, "")
 
+    @property
+    def names(self) -> list[str]:
+        """The name of each source."""
+        return [source.name for source in self._settings]
+
     def open(
         self,
         agent: SpoolService,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -30,6 +30,7 @@ from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.program_version import program_version
 from ledgerd.workers.enrolment import authenticate, read_enrolments
+from ledgerd.workers.former_watches import follow_rename, read_former_gaps
 from ledgerd.workers.messages import (
     SESSION_HEADER,
     SILENT_MS,
@@ -63,8 +64,10 @@ class TopicCheck(NamedTuple):
 class WorkerHub:
     """Serves the workers for as long as one router runs."""
 
-    def __init__(self, home: Path, router: Router, kafka_config: Path | None) -> None:
+    def __init__(self, home: Path, router: Router, kafka_config: Path | None, watches: Collection[str]) -> None:
+        """watches: the names of all in the configuration."""
         self._home, self._router, self._kafka_config = home, router, kafka_config
+        self._positions, self._watches = router.directory / "watch", watches
         self._session, self._is_closed = secrets.token_hex(8), False
         self._topics: dict[str, SharedTopic] = {}
         self._heartbeats: dict[str, tuple[int, str]] = {}
@@ -76,6 +79,7 @@ class WorkerHub:
 
     def share_topic(self, settings: TopicSettings, adapter: Adapter) -> SharedTopic:
         """Return the watch for a topic. Raises ConfigError, StoreError."""
+        follow_rename(self._positions, settings, self._watches)
         topic = self._topics[settings.name] = SharedTopic(
             settings, adapter, self._router, kafka_config=self._kafka_config, has_workers=self._has_workers
         )
@@ -91,7 +95,8 @@ class WorkerHub:
 
     def recent_check(self) -> TopicCheck:
         """Return the progress without asking the brokers. Raises StoreError."""
-        return TopicCheck([topic.recent_progress() for topic in self._topics.values()])
+        topics = [topic.recent_progress() for topic in self._topics.values()]
+        return TopicCheck(topics + read_former_gaps(self._positions, self._topics))
 
     async def check_topics(self) -> TopicCheck:
         """Return whether all CDRs now in the topics and the spool are routed, waiting briefly. Raises StoreError."""
@@ -99,6 +104,7 @@ class WorkerHub:
 
     async def _check_now(self) -> TopicCheck:
         topics = await asyncio.gather(*(topic.check_progress() for topic in self._topics.values()))
+        topics += read_former_gaps(self._positions, self._topics)
         with suppress(TimeoutError):
             async with asyncio.timeout(CATCH_UP_S):
                 await self._router.route_received()

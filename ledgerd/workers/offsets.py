@@ -9,45 +9,40 @@ Source: docs/operate/workers.md, "Offsets and closing".
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from ledger.storage.durable_files import store_error_of
 from ledgerd.agent.intake.kafka_offsets import OffsetsFile, OffsetsReset, offset_at, offsets_file
 from ledgerd.agent.intake.kafka_topic import TopicSettings
-from ledgerd.agent.intake.position_file import PositionFile
-from ledgerd.kafka.clients import Consumer, Partition
-from ledgerd.kafka.partition_states import TopicState, count_expired_before_reading, was_replaced
+from ledgerd.kafka.clients import Consumer, Partition, wait_for_answer
+from ledgerd.kafka.partition_states import TopicState, has_same_offsets, was_replaced
 from ledgerd.runtime.clock import steady_ms
-from ledgerd.runtime.spool_gap import EXPIRED_SUFFIX, reread_from_ms
+from ledgerd.runtime.spool_gap import reread_from_ms
 from ledgerd.workers.messages import SILENT_MS, OffsetReport, StoredOffsets
-
-
-class KnownTopic(NamedTuple):
-    """What the service knew of a topic when it asked the brokers."""
-
-    state: TopicState
-    read: Collection[int]
-    """The partitions that had had a reader."""
+from ledgerd.workers.topic_gaps import TopicGaps
 
 
 class SpoolOffsets:
-    """The service's side: how far its spool has each partition, and who reads it. Methods raise StoreError."""
+    """The service's side: how far its spool has each partition, and who reads it. Methods raise StoreError.
+
+    Attributes:
+        gaps: the messages that were lost since ``ledgerctl resent``.
+    """
 
     def __init__(self, spool: Path, settings: TopicSettings) -> None:
         self._file = offsets_file(spool / "watch", settings.name)
-        self._expired_path = spool / "watch" / f"{settings.name}{EXPIRED_SUFFIX}"
-        self._replaced_path = spool / "watch" / f"{settings.name}.replaced{EXPIRED_SUFFIX}"
+        self.gaps = TopicGaps(spool / "watch", settings.name)
         self._saved = OffsetsFile(settings.address.topic, settings.group, {})
         try:
             saved = self._file.read()
         except OSError as error:
             raise store_error_of(error, self._file.path) from error
-        if saved is not None and (saved.topic, saved.group) == (self._saved.topic, self._saved.group):
-            self._saved = saved
+        if saved is not None and saved.topic == self._saved.topic:
+            self._saved = replace(saved, group=settings.group)
+        self._was_read_before = bool(self._saved.offsets)
         self._reread_from_ms = 0 if self._file.is_damaged else reread_from_ms(spool)
         self._reports: dict[int, tuple[str, int]] = {}
         self._saving, self._resets = asyncio.Lock(), 0
@@ -64,22 +59,17 @@ class SpoolOffsets:
         return {partition: reader for partition, (reader, time_ms) in self._reports.items() if time_ms > since_ms}
 
     @property
-    def known(self) -> KnownTopic:
-        """The argument for ``compare``."""
-        return KnownTopic(self._saved.partitions, self._saved.offsets.keys())
+    def known(self) -> TopicState:
+        """The brokers' latest answer."""
+        return self._saved.partitions
 
-    @property
-    def was_replaced(self) -> bool:
-        """Whether the topic was recreated or truncated since ``ledgerctl resent``."""
-        return self._replaced_path.exists()
-
-    def count_expired(self) -> int:
-        """Return how many messages were deleted unread since ``ledgerctl resent``; 1 if the count is damaged."""
-        file = PositionFile(self._expired_path, int)
-        try:
-            return file.read() or int(file.is_damaged)
-        except OSError as error:
-            raise store_error_of(error, file.path) from error
+    def _count_passed(self, offsets: Mapping[int, int]) -> int:
+        """Return the unread messages before some offsets. What a topic lacks when it is first seen does not count."""
+        if not (self.known or self._was_read_before):
+            next_offsets = {**offsets, **self.stored}
+        else:
+            next_offsets = {**{number: state.start for number, state in self.known.items()}, **self.stored}
+        return sum(max(offset - next_offsets.get(number, 0), 0) for number, offset in offsets.items())
 
     async def report(self, reader: str, report: OffsetReport) -> StoredOffsets:
         """Store a reader's offsets. A late report may lower one, which the present reader's next report corrects."""
@@ -87,34 +77,32 @@ class SpoolOffsets:
             offsets = report.offsets if report.resets == self._resets else {}
             self._reports |= dict.fromkeys(offsets, (reader, steady_ms()))
             if not offsets.items() <= self.stored.items():
-                passed = sum(max(offset - self.stored.get(number, offset), 0) for number, offset in offsets.items())
+                expired = self._count_passed(offsets) if report.is_after_deletion else 0
                 saved = replace(self._saved, offsets=self._saved.offsets | offsets)
-                await asyncio.to_thread(self._save, saved, expired=passed if report.is_after_deletion else 0)
+                await asyncio.to_thread(self._save, saved, expired=expired)
             return StoredOffsets(self._saved.offsets, self._reread_from_ms, self._resets)
 
-    async def compare(self, known: KnownTopic, state: TopicState) -> None:
+    async def compare(self, known: TopicState, state: TopicState) -> None:
         """Store the brokers' answer, and the gaps that it shows. A topic that was replaced is read from its beginning.
 
         known: from just before they were asked. The answer is ignored if another was stored meanwhile.
         """
         async with self._saving:
-            if known.state is not self._saved.partitions or state == known.state:
+            if known is not self.known:
                 return
             saved = replace(self._saved, partitions=dict(state))
-            if was_replaced(known.state, state):
+            if was_replaced(known, state):
                 await asyncio.to_thread(self._save, replace(saved, offsets=dict.fromkeys(state, 0)), is_replaced=True)
                 self._resets += 1
-            else:
-                expired = count_expired_before_reading(known.state, state, read=known.read)
-                await asyncio.to_thread(self._save, saved, expired=expired)
+            elif not has_same_offsets(known, state):
+                # A reader reports the losses of its own partitions.
+                starts = {number: own.start for number, own in state.items() if number not in self.stored}
+                await asyncio.to_thread(self._save, saved, expired=self._count_passed(starts))
 
     def _save(self, saved: OffsetsFile, *, expired: int = 0, is_replaced: bool = False) -> None:
         """Write a gap before the offsets that pass it."""
         try:
-            if is_replaced:
-                PositionFile(self._replaced_path, bool).write(is_replaced)
-            if expired:
-                PositionFile(self._expired_path, int).write(self.count_expired() + expired)
+            self.gaps.add(expired=expired, is_replaced=is_replaced)
             self._file.write(saved)
         except OSError as error:
             raise store_error_of(error, self._file.path) from error
@@ -141,8 +129,12 @@ class ReportedOffsets:
         """Return where to continue in a partition in which the consumer group has reached ``offset``."""
         stored = await self._report({})
         first = stored.offsets.get(partition.partition)
-        if first is None and stored.reread_from_ms is not None:
-            first = await offset_at(consumer, partition, stored.reread_from_ms)
+        if first is None:
+            # The service may not have seen this partition since its earlier messages expired.
+            starts = await wait_for_answer(consumer.beginning_offsets([partition]))
+            await self.note_deleted(partition, starts[partition])
+            if stored.reread_from_ms is not None:
+                first = await offset_at(consumer, partition, stored.reread_from_ms)
         return offset if first is None else min(first, offset)
 
     async def save(self, offsets: Mapping[Partition, int], _assigned: set[Partition]) -> None:

@@ -131,7 +131,7 @@ class SharedTopic:
         return TopicProgress(
             topic=self.settings.address.topic,
             partitions=self._partitions(sample),
-            expired=self.offsets.count_expired(),
+            expired=self.offsets.gaps.count_expired(),
             error=self._error,
-            was_replaced=self.offsets.was_replaced,
+            was_replaced=self.offsets.gaps.was_replaced,
         )

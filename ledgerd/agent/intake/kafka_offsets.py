@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 import msgspec
 
@@ -17,6 +17,8 @@ from ledgerd.agent.intake.position_file import PositionFile
 from ledgerd.kafka.clients import Consumer, Partition, wait_for_answer
 from ledgerd.kafka.partition_states import PartitionState
 from ledgerd.runtime.spool_gap import reread_from_ms
+
+OFFSETS_SUFFIX: Final = ".offsets.json"
 
 
 class OffsetsFile(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -35,7 +37,7 @@ class OffsetsReset(Exception):
 
 def offsets_file(directory: Path, name: str) -> PositionFile[OffsetsFile]:
     """Return the file with the offsets of a watch."""
-    return PositionFile(directory / f"{name}.offsets.json", OffsetsFile)
+    return PositionFile(directory / f"{name}{OFFSETS_SUFFIX}", OffsetsFile)
 
 
 class OffsetStore(Protocol):

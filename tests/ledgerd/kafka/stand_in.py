@@ -143,6 +143,9 @@ class StandIn:
         logs = self.cluster.logs
         return {one: next((m for m in logs[one] if m.time_ms >= at_ms), None) for one, at_ms in times_ms.items()}
 
+    async def beginning_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+        return {one: log[0].offset if (log := self.cluster.logs[one]) else 0 for one in partitions}
+
     def seek(self, partition: TopicPartition, offset: int) -> None:
         self.positions[partition] = offset
 

@@ -15,7 +15,7 @@ async def test_a_closing_does_not_reuse_the_check_of_one_that_is_still_running(t
     monkeypatch.setattr("ledgerd.workers.shared_topic.read_partition_states", read_partition_states)
     settings = parse_topic_settings("cdrs", {"source": "kamailio", "topic": "kafka://127.0.0.1/cdrs"})
     async with Installation(tmp_path) as alpha:
-        hub = WorkerHub(tmp_path, alpha.router, None)
+        hub = WorkerHub(tmp_path, alpha.router, None, ())
         hub.share_topic(settings, alpha.router.adapters.by_name["kamailio"])
         async with hub.checking_once() as first, hub.checking_once() as second:
             checks = first, second, await hub.check_topics()
