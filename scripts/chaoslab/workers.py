@@ -168,6 +168,7 @@ class WorkerChaos:
     def _check_without_workers(self) -> None:
         self._screen.say("stop all workers")
         for name in self._places:
+            self._until(partial(_handles_termination, self._processes[name].pid), f"{name} has started")
             self._processes[name].terminate()
         held("the workers stop cleanly", not any(self._processes[name].wait(WAIT_S) for name in self._places))
         self._produce()
@@ -323,6 +324,12 @@ def choose_faults(seed: int, count: int) -> list[str]:
     while len(faults) < count:
         faults += random.sample(FAULTS, len(FAULTS))
     return faults[:count]
+
+
+def _handles_termination(pid: int) -> bool:
+    """Return whether a process has a handler for SIGTERM, which it lacks while it loads."""
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    return bool(int(status["SigCgt"], 16) >> (signal.SIGTERM - 1) & 1)
 
 
 def _owed(partner: Partner, review: Statement) -> Decimal:
