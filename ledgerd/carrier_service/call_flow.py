@@ -103,6 +103,7 @@ class Missing(NamedTuple):
         "shifted_day",
         "other_charges",
         "assumed_terms",
+        "unread_answers",
         "uncounted",
         "unknown_trunks",
         "unknown_side",

@@ -227,6 +227,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "See the question on the Import page, and upload the deck again or confirm how it was read",
         "ledgerctl sources list",
     ),
+    "unread_answers": (
+        "an unknown number of calls{with_partner} whose rate deck may have an open question (its profile is damaged)",
+        "See the Import page, and restore the partner's profile",
+        "ledgerctl sources list",
+    ),
     "unclear_attempts": (
         "{size} without an answer, which may be failovers rather than redials",
         "Import them with Call-IDs or the last attempt, or confirm on the Import page that they count as calls",

@@ -66,8 +66,14 @@ def _about_partner(
     profile = PartnerProfile(carrier, partner)
     try:
         decks = profile.read().decks
-    except ConfigError:
-        # The next upload or invoice check reports a damaged profile.
+    except ConfigError as error:
+        yield Question(
+            id=question_id("deck answers", partner),
+            source="",
+            text=f"The saved answers and open questions about the decks of {partner} cannot be read: "
+            f"{error.sentence()}. Restore the file from a backup, or delete it and check the rates.",
+            missing=[Missing("misread", partner, *span_ms, Size(1), wording="unread_answers")],
+        )
         return
     asked = defaultdict[str, dict[str, list[DeckQuestion]]](dict)
     for key, deck in decks.items():

@@ -13,6 +13,7 @@ CALLS = make_calls(20)
 AMOUNT = amounts_of(CALLS)["beta"]
 IN_CENTS = "Prefix,Rate,Increment\n44,6,60/60\n447,18,60/60\n"
 WITH_TERMS = "Calls last at least 60 seconds\nPrefix,Rate\n44,0.06\n447,0.18\n"
+PLAIN = "Prefix,Rate\n44,0.06\n447,0.18\n"
 PER_SECOND = sum(Decimal("0.003" if "+447" in call.called else "0.001") * call.talk_s for call in CALLS)
 
 
@@ -26,8 +27,12 @@ def change_rates(alpha, text, *options, day=DAY):
 
 @pytest.mark.parametrize(
     ("text", "answer", "as_read"),
-    [(IN_CENTS, ("--rate-unit", "cents"), 100 * AMOUNT), (WITH_TERMS, ("--increment", "60/60"), PER_SECOND)],
-    ids=["unit", "increment"],
+    [
+        (IN_CENTS, ("--rate-unit", "cents"), 100 * AMOUNT),
+        (WITH_TERMS, ("--increment", "60/60"), PER_SECOND),
+        (PLAIN, ("--increment", "60/60"), PER_SECOND),
+    ],
+    ids=["unit", "increment in a text", "increment in the previous deck"],
 )
 def test_the_closing_waits_for_the_deck_to_be_uploaded_with_the_answer(tmp_path, text, answer, as_read):
     with carrier(tmp_path) as alpha:
@@ -64,13 +69,25 @@ def test_a_deck_that_prices_none_of_the_calls_stops_nothing(tmp_path):
 
 
 def test_a_plain_deck_names_its_increment_and_raises_no_question(tmp_path):
-    plain = "Prefix,Rate\n44,0.06\n447,0.18\n"
     with carrier(tmp_path) as alpha:
         alpha.deliver(CALLS, "import")
-        output = change_rates(alpha, plain)
+        change_rates(alpha, "Prefix,Rate,Increment\n44,0.05,1/1\n447,0.15,1/1\n")
+        output = change_rates(alpha, PLAIN)
         assert "calls are rated per second" in output
         assert "read as EUR per minute" in output
         assert list_sources(alpha)["questions"] == []
-        change_rates(alpha, plain, "--increment", "60/60")
-        assert "rates without an increment are billed 60/60" in change_rates(alpha, plain)
+        change_rates(alpha, PLAIN, "--increment", "60/60")
+        assert "rates without an increment are billed 60/60" in change_rates(alpha, PLAIN)
         assert alpha.close_day("beta") == {"beta": AMOUNT}
+
+
+def test_a_damaged_profile_does_not_end_a_question(tmp_path):
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(CALLS, "import")
+        change_rates(alpha, IN_CENTS)
+        (alpha.carrier.profiles_path / "beta.toml").write_text("[decks")
+        with pytest.raises(RefusedError, match="its profile is damaged"):
+            alpha.close_day("beta")
+        (question,) = list_sources(alpha)["questions"]
+        assert "beta.toml" in question["text"]
+        assert alpha.close_day("gamma") == {"gamma": amounts_of(CALLS)["gamma"]}
