@@ -131,7 +131,6 @@ def read_drafts(carrier: Carrier, account: RatedAccount, request: RateRequest) -
             )
             with errors_about(_FILE_SETTINGS[direction], _ANSWERS):
                 deck = _stage_in_currency(job, account, direction)
-            deck = _doubt_lost_increments(deck, before)
             mode, question = ModeChoice(request.mode) if request.mode else choose_mode(before, deck, path.name)
             upload = account.schedule.draft_upload(tariff, mode, deck.file, _terms_of(deck, choices, account, tariff))
             draft = DraftRates(
@@ -162,25 +161,6 @@ def _stage_in_currency(job: DeckJob, account: RatedAccount, direction: str) -> S
         if not lacks_currency or direction not in account.open_currencies:
             raise
     return stage("")
-
-
-def _doubt_lost_increments(deck: StagedDeck, before: StoredRates) -> StagedDeck:
-    """Do not take a deck without increments for per-second billing if the rates that it replaces have others."""
-    price_list, start_ms = deck.price_list, deck.file.from_ms
-    defaults = [guess for guess in price_list.guesses if guess.subject == INCREMENT and guess.is_default]
-    if not (defaults and before.uploads):
-        return deck
-    prefixes = {prefix[:length] for prefix in price_list.sample_prefixes for length in before.lengths}
-    replaced = (rate for rates in before.read(prefixes, start_ms, start_ms + 1).values() for rate in rates)
-    coarse = next((rate for rate in replaced if max(rate.minimum_s, rate.increment_s) > 1), None)
-    if coarse is None:
-        return deck
-    although = f"although the present rates have {coarse.minimum_s}/{coarse.increment_s}"
-    guesses = tuple(
-        guess._replace(reading=f"{guess.reading}, {although}", is_default=False) if guess in defaults else guess
-        for guess in price_list.guesses
-    )
-    return deck._replace(price_list=dataclasses.replace(price_list, guesses=guesses))
 
 
 def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff: Tariff) -> RateTerms:

@@ -124,11 +124,10 @@ def rounding_guesses(reader: PriceListReader, decimals: Sequence[int]) -> Iterat
         )
 
 
-def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int, *, hint: str) -> Iterator[Guess]:
-    """Yield a guess if rows of a file in the table ``deck_row`` have no increment. hint: what may state one."""
+def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int) -> Iterator[Guess]:
+    """Yield a guess if rows of a file in the table ``deck_row`` have no increment."""
     file = Path(reader.sheet.name).name
-    ((rows, without, coarse),) = db.execute(f"""SELECT count(*), count(*) FILTER (NOT has_increment),
-            count(*) FILTER (has_own_increment AND greatest(minimum_s, increment_s) > 1) FROM deck_row
+    ((rows, without),) = db.execute(f"""SELECT count(*), count(*) FILTER (NOT has_increment) FROM deck_row
         WHERE action = 'rate' AND part = {part}""").fetchall()
     lines = [text for text, where in reader.stated.sentences if not where]
     lines = [text for text in lines if text not in reader.stated.applied_increments]
@@ -143,13 +142,11 @@ def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int
         )
     elif without and not stated:
         which = "" if without == rows else f" for {without:,} of its {rows:,} prefixes"
-        although = f", although {hint}" if hint else ""
         yield Guess(
             INCREMENT,
-            f"{file} specifies no billing increments{which}, so calls are rated per second{although}",
+            f"{file} specifies no billing increments{which}, so calls are rated per second",
             (Alternative("they are billed per minute", {"increment": str(PER_MINUTE)}),),
             confirm={"increment": str(PER_SECOND)},
-            is_default=not (hint or coarse),
         )
     elif without:
         for text in (text for text, _ in reader.stated.sentences if find_stated_increments(text) == {PER_SECOND}):

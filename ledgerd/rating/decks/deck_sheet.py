@@ -56,8 +56,6 @@ class DeckSheet(NamedTuple):
     unit_note: str
     idle_columns: dict[str, str]
     """The fields whose named columns have no effect, each with the cause."""
-    increment_hint: str = ""
-    """A clause about an unused column or text that may state the increments."""
 
 
 def load_sheet(
@@ -117,16 +115,8 @@ def load_sheet(
     figures = [*origins, *noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
     on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
     guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
-    hint = unused.find_increment_column(rows, accounted | doubts.keys()) or unused.increment_hint
     return DeckSheet(
-        reader,
-        reading,
-        guesses=guesses,
-        notes=notes,
-        unused=figures,
-        unit_note=unit_note,
-        idle_columns=idle,
-        increment_hint=hint,
+        reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note, idle_columns=idle
     )
 
 

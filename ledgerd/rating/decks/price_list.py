@@ -261,7 +261,7 @@ def _collect_guesses(
     db: DuckDBPyConnection, decks: Sequence[DeckSheet], currency: str, *, has_unit: bool
 ) -> Iterator[Guess]:
     for number, deck in enumerate(decks):
-        yield from (*deck.guesses, *increment_guesses(db, deck.reader, number, hint=deck.increment_hint))
+        yield from (*deck.guesses, *increment_guesses(db, deck.reader, number))
         if not has_unit:
             yield from unit_guesses(db, deck.reader, number, currency=currency, note=deck.unit_note)
 

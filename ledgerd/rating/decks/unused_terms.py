@@ -111,17 +111,12 @@ class Note(NamedTuple):
 
 
 class UnusedTerms:
-    """The figures of one deck that do not enter the prices of calls.
-
-    Attributes:
-        increment_hint: after ``note_guesses``, a clause about a text that may state the increments that rows lack.
-    """
+    """The figures of one deck that do not enter the prices of calls."""
 
     def __init__(self, reader: PriceListReader, choices: DeckChoices, amounts: Mapping[str, Collection[str]]) -> None:
         """amounts: those that the rows have as ``fee`` and as ``minimum_charge``."""
         self._reader, self._file, self._amounts = reader, Path(reader.sheet.name).name, amounts
         self._given, self._confirmed = choices.price_columns, choices.confirm_note
-        self.increment_hint = ""
 
     def read_comments(
         self, db: DuckDBPyConnection, rows: Sequence[Sequence[str]], used: Collection[int]
@@ -188,12 +183,6 @@ class UnusedTerms:
         stated |= {part for increment in find_stated_increments(text) for part in increment[:2]}
         # The increment of rows that have none is a guess of its own.
         is_guessed = self._reader.uses_default_increment and self._reader.increment is None
-        if is_guessed and not (
-            stated <= {1} or _NOT_BILLING.search(text) or text in self._reader.stated.applied_increments
-        ):
-            self.increment_hint = (
-                self.increment_hint or f'it contains the text "{text.removeprefix("Billing: ")[:160]}"'
-            )
         return "" if is_guessed or stated.issubset(seconds) else "minimum"
 
     def _is_charged(self, text: str, field: str) -> bool:
@@ -230,17 +219,6 @@ class UnusedTerms:
                 meanings = _MEANINGS[field].items()
                 others = tuple(Alternative(words, {"price_columns": {term: name}}) for term, words in meanings)
                 yield column, Guess(DECK_COLUMN, reading, others, confirm=confirm)
-
-    def find_increment_column(self, rows: Sequence[Sequence[str]], used: Collection[int]) -> str:
-        """Return a clause about an unused column that may have increments in any row; empty if there is none."""
-        for column, name in enumerate(self._reader.sheet.names):
-            if column in used or _is_other_figure(name):
-                continue
-            cells = {row[column]: _seconds_in([row[column]]) for row in rows}
-            coarse = [cell for cell, seconds in cells.items() if max(seconds, default=0) >= NAMED_SECONDS_MIN]
-            if coarse and all(seconds <= USUAL_SECONDS for seconds in cells.values()):
-                return f'the unused column {name.removeprefix("column ")} contains "{coarse[0][:40]}"'
-        return ""
 
     def _is_unexplained(self, rows: Sequence[Sequence[str]], column: int) -> bool:
         """Return whether nothing shows that a named column of figures is irrelevant, and nobody has confirmed it.

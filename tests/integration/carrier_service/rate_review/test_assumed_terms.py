@@ -32,7 +32,7 @@ def change_rates(alpha, text, *options, day=DAY):
         (WITH_TERMS, ("--increment", "60/60"), PER_SECOND),
         (PLAIN, ("--increment", "60/60"), PER_SECOND),
     ],
-    ids=["unit", "increment in a text", "increment in the previous deck"],
+    ids=["unit", "increment in a text", "no increment"],
 )
 def test_the_closing_waits_for_the_deck_to_be_uploaded_with_the_answer(tmp_path, text, answer, as_read):
     with carrier(tmp_path) as alpha:
@@ -68,14 +68,12 @@ def test_a_deck_that_prices_none_of_the_calls_stops_nothing(tmp_path):
         assert (list_sources(alpha)["questions"], alpha.close_day("beta")) == ([], {"beta": AMOUNT})
 
 
-def test_a_plain_deck_names_its_increment_and_raises_no_question(tmp_path):
+def test_a_plain_deck_needs_its_increment_once(tmp_path):
     with carrier(tmp_path) as alpha:
         alpha.deliver(CALLS, "import")
-        change_rates(alpha, "Prefix,Rate,Increment\n44,0.05,1/1\n447,0.15,1/1\n")
         output = change_rates(alpha, PLAIN)
         assert "calls are rated per second" in output
         assert "read as EUR per minute" in output
-        assert list_sources(alpha)["questions"] == []
         change_rates(alpha, PLAIN, "--increment", "60/60")
         assert "rates without an increment are billed 60/60" in change_rates(alpha, PLAIN)
         assert alpha.close_day("beta") == {"beta": AMOUNT}

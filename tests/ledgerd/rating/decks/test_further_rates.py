@@ -145,26 +145,14 @@ def test_naming_the_rate_column_does_not_drop_a_fee(tmp_path, other):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("text", "is_default"),
+    "text",
     [
-        ("Prefix,Rate\n44,0.06\n33,0.05\n", True),
-        ("Rates are per minute\nPrefix,Rate,Priority\n44,0.06,10\n33,0.05,20\n", True),
-        ("Prefix,Rate,Class\n44,0.06,60\n33,0.05,60\n", False),
-        ("Prefix,Rate,Comment\n44,0.06,30 second minimum\n33,0.05,\n", False),
-        ("Calls last at least 30 seconds\nPrefix,Rate\n44,0.06\n33,0.05\n", False),
-        ("Prefix,Rate,Increment\n44,0.06,60/60\n33,0.05,\n", False),
+        "Prefix,Rate\n44,0.06\n33,0.05\n",
+        "Prefix,Rate,Class\n44,0.06,60\n33,0.05,60\n",
+        "Prefix,Rate,Comment\n44,0.06,30 second minimum\n33,0.05,\n",
+        "Calls last at least 30 seconds\nPrefix,Rate\n44,0.06\n33,0.05\n",
+        "Prefix,Rate,Increment\n44,0.06,60/60\n33,0.05,\n",
     ],
 )
-def test_per_second_is_the_default_only_if_nothing_speaks_against_it(tmp_path, text, is_default):
-    questions = read(tmp_path, text)[0].questions
-    assert questions
-    assert all(question.is_default for question in questions) == is_default
-
-
-def test_a_column_with_increments_in_only_some_rows_is_named(tmp_path):
-    rows = "".join(
-        f"{code},Zone {code},0.0{code % 7 + 1},{'60' if code == 44 else 'see contract'}\n" for code in range(43, 49)
-    )
-    (question,) = read(tmp_path, f"Prefix,Destination,Rate,Plan\n{rows}")[0].questions
-    assert question.reading.endswith('although the unused column Plan contains "60"')
-    assert not question.is_default
+def test_a_missing_increment_always_needs_an_answer(tmp_path, text):
+    assert not all(question.is_default for question in read(tmp_path, text)[0].questions)
