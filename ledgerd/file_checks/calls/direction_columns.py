@@ -15,6 +15,7 @@ from ledgerd.file_checks.calls.call_labels import OUTBOUND, direction_of, direct
 from ledgerd.file_checks.calls.side_columns import columns_by_side
 from ledgerd.file_checks.verdict.choices import Condition, parse_condition
 from ledgerd.file_checks.verdict.reconciliation import INBOUND
+from ledgerd.rating.decks.destination_names import parse_destination_name
 from ledgerd.tables.cell_lookup import quote_sql
 from ledgerd.tables.column_names import normalize_column_name, split_column_name
 
@@ -33,6 +34,8 @@ _OTHER_NAME: Final = re.compile(
 """Words that make a type that of something other than the call."""
 _ORIGINATION: Final = re.compile("origination|termination", re.IGNORECASE)
 """Carriers use these words for opposite directions."""
+_INBOUND_WORD: Final = re.compile(r"\b(?:in|inbound|incoming|ingress|orig\w*|term\w*|did|ddi|from|received)\b")
+"""A value with one of these may be a direction, although it also names a country."""
 _CLASS_WORD: Final = (
     r"mobile?|cell(?:ular)?|wireless|fixed|fix|land|line|landline|wireline|(?:non ?)?geo(?:graphic)?|"
     r"(?:inter)?national|intl|domestic|local|regional|long|distance|ld|(?:inter|intra) ?(?:state|lata)|indeterminate|"
@@ -86,7 +89,10 @@ def find_open_values(file: CallFile, column: Column, values: Collection[str]) ->
 
 def is_class(value: str) -> bool:
     """Return whether a value is empty, or classifies the destination, the service or the record."""
-    return bool(_CLASS.fullmatch(split_column_name(value)) and re.search(r"\w|^$", value))
+    words = split_column_name(value)
+    if _CLASS.fullmatch(words):
+        return bool(re.search(r"\w|^$", value))
+    return bool(parse_destination_name(value).countries) and not _INBOUND_WORD.search(words)
 
 
 def apply_stated_directions(file: CallFile) -> str:

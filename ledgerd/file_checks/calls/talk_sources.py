@@ -25,7 +25,9 @@ UNITS_IN_USE: Final = ("seconds", "minutes", "milliseconds", "minutes:seconds", 
 DISTINCT_DURATIONS_MIN: Final = 5
 RINGING_SPREAD_MS: Final = 15_000
 """By how much longer calls may seem to have rung longer than short ones."""
-_MONEY: Final = re.compile(r"cost|price|amount|tarif|preis|rate[ _]?per", re.IGNORECASE)
+_MONEY: Final = re.compile(
+    r"cost|price|amount|tarif|preis|prezzo|prix|precio|importo|rate[ _]?per|\b(?:euro?|usd|gbp)\b", re.IGNORECASE
+)
 _HUNDREDTHS: Final = re.compile(r"[0-9]+[.,][0-9]{1,2}")
 
 
@@ -139,10 +141,9 @@ def _may_have_durations(column: Column, roles: ColumnRoles) -> bool:
         cell.isdecimal() and cell[0] != "0" for cell in column.values
     )
     is_other = (roles.is_suggested(column) and column not in roles.named("billed")) or bool(_MONEY.search(column.name))
-    # Only in a very small unit is a duration as long as a telephone number, and then it ends in zeros.
-    is_other = is_other or (
-        column.long_number_share > FITTING_SHARE and not column.mostly(lambda cell: cell.endswith("000"))
-    )
+    # A duration is as long as a telephone number only with leading zeros, or with those of a very small unit.
+    is_padded = column.mostly(lambda cell: cell.startswith("000") or cell.endswith("000"))
+    is_other = is_other or (column.long_number_share > FITTING_SHARE and not is_padded)
     if not is_varied or (is_code and not is_few) or is_other or column.is_counter or column.is_evident_time:
         return False
     return bool(column.duration_formats)

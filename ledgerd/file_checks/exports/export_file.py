@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from hashlib import file_digest
 from pathlib import Path
@@ -13,6 +13,7 @@ import msgspec
 
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
+from ledger.texts import Setting, Text
 from ledgerd.agent.intake.file_summary import CallDoubt, DoubtSubject, RecordNumbers
 from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, export_number, make_export_id
@@ -27,7 +28,7 @@ from ledgerd.cdr.platforms.mapping.export_rows import (
 )
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.trunk_fields import NUMBER_FIELD
-from ledgerd.file_checks.calls.call_file import CallFile
+from ledgerd.file_checks.calls.call_file import COLUMN, CallFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
 from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses, unknown_direction_guesses
@@ -149,7 +150,7 @@ class ExportFile(PricedFiles):
         guesses, column = [*self.file.guesses(), *self.parts.guesses], self.file.columns.get("direction")
         if self.file.switch is not None:
             return guesses
-        guesses += self._ringing_guesses()
+        guesses += [*self._unnamed_duration_guesses(guesses), *self._ringing_guesses()]
         declared = (self.file.roles.named(field)[0] for field in self.file.own.columns)
         guesses += prefix_column_guesses(
             self.file, {*self.file.columns.values(), *self.details.columns.values(), *declared}
@@ -196,6 +197,21 @@ class ExportFile(PricedFiles):
         if column is None or self.choices.ringing or self.ringing or not is_talk_time_assumed(self.db, self.file):
             return ""
         return f"durations in {column.name} are taken for talk time. Nothing shows whether they include ringing"
+
+    def _unnamed_duration_guesses(self, guesses: Sequence[Guess]) -> Iterator[Guess]:
+        """Yield a doubt if only its values suggest that a column has the durations. It may have charges or delays."""
+        file, column = self.file, self.file.talk_sources[0].column
+        if column is None or "talk" not in file.roles.by_content:
+            return
+        confirm = file.column_option("talk", column)
+        # A stated unit is accepted without a comparison with the times.
+        agrees_with_times = "end" in file.columns and not file.own.duration_unit
+        is_asked = any(guess.confirm == confirm and guess.alternatives and not guess.evidence for guess in guesses)
+        if not (agrees_with_times or is_asked):
+            examples = ", ".join(cell[:20] for cell in column.filled[:3])
+            reading = f"durations in {file.file} are taken from {column.name} ({examples}), judging by its values alone"
+            advice = Text("if that is wrong, name the column for talk with ", Setting("ours_columns"))
+            yield Guess(COLUMN, reading, confirm=confirm, advice=advice)
 
     def _ringing_guesses(self) -> Iterator[Guess]:
         """Yield a doubt if the file may have a better column of durations. Otherwise ringing is one of ``doubts``."""

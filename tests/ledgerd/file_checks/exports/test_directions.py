@@ -118,3 +118,10 @@ def test_a_profile_asks_when_a_constant_column_gets_a_second_value(tmp_path):
     (question,) = imported(export(tmp_path, "AB", "Leg"), profile)[1]
     assert imported(path, add_options(profile, question.alternatives[0].options)) == (6, [])
     assert imported(export(tmp_path, "ABC", "Leg"), add_options(profile, question.confirm)) == (0, [])
+
+
+@pytest.mark.parametrize("name", ["bType", "Description"])
+def test_destinations_are_not_taken_for_directions(tmp_path, name):
+    assert imported(export(tmp_path, ("France Paris", "United Kingdom Mobile", "Spain"), name)) == (0, [])
+    (question,) = imported(export(tmp_path, ("France Paris", "UK DID"), name))[1]
+    assert "UK DID: 6 calls" in question.reading
