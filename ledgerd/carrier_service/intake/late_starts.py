@@ -53,13 +53,17 @@ def check_late_starts(
         if missing := _estimate(facts, source, terms, span, set(settled_days) - heard_days):
             questions.append(_ask(facts, source, missing))
             asked[source] = {**asked.get(source, {}), partner: span}
-        elif first_hour < span.stop:
+        elif first_hour < span.stop and _covers_day_before(terms, first_hour):
             notices.append(
                 f"This period begins on {format_minute(span_ms[0])} UTC, but {facts.title_of(source)} sent no calls "
                 f"from before {format_minute(first_hour * HOUR_MS)} UTC. If there were any, import them: at the "
                 f"later rate, that would be about {format_count(expected, 'answered call')}."
             )
     return questions, notices
+
+
+def _covers_day_before(terms: Cover, hour: int) -> bool:
+    return any(start_ms <= (hour - LATE_HOURS_MIN) * HOUR_MS for start_ms, _ in terms)
 
 
 def list_late_starts(service: CarrierService, facts: SourceFacts) -> list[Question]:

@@ -140,7 +140,7 @@ def import_file(
     if left_out := skipped + sum(report["unreadable"].values()):
         print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")
     elif report["doubts"]:
-        print_line("Some calls are in doubt. See: ledgerctl sources list")
+        print_line("Some calls are in doubt, unless you have confirmed this source. See: ledgerctl sources list")
 
 
 @sources_app.command()
