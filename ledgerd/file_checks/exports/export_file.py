@@ -13,7 +13,7 @@ import msgspec
 
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
-from ledger.texts import Setting, Text
+from ledger.texts import Text
 from ledgerd.agent.intake.file_summary import CallDoubt, DoubtSubject, RecordNumbers
 from ledgerd.agent.routing.trunks import IMPORTED
 from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, export_number, make_export_id
@@ -210,7 +210,7 @@ class ExportFile(PricedFiles):
         if not (agrees_with_times or is_asked):
             examples = ", ".join(cell[:20] for cell in column.filled[:3])
             reading = f"durations in {file.file} are taken from {column.name} ({examples}), judging by its values alone"
-            advice = Text("if that is wrong, name the column for talk with ", Setting("ours_columns"))
+            advice = Text("if that is wrong, choose another column for the duration")
             yield Guess(COLUMN, reading, confirm=confirm, advice=advice)
 
     def _ringing_guesses(self) -> Iterator[Guess]:
