@@ -14,7 +14,7 @@ import msgspec
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
-DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers", "zero_durations", "talk_time"]
+DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers", "zero_durations", "talk_time", "outcomes"]
 NoteSubject = Literal["talk_time", "uncompared", "waiting_charges"]
 """The durations were assumed to leave out ringing; some of the switch's own charges cannot be compared, or not yet."""
 
@@ -44,7 +44,8 @@ class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
     """`short_numbers`: they were skipped. `ringing`: their durations may include it. `charges`: the switch's own
     differ from ours. `failovers`: they are unanswered, and may be failed attempts of the next call. `zero_durations`:
     they have an answer time, but may have failed; each counts as a minute. `talk_time`: nothing shows whether
-    their durations include ringing; `seconds` is an estimate of it."""
+    their durations include ringing; `seconds` is an estimate of it. `outcomes`: they have a duration, but an
+    unknown status or record type."""
     calls: int
     seconds: int
     from_ms: int

@@ -75,6 +75,9 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "zero_durations": "Many calls in {source} have an answer time, but no duration. They count as answered, so any "
     "minimum duration or connection fee is billed. If they failed, undo these files, and import them with a status "
     "column or with a filter that excludes these rows.",
+    "outcomes": "Some rows of {source} have a duration and an unknown status or record type, which differs from that "
+    "of other calls. They are billed as answered calls. If they are not, undo these files, and import them with a "
+    "filter that excludes these rows.",
     "failovers": "Unanswered rows of {source} are followed at once by a row with the same numbers. Each counts as a "
     "call, so if the switch was trying another route, your customers' answer ratios are too low. No amount depends on "
     "it. If the switch can export Call-IDs or mark the last attempt, undo these files and import them with that "
@@ -86,6 +89,7 @@ _DOUBT_KINDS: Final[dict[DoubtSubject, ItemKind]] = {
     "talk_time": "misread",
     "charges": "misread",
     "zero_durations": "misread",
+    "outcomes": "misread",
     "failovers": "unclear_attempts",
 }
 

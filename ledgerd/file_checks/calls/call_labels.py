@@ -65,6 +65,11 @@ def direction_sql(column: Column) -> str:
     return f"CASE {' '.join(cases)} END"
 
 
+def is_success(cell: str) -> bool:
+    """Return whether a status says that a call was answered."""
+    return _SUCCESS.fullmatch(cell) is not None
+
+
 def has_answer_status(column: Column, *, is_named: bool, is_given: bool = False) -> bool:
     """Return whether a column says which calls were answered. is_named: its name suggests a status."""
     return bool(is_answered_sql(column, is_named=is_named, is_given=is_given))

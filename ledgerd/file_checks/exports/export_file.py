@@ -43,6 +43,7 @@ from ledgerd.file_checks.exports.ringing import explain_ringing, is_talk_time_as
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.stated_columns import find_stated_columns
 from ledgerd.file_checks.exports.time_precision import time_step_ms
+from ledgerd.file_checks.exports.unknown_outcomes import unknown_outcome_sql
 from ledgerd.file_checks.exports.unused_labels import LabelColumn, find_unused_labels, label_guesses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
@@ -229,7 +230,9 @@ class ExportFile(PricedFiles):
         # The file itself says that an internal call has no partner.
         queries: dict[DoubtSubject, str] = {
             "short_numbers": f"""SELECT seconds, begun_ms FROM ours_excluded JOIN ours_text ON ours_text.rowid = row
-                WHERE kind IN ('{INTERNAL}', '{INBOUND}') AND direction IS DISTINCT FROM '{INTERNAL}'"""
+                WHERE kind IN ('{INTERNAL}', '{INBOUND}') AND direction IS DISTINCT FROM '{INTERNAL}'""",
+            "outcomes": f"""SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms)
+                FROM ours JOIN ours_text ON ours_text.rowid = row WHERE {unknown_outcome_sql(self.db, self.file)}""",
         }
         if self.ringing:
             queries["ringing"] = "SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms) FROM ours"
