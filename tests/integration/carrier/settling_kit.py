@@ -24,6 +24,7 @@ PROGRAMS = {
     "ledger-settle": "ledgerd.cli.settle.settle",
     "ledger-verify": "ledgerd.cli.verify.verify",
 }
+SUBSCRIBERS = "10.0.0.1"
 POLL_S = 0.4
 TODAY = now_ms() // DAY_MS
 
@@ -38,7 +39,7 @@ class Call(NamedTuple):
 
     def cdr(self, carrier):
         start_ms = self.day * DAY_MS + self.at_ms
-        ends = ("10.0.0.1", ADDRESSES[other(carrier)])
+        ends = (SUBSCRIBERS, ADDRESSES[other(carrier)])
         source, target = ends if carrier == self.sender else reversed(ends)
         number = {"to": f"sip:+3314268{self.seconds:04d}@example.net"}
         end_ms = start_ms + 1000 * self.seconds

@@ -16,6 +16,7 @@ from tests.carrier_kit import CLOCK_VARIABLES, free_addresses
 from tests.integration.carrier.settling_kit import (
     ADDRESSES,
     PROGRAMS,
+    SUBSCRIBERS,
     TODAY,
     TRUNKS,
     Call,
@@ -193,6 +194,8 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties):
 
     for party in parties:
         party.run("ledgerctl", "trunks", "assign", party.partner, SPARE_TRUNK)
+        # An earlier release may stop after passing on a call, but before noting it. Its CDR then waits for this trunk.
+        party.run("ledgerctl", "trunks", "add", party.name, SUBSCRIBERS)
     wait_for_calls(parties, (AGREED, BUSY), sum(map(len, calls.values())))
     beta.run("ledger-settle", "dispute", "accept", claim)
     wait_for_iso_decimals(beta, (DISPUTED, BUSY))
