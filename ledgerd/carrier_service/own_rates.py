@@ -32,6 +32,7 @@ from ledgerd.carrier_service.rate_drafts import (
     RateRequest,
     check_answered,
     format_start,
+    number_drafts,
     read_drafts,
     remember_answers,
     store_drafts,
@@ -105,9 +106,10 @@ class OwnRates:
             changed = msgspec.structs.replace(terms, first_day=min(first_day, terms.first_day), currencies=currencies)
             if changed != terms:
                 store_terms(self._journal, self._keys, self._partner, changed, actor=actor, keeps_calendar=True)
+            # First, so that no deck is ever in force without its open questions.
+            remember_answers(self._carrier, number_drafts(drafts, self._schedule.read()))
             stored = store_drafts(self._schedule.store, drafts, actor)
             self._schedule.publish()
-        remember_answers(self._carrier, stored)
         return describe_saved(self._chain, stored, first_day, terms.zone)
 
     def undo(self, number: int, *, actor: str) -> RateUploads:

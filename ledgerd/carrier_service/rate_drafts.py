@@ -206,6 +206,14 @@ def check_answered(drafts: Sequence[DraftRates]) -> None:
             raise ConfigError(draft.mode_question, where=where, hint=hint, reason="required")
 
 
+def number_drafts(drafts: Sequence[DraftRates], schedule: Schedule) -> list[DraftRates]:
+    """Return decks with the numbers that they get if they are the next to be stored."""
+    return [
+        dataclasses.replace(draft, upload=replace(draft.upload, number=number))
+        for number, draft in enumerate(drafts, len(schedule.uploads) + 1)
+    ]
+
+
 def store_drafts(store: ScheduleStore, drafts: Sequence[DraftRates], actor: str) -> list[DraftRates]:
     """Store decks, and return them with the numbers that their uploads were given. Raises StoreError."""
     uploads = store.apply([(_signed_upload(draft, actor), draft.deck.file) for draft in drafts])

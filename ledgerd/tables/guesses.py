@@ -39,7 +39,7 @@ class Guess(NamedTuple):
     advice: Text | None = None
     """How to resolve a doubt that has no alternatives."""
     is_default: bool = False
-    """The reading is the documented default, and nothing in the file speaks against it."""
+    """The reading is likely enough that a stored deck's calls can be closed without an answer."""
 
     def statement(self) -> Text:
         """Return the reading with its advice."""

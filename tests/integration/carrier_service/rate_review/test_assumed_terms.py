@@ -5,6 +5,8 @@ from decimal import Decimal
 
 import pytest
 
+from ledger.errors import StoreError
+from ledgerd.carrier_service.partner_profiles import PartnerProfile
 from tests.integration.carrier_service.intake.sources_kit import carrier, list_sources
 from tests.integration.legs.kit import DAY, amounts_of, make_calls, upload
 from tests.integration.service.whole_way_kit import RefusedError
@@ -89,3 +91,17 @@ def test_a_damaged_profile_does_not_end_a_question(tmp_path):
         (question,) = list_sources(alpha)["questions"]
         assert "beta.toml" in question["text"]
         assert alpha.close_day("gamma") == {"gamma": amounts_of(CALLS)["gamma"]}
+
+
+def test_a_deck_is_not_stored_unless_its_question_is(tmp_path, monkeypatch):
+    def fail(*_, **__):
+        raise StoreError("the disk has failed")
+
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(CALLS, "import")
+        monkeypatch.setattr(PartnerProfile, "save_deck", fail)
+        body = {"first_day": str(DAY), "prices": upload(IN_CENTS), "is_confirmed": True}
+        with pytest.raises(RefusedError):
+            alpha.request("POST", "/v1/partners/beta/rates", body)
+        alpha.wait_until_idle()
+        assert alpha.close_day("beta") == {"beta": AMOUNT}
