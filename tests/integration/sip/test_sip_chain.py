@@ -11,7 +11,7 @@ from harness.warm_start import run_program
 
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import get, running_cluster
-from tests.integration.sip.kit import needs_programs, run_lab
+from tests.integration.sip.kit import needs_programs, run_lab, worst_observer
 from tests.waiting import wait_until
 
 
@@ -49,13 +49,9 @@ def test_real_calls_are_on_the_chain_with_rtpengines_mos(tmp_path: Path) -> None
         for call_id, call in calls.items():
             record = by_call[call_id]["record"]
             if call["kind"] == "answered":
-                tags = call["rtpengine"]["tags"].values()
-                heard_by_caller = next(tag for tag in tags if tag["label"] == "A")
-                ssrc = str(heard_by_caller["medias"][0]["streams"][0]["SSRC"])
-                measured = call["rtpengine"]["SSRC"][ssrc]["average MOS"]
-                assert record["quality"]["method"] == "rtpengine_10"
-                assert record["quality"]["observer"] == "caller"
-                assert record["quality"]["mean"]["mos_milli"] == measured["MOS"] * 100
+                quality = record["quality"]
+                assert quality["method"] == "rtpengine_10"
+                assert (quality["observer"], quality["mean"]["mos_milli"]) == worst_observer(call["rtpengine"])
             else:
                 assert record["quality"] is None
             assert record["sip_code"] == {"busy": 486, "cancelled": 487}.get(call["kind"], 200)

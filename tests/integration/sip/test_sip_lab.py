@@ -28,8 +28,7 @@ from ledger.codec import decode, encode
 from ledger.models import rtpengine10_mos
 from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
 from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
-from ledgerd.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
-from tests.integration.sip.kit import SCRIPT, needs_programs, run_lab
+from tests.integration.sip.kit import SCRIPT, needs_programs, quality_of, run_lab, worst_observer
 from tests.waiting import wait_until
 
 # One worker plays the lab, once, for all of these tests.
@@ -107,35 +106,6 @@ def calls_of(lab: dict, kind: str) -> list[tuple[dict, object]]:
     """Return each call of a kind with its CDR, parsed."""
     cdrs = {cdr["call_id"]: parse_cdr(cdr) for cdr in lab["cdrs"]}
     return [(call, cdrs[call["call_id"]]) for call in lab["calls"] if call["kind"] == kind]
-
-
-def quality_of(rtpengine: dict, label: str, observer: Observer) -> SourceQuality:
-    """Return what rtpengine itself answered about one label, in our units."""
-    (tag,) = (tag for tag in rtpengine["tags"].values() if tag["label"] == label)
-    stream = tag["medias"][0]["streams"][0]
-    # mr12.4 to mr13.3 list them: the latest first.
-    ssrc = stream["SSRC"] if "SSRC" in stream else stream["ingress SSRCs"][0]["SSRC"]
-    heard = rtpengine["SSRC"][str(ssrc)]
-
-    def reading(name: str) -> SourceQualityReading:
-        figures = heard[name]
-        at_s = figures.get("reported at")
-        return SourceQualityReading(
-            figures["MOS"] * 100,
-            figures["round-trip time"],
-            figures["jitter"] * 1000,
-            figures["packet loss"] * 10_000,
-            None if at_s is None else (at_s - rtpengine["created"]) * 1000,
-        )
-
-    samples = heard["average MOS"]["samples"]
-    return SourceQuality(observer, samples, reading("average MOS"), reading("lowest MOS"), reading("highest MOS"))
-
-
-def worse_mos_milli(rtpengine: dict) -> int:
-    """Return the lower of the two sides' mean MOS. On a busy machine, either side of a clean call may have it."""
-    sides = (quality_of(rtpengine, "A", Observer.CALLER), quality_of(rtpengine, "B", Observer.CALLEE))
-    return min(side.average.mos_milli for side in sides)
 
 
 @pytest.mark.system
@@ -223,7 +193,7 @@ def test_every_cdr_becomes_a_record(lab):
         assert decode(encode(record), CallRecord) == record
         mos_milli[cdr["call_id"]] = record.quality and record.quality.mean.mos_milli
     assert mos_milli == {
-        call["call_id"]: worse_mos_milli(call["rtpengine"]) if call["kind"] in ("answered", "baresip") else None
+        call["call_id"]: worst_observer(call["rtpengine"])[1] if call["kind"] in ("answered", "baresip") else None
         for call in lab["calls"]
     }
 
