@@ -1,7 +1,7 @@
 """Looks for evidence that calls were made to earn a share of their price, rather than to reach people.
 
 People call many number ranges, often in vain, and talk for very different times. No single sign is evidence: a
-conference bridge answers every call, and a family talks for long. A range is a block of 10,000 numbers.
+conference bridge answers every call, and a family talks for long.
 """
 
 from __future__ import annotations
@@ -11,21 +11,19 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.billing.sums.account_calls import text_sql
+from ledger.util.time_units import DAY_MS
 from ledgerd.calls.fraud.irsf import DEAR_NUMBERS, LONG_CALLS
 from ledgerd.calls.fraud.wangiri import CALL_BACKS
 from ledgerd.runtime.count_format import format_count
-from ledgerd.traffic.alarms.findings import AMOUNT, CURRENCY, END, Calls
+from ledgerd.traffic.alarms.findings import Calls
+from ledgerd.traffic.alarms.scope_calls import Answer, Scope, ScopeSums, read_busy_answers, read_sums
 
 FRAUD_KINDS: Final = frozenset({DEAR_NUMBERS, LONG_CALLS, CALL_BACKS})
 SHARED_EUROS_PER_MINUTE: Final = 0.08
 """Cheaper calls leave a fraudster too little to share."""
 ANSWERED_MIN: Final = 8
-RANGE_CALLS_MIN: Final = 4
-RANGE_SHARE_MIN: Final = 1 / 25
 BUSY_SHARE_MIN: Final = 0.6
-"""Of the charges, in the ranges that each have ``RANGE_CALLS_MIN`` and ``RANGE_SHARE_MIN``."""
+"""Of the charges, in the busy ranges."""
 MACHINE_ASR_MIN: Final = 0.75
 PEOPLE_ASR_MAX: Final = 0.65
 LONG_CALL_S: Final = 12 * 60
@@ -44,28 +42,11 @@ KEPT_WINDOW_SHARE: Final = 0.25
 _HALF_HOUR_MINUTES: Final = 30
 
 
-class Scope(NamedTuple):
-    """Calls in one currency. None stands for all customers, or for all destinations."""
-
-    customer: str | None
-    currency: str
-    destination: str | None = None
-
-
 class Evidence(NamedTuple):
     """The signs of fraud, as phrases, and the kind of alarm that they suggest. Empty if they are too few."""
 
     signs: tuple[str, ...] = ()
     kind: str = ""
-
-
-class _Range(NamedTuple):
-    block: int | None
-    """None for unknown ranges, and for all that have too few calls to be busy."""
-    attempts: int
-    units: int
-    answered: Sequence[tuple[int, int]]
-    """The minute in which each call ended, and its seconds."""
 
 
 class _Examined(NamedTuple):
@@ -78,87 +59,72 @@ class Examiner:
     """Keeps evidence until its calls have changed noticeably, because reading it costs more than a check."""
 
     def __init__(self) -> None:
-        self._known: dict[tuple[Scope, int], _Examined] = {}
+        self._known: dict[tuple[Scope, int, bool], _Examined] = {}
+        """By scope and window, and separately for late calls, whose checks alternate with the others."""
 
     def examine(self, calls: Calls, charges: Mapping[Scope, int], window_ms: int) -> dict[Scope, Evidence]:
         """Return the evidence for some scopes, given their charges in a window."""
 
         def is_known(scope: Scope) -> bool:
-            known = self._known.get((scope, window_ms))
+            known = self._known.get((scope, window_ms, calls.is_late))
             if known is None or abs(calls.now_ms - known.at_ms) > KEPT_WINDOW_SHARE * window_ms:
                 return False
             return abs(charges[scope] - known.units) <= KEPT_CHANGE_SHARE * known.units
 
         if unknown := [scope for scope in charges if not is_known(scope)]:
-            for scope, evidence in zip(unknown, _read_evidence(calls, unknown, window_ms), strict=True):
-                self._known[scope, window_ms] = _Examined(calls.now_ms, charges[scope], evidence)
-        return {scope: self._known[scope, window_ms].evidence for scope in charges}
+            found = _read_evidence(calls, unknown, window_ms)
+            for scope in unknown:
+                examined = _Examined(calls.now_ms, charges[scope], found.get(scope, Evidence()))
+                self._known[scope, window_ms, calls.is_late] = examined
+        return {scope: self._known[scope, window_ms, calls.is_late].evidence for scope in charges}
 
 
-def _read_evidence(calls: Calls, scopes: Sequence[Scope], window_ms: int) -> list[Evidence]:
-    ((has_failed_calls,),) = calls.query(
-        f"SELECT count(*) > 0 FROM call WHERE start_ms > {calls.now_ms - DAY_MS} AND seconds = 0 AND NOT is_failover"
-    )
-    wanted = defaultdict[tuple[str, ...], list[str]](list)
-    for index, scope in enumerate(scopes):
-        keys = tuple(name for name in ("customer", "destination") if getattr(scope, name) is not None)
-        wanted[keys].append(f"({index}, {', '.join(text_sql(getattr(scope, name)) for name in ('currency', *keys))})")
-    joined = " UNION ALL BY NAME ".join(
-        f"""FROM recent JOIN (VALUES {", ".join(rows)}) wanted (index, currency, {", ".join(keys)})
-        USING ({", ".join(keys)})"""
-        for keys, rows in wanted.items()
-    )
-    ranges = defaultdict[int, list[_Range]](list)
-    # Unanswered calls may have no currency, so they count for each.
-    for index, block, attempts, units, seconds, end_minutes in calls.query(
-        f"""WITH recent AS NOT MATERIALIZED (
-            SELECT customer, destination, block, seconds, {AMOUNT} AS units, {CURRENCY} AS charged_in,
-                {END} // {MINUTE_MS} AS end_minute
-            FROM call WHERE {calls.ended_within(window_ms)} AND NOT is_failover
-        ), scoped AS MATERIALIZED (
-            SELECT index, block, units, seconds, end_minute FROM ({joined}) WHERE seconds = 0 OR charged_in = currency
-        ), frequent AS (
-            SELECT index, block FROM scoped WHERE seconds > 0 GROUP BY ALL HAVING count(*) >= {RANGE_CALLS_MIN}
-        ) SELECT index, frequent.block, count(*), sum(units),
-            list(seconds) FILTER (seconds > 0), list(end_minute) FILTER (seconds > 0)
-        FROM scoped LEFT JOIN frequent USING (index, block) GROUP BY ALL"""
-    ):
-        answered = list(zip(end_minutes or (), seconds or (), strict=True))
-        ranges[index].append(_Range(block, attempts, units, answered))
-    return [_weigh(ranges[index], has_failed_calls=has_failed_calls) for index in range(len(scopes))]
-
-
-def _weigh(ranges: Sequence[_Range], *, has_failed_calls: bool) -> Evidence:
-    """Return the evidence. Without CDRs of failed calls, the answer ratio is none."""
-    units, by_block = sum(each.units for each in ranges), [each for each in ranges if each.block is not None]
-    busy = [
-        each for each in by_block if len(each.answered) >= RANGE_CALLS_MIN and each.units >= RANGE_SHARE_MIN * units
+def _read_evidence(calls: Calls, scopes: Sequence[Scope], window_ms: int) -> dict[Scope, Evidence]:
+    is_failed = f"start_ms > {calls.now_ms - DAY_MS} AND seconds = 0 AND NOT is_failover"
+    has_failed_calls = bool(calls.query(f"SELECT 1 FROM call WHERE {is_failed} LIMIT 1"))
+    sums = read_sums(calls, scopes, window_ms)
+    evidence = {scope: _weigh(own, has_failed_calls=has_failed_calls) for scope, own in sums.items()}
+    possible_meetings = [
+        scope
+        for scope, own in sums.items()
+        if evidence[scope].signs and _busy_share(own) >= BUSY_SHARE_MIN
+        if own.busy.seconds >= MEETING_CALL_S_MIN * own.busy.answered
     ]
-    busy_share = sum(each.units for each in busy) / max(units, 1)
+    for scope, answers in read_busy_answers(calls, possible_meetings, window_ms).items():
+        if _end_together(answers):
+            del evidence[scope]
+    return evidence
+
+
+def _busy_share(sums: ScopeSums) -> float:
+    return sums.busy.units / max(sums.whole.units, 1)
+
+
+def _weigh(sums: ScopeSums, *, has_failed_calls: bool) -> Evidence:
+    """Return the evidence, unless the calls are a meeting. Without CDRs of failed calls, the answer ratio is none."""
+    busy_share = _busy_share(sums)
     is_concentrated = busy_share >= BUSY_SHARE_MIN
     # Real calls to the same destination would hide the signs of those to the busy ranges.
-    examined = busy if is_concentrated else ranges
-    seconds = [duration for each in examined for _, duration in each.answered]
-    if len(seconds) < ANSWERED_MIN:
+    attempts, _, answered, seconds, squared_seconds = sums.busy if is_concentrated else sums.whole
+    if answered < ANSWERED_MIN:
         return Evidence()
-    asr, mean_s = len(seconds) / sum(each.attempts for each in examined), sum(seconds) / len(seconds)
-    are_equal = math.dist(seconds, [mean_s] * len(seconds)) <= EQUAL_SPREAD_MAX * mean_s * math.sqrt(len(seconds))
+    asr, mean_s = answered / attempts, seconds / answered
+    deviation_s = math.sqrt(answered * squared_seconds - seconds**2) / answered
+    ranges = format_count(sums.busy_ranges, "number range")
     tests = {
-        f"{100 * busy_share:.0f} % of the charges are for {format_count(len(busy), 'number range')}": is_concentrated,
+        f"{100 * busy_share:.0f} % of the charges are for {ranges}": is_concentrated,
         f"{100 * asr:.0f} % of the calls were answered": has_failed_calls and asr >= MACHINE_ASR_MIN,
         f"the calls last {mean_s / 60:.0f} minutes on average": mean_s >= LONG_CALL_S,
-        "their durations are nearly equal": are_equal,
+        "their durations are nearly equal": deviation_s <= EQUAL_SPREAD_MAX * mean_s,
     }
     signs = tuple(phrase for phrase, applies in tests.items() if applies)
-    is_meeting = is_concentrated and mean_s >= MEETING_CALL_S_MIN and _end_together(busy)
-    if len(signs) < (3 if asr <= PEOPLE_ASR_MAX else 2) or is_meeting:
+    if len(signs) < (3 if asr <= PEOPLE_ASR_MAX else 2):
         return Evidence()
     return Evidence(signs, CALL_BACKS if mean_s <= CALL_BACK_S_MAX else DEAR_NUMBERS if is_concentrated else LONG_CALLS)
 
 
-def _end_together(ranges: Sequence[_Range]) -> bool:
+def _end_together(ends: Sequence[Answer]) -> bool:
     """Return whether calls end at the same times although they began at different ones, as those of a meeting do."""
-    ends = [call for each in ranges for call in each.answered]
     crowds = defaultdict[int, list[int]](list)
     for minute, seconds in ends:
         crowds[minute].append(seconds)

@@ -18,8 +18,9 @@ from ledgerd.rating.periods import format_day
 from ledgerd.runtime.count_format import format_count
 from ledgerd.traffic.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, Calls, Finding, Money, describe_customer
 from ledgerd.traffic.alarms.fraud_patterns import TITLES
-from ledgerd.traffic.alarms.fraud_signs import LONG_CALL_S, SHARED_EUROS_PER_MINUTE, Evidence, Examiner, Scope
+from ledgerd.traffic.alarms.fraud_signs import LONG_CALL_S, SHARED_EUROS_PER_MINUTE, Evidence, Examiner
 from ledgerd.traffic.alarms.history import Period
+from ledgerd.traffic.alarms.scope_calls import Scope
 
 UNUSUAL_SPENDING: Final = "unusual-spending"
 WINDOWS_MS: Final = (HOUR_MS, CURRENT_MS, DAY_MS)
