@@ -125,12 +125,15 @@ class Summer:
             period: self._outdated.get(period, found_s) if stamps.get(period) == known.stamps.get(period) else found_s
             for period in {_period_of(start_ms, hours_from_ms) for start_ms in (*starts, *converted)}
         }
-        self._growing = {
+        growing = {
             period
             for period in self._outdated
             if period.from_ms >= hours_from_ms and period.from_ms not in converted
             if _is_growing(period, stored[period], chains)
         }
+        # A new hour is summed as a whole, unless the end of the previous one would then have to be paired again.
+        ends_ms = {hour.until_ms for hour in growing if stored[hour]}
+        self._growing = {hour for hour in growing if stored[hour] or hour.from_ms in ends_ms}
         self._known = _Comparison(chains, dict(stamps), rates, hours_from_ms)
         if hours_from_ms != known.hours_from_ms:
             self._compacted_max = None
@@ -297,8 +300,7 @@ def _is_growing(hour: Span, stored: _ByChain, chains: Mapping[str, _Stamped]) ->
     """Return whether an hour lacks only the added legs, and these are too few to be worth summing all of it."""
     added = {chain: stamped.added.get(hour, Stamp()) for chain, stamped in chains.items()}
     return (
-        bool(stored)
-        and stored.keys() <= chains.keys()
+        stored.keys() <= chains.keys()
         and sum(each.legs for each in added.values()) <= max(STEP_LEGS, sum(each.legs for each in stored.values()))
         and all(
             stored.get(chain, Stamp()).plus(added[chain]) == stamped.stamps.get(hour, Stamp())
