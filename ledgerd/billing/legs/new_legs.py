@@ -18,6 +18,7 @@ from ledger.codec import decode
 from ledger.genesis import Genesis
 from ledger.partner_references import ReferenceSecret
 from ledger.state.transition import block_time_ms
+from ledger.transaction import Kind, Transaction
 from ledgerd.agent.building.build_results import BuiltRecord
 from ledgerd.agent.delivery.outbox import SignedTransaction
 from ledgerd.audit.chain.raw_blocks import RawBlock
@@ -34,7 +35,7 @@ from ledgerd.vault.vault import Vault
 
 
 class BlockLegs(NamedTuple):
-    """A final block all of whose transactions have their legs."""
+    """A final block all of whose records have their legs."""
 
     height: int
     time_ms: int
@@ -102,11 +103,14 @@ class NewLegs:
         if pricing is None or not items or any(item.void_bitmap for item in items):
             return None
         whole = Batch([], [])
-        for item in items:
-            if (batch := self._batches.find(item.tx_id, pricing.version)) is None:
+        for item, transaction in zip(items, block.transactions, strict=True):
+            if (batch := self._batches.find(item.tx_id, pricing.version)) is not None:
+                whole.legs += batch.legs
+                whole.left_out += batch.left_out
+            elif not _is_checkpoint(transaction):
                 return None
-            whole.legs += batch.legs
-            whole.left_out += batch.left_out
+        if not whole.legs and not whole.left_out:
+            return None
         heights = {partner: block.height + move.height for partner, move in moves.items()}
         for leg in whole.legs:
             leg.height = heights.get(leg.partner, block.height)
@@ -116,6 +120,11 @@ class NewLegs:
     def complete(self, tx_ids: set[bytes]) -> None:
         """Delete the legs of transactions that the accounts have. Raises StoreError."""
         self._batches.delete(tx_ids)
+
+
+def _is_checkpoint(transaction: bytes | None) -> bool:
+    """Return whether a transaction is a carrier checkpoint, which often shares a block with records."""
+    return transaction is not None and decode(transaction, Transaction).envelope.kind is Kind.ANCHOR
 
 
 def _version_of(agreed: AgreedTerms) -> bytes:

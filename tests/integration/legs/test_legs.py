@@ -12,10 +12,13 @@ from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
 
+from ledger.codec import decode
 from ledger.errors import StoreError
+from ledger.transaction import Kind, Transaction
 from ledgerd.agent.delivery.delivery import Delivery
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.billing.legs.call_database import FILE_NAME, open_read_only
+from ledgerd.billing.legs.new_legs import NewLegs
 from ledgerd.billing.legs.writer import LegWriter
 from ledgerd.vault.vault import Vault
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
@@ -76,6 +79,26 @@ def test_committed_legs_equal_the_model_and_those_that_are_rebuilt(alpha, monkey
     alpha.rebuild_database()
     assert len(read_back) == len(committed[0]) > 2 * len(calls)
     assert read_all_tables(alpha) == committed
+
+
+def test_records_that_share_a_block_with_a_checkpoint_are_not_read_back(alpha, monkeypatch, read_back):
+    def note_kinds(new_legs, block, moves):
+        blocks.append({decode(each, Transaction).envelope.kind for each in block.transactions})
+        return find(new_legs, block, moves)
+
+    calls, blocks, find = make_calls(20), [], NewLegs.find
+    for name, value in (("POLL_S", 0.1), ("IDLE_ROUND_MS", 0), ("BATCHES_PAUSE_MS", 0)):
+        monkeypatch.setattr(f"ledgerd.carrier_service.books.anchoring.{name}", value)
+    alpha.add_partners()
+    alpha.wait_until_idle()
+    monkeypatch.setattr(NewLegs, "find", note_kinds)
+    for call in calls:
+        alpha.post_cdrs([call.cdr()])
+        alpha.advance(2)
+    alpha.wait_until_idle()
+    assert {Kind.RECORDS, Kind.ANCHOR} in blocks
+    assert read_back == []
+    assert alpha.close_day() == amounts_of(calls)
 
 
 def test_legs_outlast_a_restart_and_a_failed_write_before_their_records_are_billed(alpha, monkeypatch, read_back):
