@@ -8,6 +8,7 @@ from typing import Final
 
 from ledgerd.carrier_audit.context import Report, Unchecked
 from ledgerd.carrier_audit.figures import RecordFigures
+from ledgerd.runtime.count_format import format_count
 
 LISTED_CHANGES_MAX: Final = 50
 NO_EVIDENCE: Final = (
@@ -98,8 +99,8 @@ def _describe_figures(report: Report) -> Iterator[str]:
 
 def _describe_records(figures: RecordFigures) -> Iterator[str]:
     energy, co2e = Decimal(figures.energy_mj) / _MJ_PER_KWH, Decimal(figures.co2e_ug) / _UG_PER_KG
-    yield f"chain {figures.chain}: {figures.records:,} records, {energy:,.3f} kWh, {co2e:,.3f} kg CO2e"
-    yield from (f"  MOS {each.mos:.2f} in {each.records:,} records ({each.scale})" for each in figures.mos)
+    yield f"chain {figures.chain}: {format_count(figures.records)}, {energy:,.3f} kWh, {co2e:,.3f} kg CO2e"
+    yield from (f"  MOS {each.mos:.2f} in {format_count(each.records)} ({each.scale})" for each in figures.mos)
     yield from ["  no record has a MOS"] * (not figures.mos)
 
 
