@@ -42,8 +42,8 @@ class ParallelCalls(NamedTuple):
 
     @classmethod
     def of(cls, calls: Collection[RecordedCall], other: int, *, is_mirrored: bool) -> ParallelCalls:
-        """Return the sums of one writer's calls."""
-        cdrs = [call.cdr for call in calls]
+        """Return the sums of one writer's calls. One that has moved to another partner counts once."""
+        cdrs = list({call.cdr for call in calls})
         return cls(
             writer=cdrs[0].writer,
             other=other,

@@ -73,13 +73,18 @@ def upload(text):
 
 
 class Carrier(VirtualCarrier):
-    def add_partners(self, first_day=None, cycle="day"):
+    def add_partners(self, first_day=None, cycle="day", without_trunk=""):
         terms = {"first_day": str(first_day or DAY - timedelta(5)), "cycle": cycle}
-        for name, address in ADDRESSES.items():
-            side, direction = ("prices", "incoming") if name == "beta" else ("their_prices", "outgoing")
+        for name in ADDRESSES:
+            side = "prices" if name == "beta" else "their_prices"
             self.request("POST", "/v1/partners", {"partner": name, side: deck(CENTS_A_MINUTE[name]), "terms": terms})
-            trunk = {"partner": name, "direction": direction, "address": [address], "number_format": "international"}
-            self.request("PUT", f"/v1/declared-trunks/{name}", trunk)
+            if name != without_trunk:
+                self.declare_trunk(name)
+
+    def declare_trunk(self, partner):
+        direction = "incoming" if partner == "beta" else "outgoing"
+        trunk = {"partner": partner, "direction": direction, "address": [ADDRESSES[partner]]}
+        self.request("PUT", f"/v1/declared-trunks/{partner}", trunk | {"number_format": "international"})
 
     def deliver(self, calls, source):
         if source == "live":

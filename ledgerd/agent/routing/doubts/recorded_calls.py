@@ -31,6 +31,7 @@ from ledgerd.cdr.identity.fingerprint import (
     UNDONE,
     UNKNOWN_SOURCE,
     UNNAMED_EXPORT,
+    Fingerprint,
 )
 from ledgerd.cdr.identity.look_alikes import Partners, RecordedCall
 from ledgerd.cdr.identity.same_call import NEAR_MS
@@ -123,7 +124,24 @@ def _as_calls(db: sqlite3.Connection, rows: Sequence[Any], leg: Leg) -> list[Rec
     encoded, platforms = msgspec.json.decode(found, type=dict[int, str]), read_platforms(db)
     partners = {pair: _partners_in([encoded[number] for number in pair if number], leg) for pair in deliveries}
     calls = (RecordedCall(_as_sighting(row, platforms).cdr, partners[row[-2], row[-1]]) for row in rows)
-    return [call for call in calls if call.cdr.source != UNDONE]
+    return _join_sides([call for call in calls if call.cdr.source != UNDONE])
+
+
+def _join_sides(calls: list[RecordedCall]) -> list[RecordedCall]:
+    """Return a CDR as one call if its two sides have a row each, because one of them was held at first."""
+    if len({call.cdr.key for call in calls}) == len(calls):
+        return calls
+    joined, lacking = list[RecordedCall](), dict[tuple[Fingerprint, int], int]()
+    for call in calls:
+        if call.partners.count("") == 1:
+            empty_side = call.partners.index("")
+            if (at := lacking.pop((call.cdr, 1 - empty_side), None)) is not None:
+                customer, supplier = map(max, call.partners, joined[at].partners)
+                joined[at] = RecordedCall(call.cdr, (customer, supplier))
+                continue
+            lacking[call.cdr, empty_side] = len(joined)
+        joined.append(call)
+    return joined
 
 
 def _as_sighting(row: Any, platforms: Sequence[int]) -> Sighting:

@@ -10,9 +10,9 @@ HEADER = "Setup Time,Answer Time,Calling Number,Called Number,Billsec,Orig IP,Te
 
 
 @contextmanager
-def carrier(folder, agent_config=""):
+def carrier(folder, agent_config="", without_trunk=""):
     with virtual_carrier(folder, agent_config=agent_config, kind=Carrier) as alpha:
-        alpha.add_partners()
+        alpha.add_partners(without_trunk=without_trunk)
         yield alpha
 
 

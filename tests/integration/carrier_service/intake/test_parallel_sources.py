@@ -98,6 +98,25 @@ def test_disguised_copies_with_another_clock_stop_the_closing(tmp_path, first, c
             alpha.close_day("beta")
 
 
+@pytest.mark.parametrize(("first", "second", "late"), [("live", "import", "gamma"), ("import", "live", "beta")])
+@pytest.mark.parametrize(("count", "more", "shift_s"), [(1_500, 0, 0), (600, 0, 25), (20, 3, -10 * 3_600)])
+def test_a_trunk_that_was_declared_after_its_calls_changes_no_question(
+    tmp_path, first, second, late, count, more, shift_s
+):
+    """The two sides of each call are then recorded in separate steps."""
+    calls, are_copies = draw_calls(0, count, 280), not more
+    others = disguise(calls if are_copies else draw_calls(1, count + more, 280), shift_s)
+    with carrier(tmp_path, without_trunk=late) as alpha:
+        alpha.deliver(calls, first)
+        alpha.declare_trunk(late)
+        alpha.wait_until_idle()
+        alpha.deliver(others, second)
+        (question,), _ = read_questions(alpha)
+        held = [item["size"] for item in alpha.request("GET", "/v1/reconciliation")["items"] if _is_held(item)]
+        assert question["stops_closing"] == are_copies
+        assert sum(size["calls"] for size in (question["size"], *held)) == count
+
+
 def read_doubts(alpha):
     return alpha.request("GET", "/v1/rejected-calls")["groups"]
 
