@@ -72,6 +72,12 @@ def upload(text):
     return {"name": "file.csv", "data": base64.b64encode(text.encode()).decode()}
 
 
+def declare_trunk(service, partner):
+    direction = "incoming" if partner == "beta" else "outgoing"
+    trunk = {"partner": partner, "direction": direction, "address": [ADDRESSES[partner]]}
+    service.request("PUT", f"/v1/declared-trunks/{partner}", trunk | {"number_format": "international"})
+
+
 class Carrier(VirtualCarrier):
     def add_partners(self, first_day=None, cycle="day", without_trunk=""):
         terms = {"first_day": str(first_day or DAY - timedelta(5)), "cycle": cycle}
@@ -79,12 +85,7 @@ class Carrier(VirtualCarrier):
             side = "prices" if name == "beta" else "their_prices"
             self.request("POST", "/v1/partners", {"partner": name, side: deck(CENTS_A_MINUTE[name]), "terms": terms})
             if name != without_trunk:
-                self.declare_trunk(name)
-
-    def declare_trunk(self, partner):
-        direction = "incoming" if partner == "beta" else "outgoing"
-        trunk = {"partner": partner, "direction": direction, "address": [ADDRESSES[partner]]}
-        self.request("PUT", f"/v1/declared-trunks/{partner}", trunk | {"number_format": "international"})
+                declare_trunk(self, name)
 
     def deliver(self, calls, source):
         if source == "live":

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources, undo
-from tests.integration.legs.kit import DAY, MIDNIGHT_S, Call, amounts_of
+from tests.integration.legs.kit import DAY, MIDNIGHT_S, Call, amounts_of, declare_trunk
 from tests.integration.service.whole_way_kit import RefusedError
 
 UTC = {"timezone": "UTC"}
@@ -108,7 +108,7 @@ def test_a_trunk_that_was_declared_after_its_calls_changes_no_question(
     others = disguise(calls if are_copies else draw_calls(1, count + more, 280), shift_s)
     with carrier(tmp_path, without_trunk=late) as alpha:
         alpha.deliver(calls, first)
-        alpha.declare_trunk(late)
+        declare_trunk(alpha, late)
         alpha.wait_until_idle()
         alpha.deliver(others, second)
         (question,), _ = read_questions(alpha)
