@@ -172,7 +172,8 @@ async def test_a_partner_is_renamed_archived_and_given_another_currency(alpha, p
     await page.keyboard.press("Enter")
     await page.get_by_role("link", name="Terms").click()
     for label, value, button, note in (
-        ("Time zone", "Europe/Vienna", "Save the cycle and time zone", "These terms apply from"),
+        # East of UTC, the next period may have begun already.
+        ("Time zone", "America/Chicago", "Save the cycle and time zone", "These terms apply from"),
         ("Display name", "<b>Beta</b> Ltd", "Rename", "was renamed"),
         ("You charge in", "usd", "Change the currencies", "were saved"),
     ):
