@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from tests.integration.carrier_service.intake.sources_kit import carrier, export, list_sources, undo
-from tests.integration.legs.kit import DAY, MIDNIGHT_S, Call, amounts_of, declare_trunk
+from tests.integration.legs.kit import ADDRESSES, DAY, MIDNIGHT_S, Call, amounts_of, deck, declare_trunk
 from tests.integration.service.whole_way_kit import RefusedError
 
 UTC = {"timezone": "UTC"}
@@ -115,6 +115,20 @@ def test_a_trunk_that_was_declared_after_its_calls_changes_no_question(
         held = [item["size"] for item in alpha.request("GET", "/v1/reconciliation")["items"] if _is_held(item)]
         assert question["stops_closing"] == are_copies
         assert sum(size["calls"] for size in (question["size"], *held)) == count
+
+
+def test_a_question_counts_a_call_once_that_has_moved_to_another_partner(tmp_path):
+    oak = {"partner": "oak", "prices": deck({"44": 5}), "terms": {"first_day": str(DAY), "cycle": "day"}}
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(draw_calls(0, 20, 280), "live")
+        alpha.request("POST", "/v1/partners", oak)
+        trunk = {"partner": "oak", "direction": "incoming", "address": [ADDRESSES["beta"]]}
+        alpha.request("PUT", "/v1/declared-trunks/beta", trunk | {"number_format": "international"})
+        alpha.correct("beta", "reroute")
+        alpha.wait_until_idle()
+        alpha.deliver(disguise(draw_calls(1, 23, 280), -10 * 3_600), "import")
+        (question,), _ = read_questions(alpha)
+        assert question["size"]["calls"] == 20
 
 
 def read_doubts(alpha):
