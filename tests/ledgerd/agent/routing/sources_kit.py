@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from math import ceil
 from typing import NamedTuple
 
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, letters_file
 from ledgerd.agent.routing.chain_vaults import ChainVault
@@ -23,11 +23,13 @@ from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.worker import to_documents
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.clock import now_ms, parse_time_ms
 from tests.ledgerd.agent.routing.test_router import Installation
 
 ADDRESSES = {"ash": "192.0.2.10", "birch": "192.0.2.20", "dune": "192.0.2.40", "elm": "192.0.2.50", "alpha": "10.0.0.1"}
-NOON_MS = (now_ms() // DAY_MS - 3) * DAY_MS + DAY_MS // 2
+NOON_MS = parse_time_ms("2026-12-28T12:00")
+"""Fixed like a seed, because the time of a call decides which short hashes collide."""
+NOW_MS = NOON_MS + 3 * DAY_MS
 _EXPORTS = {}
 """The rows of each file and time zone. Reading even the smallest file costs as much as routing hundreds of calls."""
 
@@ -93,6 +95,7 @@ class Carrier(Installation):
     """Keeps one record for each record key, as a chain does."""
 
     def __init__(self, folder):
+        assert 0 <= now_ms() - NOW_MS < HOUR_MS, "use the fixture fixed_date"
         super().__init__(folder / "router")
         self.folder, self.records, self.parties, self.is_behind = folder, {}, [], False
         self.tables = {name: {"address": address} for name, address in ADDRESSES.items()}

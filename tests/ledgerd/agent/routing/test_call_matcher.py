@@ -17,6 +17,7 @@ from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.mapping.adapter import preset_adapter
 from tests.ledgerd.agent.routing.sources_kit import ADDRESSES, NOON_MS, Call, Carrier, sides_of
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
 CALL = Call()
 NO_ID, NO_SETUP, NO_ANSWER = ["Call-ID"], ["Setup Time"], ["Answer Time"]
 

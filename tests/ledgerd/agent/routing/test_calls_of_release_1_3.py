@@ -3,6 +3,7 @@
 import asyncio
 import json
 import subprocess
+import time
 
 import pytest
 from harness.earlier_releases import python_of
@@ -10,8 +11,10 @@ from harness.earlier_releases import python_of
 from tests.ledgerd.agent.routing.sources_kit import ADDRESSES, Call, Carrier, sides_of
 from tests.unpacking import install_release
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
 ROUTE = """
-import asyncio, json, pathlib, sys
+import asyncio, json, pathlib, sys, time
+time.time_ns = lambda: int(sys.argv[2])
 from ledgerd.agent.routing.router import Router, RouterSettings
 from ledgerd.agent.routing.table import ALWAYS, Destination, RoutingTable
 from ledgerd.cdr.platforms.base import FoundDocument
@@ -50,7 +53,8 @@ async def test_earlier_calls_are_not_recorded_again(tmp_path):
     for name, calls, without in (("a", with_ids, []), ("b", without_ids, ["Call-ID"])):
         alpha.read_export(calls, without=without)
         (tmp_path / "calls.csv").rename(tmp_path / f"earlier-{name}.csv")
-    command = [python_of(install_release("68334170", tmp_path / "release")), "-P", "-c", ROUTE, tmp_path]
+    python = python_of(install_release("68334170", tmp_path / "release"))
+    command = [python, "-P", "-c", ROUTE, tmp_path, str(time.time_ns())]
     given = json.dumps([alpha.tables, [call.cdr() for call in live]])
     delivered = await asyncio.to_thread(subprocess.check_output, command, input=given, text=True)
     assert delivered.split()[:2] == ["6", "6"]

@@ -9,6 +9,7 @@ import pytest
 
 from tests.ledgerd.agent.routing.sources_kit import Call, Carrier
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
 BUSY = Call(talk_ms=0)
 
 

@@ -2,9 +2,13 @@
 
 import gc
 
+import pytest
+
 from ledgerd.agent.routing.held_calls import RoutedCall
 from tests.ledgerd.agent.routing.overlaps.test_source_judge import NO_ID, changed, draw_calls, in_minutes, translated
 from tests.ledgerd.agent.routing.sources_kit import Carrier
+
+pytestmark = pytest.mark.usefixtures("fixed_date")
 
 
 async def test_no_routed_call_stays_in_a_reference_cycle(tmp_path):

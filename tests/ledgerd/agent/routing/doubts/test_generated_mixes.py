@@ -13,6 +13,7 @@ import pytest
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from tests.ledgerd.agent.routing.sources_kit import NOON_MS, Call, Carrier
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_MIXES", "1-3").partition("-")
 SEEDS = range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1)
 SHORT_OVERLAPS = {129, 143, 261}

@@ -29,6 +29,7 @@ from tests.ledgerd.agent.routing.overlaps.test_source_judge import (
 )
 from tests.ledgerd.agent.routing.sources_kit import NOON_MS, Carrier, sides_of
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
 SEEDS = range(int(os.environ.get("LEDGERD_REVIEWS", "1")))
 
 

@@ -19,7 +19,7 @@ from tests.ledgerd.agent.routing.overlaps.test_source_judge import (
 from tests.ledgerd.agent.routing.sources_kit import Carrier, sides_of
 
 SEEDS = range(int(os.environ.get("LEDGERD_REVIEWS", "4")))
-pytestmark = pytest.mark.usefixtures("no_budget")
+pytestmark = pytest.mark.usefixtures("fixed_date", "no_budget")
 
 
 def draw_halves(draw, shared):

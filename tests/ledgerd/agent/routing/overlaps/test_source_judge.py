@@ -14,6 +14,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from tests.ledgerd.agent.routing.sources_kit import NOON_MS, Call, Carrier, sides_of
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
 CALL = Call()
 NO_ID, NO_CALLER, NO_SETUP, NO_ANSWER = ["Call-ID"], ["Calling Number"], ["Setup Time"], ["Answer Time"]
 CLOCK, DETAILS, CALL_ID = "another clock or time zone", "several other details", "another Call-ID"

@@ -6,6 +6,7 @@ from ledger.errors import StoreDamaged
 from ledgerd.agent.routing.sources.kept_files import delete_kept_files, kept_directory, read_kept, write_kept
 from tests.ledgerd.agent.routing.sources_kit import Carrier
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
 PARTS = [b"+442079460001,60\n", b"+442079460002,90\n"]
 
 
