@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
@@ -16,6 +17,7 @@ import psycopg
 import pymysql
 
 from ledgerd.setup.free_ports import free_ports
+from tests.processes import children_of, is_gone
 from tests.tls_kit import write_certificate
 from tests.waiting import wait_until
 
@@ -102,8 +104,20 @@ class Server:
         return True
 
     def kill(self) -> None:
-        """Kill the server, as a loss of power would, except that the system's memory stays."""
+        """Kill all processes of the server, as a loss of power would, except that the system's memory stays.
+
+        PostgreSQL refuses to start while a child of the previous server is alive, and each child has its own session.
+        """
         assert self._process is not None
+        if self._process.poll() is not None:
+            return
+        # While it is stopped, it starts no child and reaps none, so the ids of its children remain valid.
+        os.kill(self._process.pid, signal.SIGSTOP)
+        os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        children = children_of(self._process.pid)
+        for child in children:
+            os.kill(child, signal.SIGKILL)
+        wait_until("the server's children exit", lambda: all(map(is_gone, children)))
         self._process.kill()
         self._process.wait()
 
