@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from hashlib import sha256
 from io import BytesIO
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import aiohttp
 from aiohttp import web
@@ -164,6 +164,9 @@ def dead_letters(config: AgentConfig) -> list[Json]:
 class AgentProcess:
     """``ledger-agent run`` as a process of its own."""
 
+    started: ClassVar[list[AgentProcess]] = []
+    """The agents of the current test; see conftest.py."""
+
     def __init__(self, config: AgentConfig, *more: str) -> None:
         options = {
             "--listen": str(config.listen),
@@ -179,6 +182,7 @@ class AgentProcess:
         }
         arguments = [part for option in options.items() for part in option]
         self.process = start_speaking("ledgerd.cli.agent.agent", "run", *arguments, *more)
+        self.started.append(self)
 
     async def url(self) -> str:
         assert self.process.stdout is not None
