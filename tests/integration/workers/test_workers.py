@@ -223,11 +223,14 @@ async def test_a_new_partition_an_open_transaction_and_a_recreated_topic_are_rep
     settings = parse_topic_settings("cdrs", {"source": "kamailio", "topic": f"kafka://{broker.address}/gaps"})
 
     async def wait_for(expected):
-        """Start the service's side anew, and ask it until the brokers have applied the last change."""
+        """Ask the service's side until the brokers have applied the last change.
+
+        It starts anew each time: after a failed request, only the sampling that ``poll`` starts would ask again.
+        """
         adapter = alpha.router.adapters.by_name["kamailio"]
-        topic = SharedTopic(settings, adapter, alpha.router, kafka_config=None, has_workers=lambda: True)
         async with asyncio.timeout(WAIT_S):
             while True:
+                topic = SharedTopic(settings, adapter, alpha.router, kafka_config=None, has_workers=lambda: True)
                 items = find_missing_messages(await topic.check_progress())
                 if sorted((item.kind, item.size.calls) for item in items) == expected:
                     return
