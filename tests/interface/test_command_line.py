@@ -12,6 +12,7 @@ import typer
 
 from ledgerd.cli.common.command_groups import Command
 from ledgerd.cli.ledgerctl import LedgerctlCommands
+from tests.interface.helps import visible_helps
 from tests.interface.snapshot import all_commands
 
 RELEASED = json.loads((Path(__file__).parent / "released.json").read_text())
@@ -24,13 +25,7 @@ def commands():
 
 @pytest.fixture(scope="module")
 def helps(commands):
-    """The help of every command that its parents list."""
-    hidden = tuple(f"{words} " for words, command in commands.items() if command.hidden or words.endswith("TARGET"))
-    return {
-        words: command.get_help(typer.Context(command, info_name=words, help_option_names=["--help", "-h"]))
-        for words, command in commands.items()
-        if not f"{words} ".startswith(hidden)
-    }
+    return visible_helps(commands)
 
 
 @pytest.fixture

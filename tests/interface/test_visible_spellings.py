@@ -6,8 +6,8 @@ import ast
 import re
 
 import pytest
-import typer
 
+from tests.interface.helps import visible_helps
 from tests.interface.snapshot import all_commands
 from tests.project_files import ROOT, named, tracked_files
 
@@ -64,13 +64,7 @@ def test_no_hint_uses_a_hidden_spelling(find_hidden):
 
 
 def test_no_visible_help_uses_a_hidden_spelling(commands, find_hidden):
-    hidden = tuple(f"{words} " for words, command in commands.items() if command.hidden or words.endswith("TARGET"))
-    used = {
-        words: spellings
-        for words, command in commands.items()
-        if not f"{words} ".startswith(hidden)
-        and (spellings := find_hidden(command.get_help(typer.Context(command, info_name=words))))
-    }
+    used = {words: spellings for words, text in visible_helps(commands).items() if (spellings := find_hidden(text))}
     assert used == {}
 
 
