@@ -23,6 +23,7 @@ from ledgerd.carrier.invitations.inviter import Inviter
 from ledgerd.carrier.invitations.messages import PATH
 from ledgerd.carrier.invitations.server import routes
 from ledgerd.cli.carrier import pairing
+from ledgerd.cli.common import command_groups
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.settle.settle import app as ledger_settle
 from ledgerd.doctor.service_findings import examine_service
@@ -99,6 +100,8 @@ def type_on(monkeypatch):
         terminals.append(Terminal(pool, carrier, command))
         return terminals[-1]
 
+    # A command object of typer keeps the arguments of its latest run, so threads must not share one.
+    monkeypatch.setattr(command_groups, "_load_command", command_groups._load_command.__wrapped__)
     monkeypatch.setattr(typer, "echo", echo)
     monkeypatch.setattr(typer, "confirm", confirm)
     monkeypatch.setattr(time, "sleep", sleep)
