@@ -50,6 +50,8 @@ class VirtualCarrier(Service):
         self.stop()
         self.machine.clock.jump(after_s)
         self.start()
+        # A chain is shown as running before its settlement is. Time passes only once both have done what they can.
+        self.advance(0.1)
         until(lambda: all(chain["state"] != "starting" for chain in self.request("GET", "/v1/chains")["chains"]))
 
 
