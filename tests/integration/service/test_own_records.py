@@ -268,9 +268,12 @@ def check_named_days(alpha, first, folder):
 
 
 def check_doctor(alpha):
-    findings = examine_service(alpha.carrier, timeout_s=WAIT_S)
-    assert [each for each in findings if each.level is Level.BAD] == []
-    assert [each for each in findings if each.level is not Level.OK and each.about.startswith("chain")] == []
+    def problems():
+        findings = [each for each in examine_service(alpha.carrier, timeout_s=WAIT_S) if each.level is not Level.OK]
+        return [each for each in findings if each.level is Level.BAD or each.about.startswith("chain")]
+
+    # A busy machine misses some of these short slots, which the doctor reports until the next epoch.
+    until_equal(problems, [])
 
 
 def erase_and_restore(alpha, folder):
