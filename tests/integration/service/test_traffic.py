@@ -19,6 +19,7 @@ from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
 from ledgerd.carrier_service import traffic_upkeep
 from ledgerd.traffic import summing
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, speed_up, until_equal
+from tests.waiting import WAIT_S
 
 TODAY = datetime.now(UTC).date()
 SHAPE = Shape(today=TODAY, partners=5, with_ledgerd=1, days=5, prefixes=400, us_rows=60)
@@ -58,6 +59,7 @@ def carrier(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         speed_up(patch)
         patch.setattr(traffic_upkeep, "UPDATE_INTERVAL_S", 0.5)
+        patch.setattr(traffic_upkeep, "WAIT_S", WAIT_S)
         patch.setattr(summing, "QUIET_S", 0.5)
         two = TwoServices(tmp_path_factory.mktemp("traffic"), patch, partner=joined.name)
         (alpha := two.alpha).carrier.agent_config.write_text(f'region = "{REGION}"\n{ENERGY}')
