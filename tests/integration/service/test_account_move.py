@@ -19,7 +19,6 @@ from harness.earlier_releases import RELEASES, python_of, unpack_commit
 from typer.testing import CliRunner
 
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
-from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.migration.former_chains import FormerChains
 from ledgerd.cli.verify import verify
 from tests.integration.service.billing_model import Call
@@ -28,7 +27,6 @@ from tests.integration.service.whole_way_kit import RefusedError, Service, speed
 from tests.integration.statements import kit
 from tests.integration.statements.forgeries import rows_of, unzip
 from tests.integration.statements.test_signed_statements import restart
-from tests.service_kit import Served
 from tests.unpacking import install_release
 from tests.waiting import WAIT_S
 
@@ -154,8 +152,7 @@ def write_with_release(alpha, release, folder):
     }
     command = [python_of(release), "-c", IN_RELEASE_1_2_0, folder]
     subprocess.run(command, input=json.dumps(given).encode(), cwd=release, check=True, timeout=3 * WAIT_S)
-    alpha.carrier = Carrier.open(folder / "alpha")
-    alpha._http = Served(alpha.carrier, None, None)
+    alpha.continue_in(folder / "alpha")
     return json.loads((folder / "answers.json").read_text())
 
 

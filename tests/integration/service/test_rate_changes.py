@@ -10,7 +10,6 @@ from harness.earlier_releases import RELEASES, python_of
 from typer.testing import CliRunner
 
 from ledger.errors import StoreFull
-from ledgerd.carrier.directory import Carrier
 from ledgerd.cli import ledgerctl
 from ledgerd.doctor.file_findings import examine_files
 from tests.integration.service.billing_model import Call
@@ -25,7 +24,6 @@ from tests.integration.service.test_own_records import (  # noqa: F401 - an auto
     upload,
 )
 from tests.integration.service.whole_way_kit import RefusedError, Service, until, until_equal
-from tests.service_kit import Served
 from tests.unpacking import install_release, unpack_commit
 from tests.waiting import WAIT_S
 
@@ -174,8 +172,7 @@ def test_an_account_of_release_1_2_0_keeps_its_amounts(alpha, tmp_path_factory):
     code = f"import sys; sys.path.append('scripts'){IN_RELEASE_1_2_0}"
     history = json.dumps([texts, cdrs, 2334, f"{DAYS[0]}..{DAYS[3]}"]).encode()
     subprocess.run([python_of(release), "-c", code, folder], input=history, cwd=release, check=True, timeout=3 * WAIT_S)
-    alpha.carrier = Carrier.open(folder / "alpha")
-    alpha._http = Served(alpha.carrier, None, None)
+    alpha.continue_in(folder / "alpha")
     # As left by a migration that was killed.
     (alpha.carrier.chain("beta-own").settlement / "own-records/rates.sqlite").write_bytes(b"SQLite")
     beta = OwnAccount(alpha, "beta")

@@ -22,7 +22,7 @@ from typer.testing import CliRunner
 
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
 from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.carrier.directory import ChainKeys, ChainSettings
+from ledgerd.carrier.directory import Carrier, ChainKeys, ChainSettings
 from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_audit.audit import audit_carrier
 from ledgerd.carrier_audit.text_report import describe_report
@@ -30,6 +30,7 @@ from ledgerd.carrier_service.main import THREADS_MAX, serve_carrier
 from ledgerd.cli import ledgerctl
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
+from ledgerd.setup.free_ports import reserve_port
 from tests.carrier_kit import FAST, make_carrier
 from tests.integration.service.billing_model import NAMES
 from tests.service_kit import Served
@@ -114,6 +115,13 @@ class Service:
         )
         write_trunks(self.carrier, name, [Trunk("address", OWN_ADDRESS)])
         self._http, self._thread = Served(self.carrier, None, None), None
+
+    def continue_in(self, path):
+        """Use a directory that another process has made. The reservations of its ports have ended with that."""
+        self.carrier = Carrier.open(path)
+        self._http, settings = Served(self.carrier, None, None), self.carrier.settings
+        for address in (settings.listen, settings.api, settings.agent_listen):
+            reserve_port(int(address.rpartition(":")[2]))
 
     def start(self):
         self.launch().result(WAIT_S)
