@@ -18,11 +18,12 @@ from ledgerd.api import ApiParts, make_app
 from ledgerd.calls.numbering import Numbering
 from ledgerd.calls.registrations import make_certificate, make_registration, number_hash
 from ledgerd.calls.service.call_messenger import CallMessenger
+from ledgerd.calls.service.user_registrations import UserRegistrations
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import new_token
 from ledgerd.simulator.sim_chain import submit_key
 from tests.ledgerd.node.call_kit import End, ends
-from tests.waiting import until
+from tests.waiting import WAIT_S, until
 
 NUMBER, ADDRESS, THIEF = "442071838750", "sip:anna@192.0.2.7", "sip:thief@198.51.100.9"
 USER = PrivateKey.from_seed(b"a user")
@@ -58,8 +59,11 @@ class Member:
 
 
 @pytest.fixture
-async def members() -> AsyncIterator[list[Member]]:
+async def members(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[Member]]:
     """Yield the member that serves the number, one that calls it, and one that passes on what the two say."""
+    # A node waits only 40 ms for another carrier's answer, and then names no user.
+    monkeypatch.setattr(UserRegistrations.find, "__defaults__", (WAIT_S,))
+    monkeypatch.setattr("ledgerd.calls.service.user_registrations.REGISTER_S", WAIT_S)
     async with AsyncExitStack() as stack:
         start = await stack.enter_async_context(ends())
         between = await start(2)
