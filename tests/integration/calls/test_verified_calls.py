@@ -53,12 +53,14 @@ class Arranged:
 
     Attributes:
         other: a phone behind another carrier.
+        reports_events: the proxy will tell the node of a call's answer, and the call lasts until then.
     """
 
     def __init__(self, proxy: Proxy, node: StubNode) -> None:
         self.proxy, self.node = proxy, node
         self.own = proxy.exchange.caller
         self.other = phone_at(OTHER_CARRIER, proxy)
+        self.reports_events = False
 
     async def call(
         self, phone: Caller, callee: str = ANSWERS, caller: str = CALLER, headers: tuple[tuple[str, str], ...] = ()
@@ -66,9 +68,16 @@ class Arranged:
         """Call and hang up; return the status, the INVITE that reached the callee, and the CDR."""
         dialog, answer = await phone.invite(caller, callee, 9, headers=headers)
         if answer.status == 200:
+            await self._until_established(dialog)
             await phone.bye(dialog)
             self.proxy.media.append(self.proxy.exchange._media.pop(dialog.call_id))
         return answer.status, self.proxy.far.invites.get(dialog.call_id), await self.cdr(dialog)
+
+    async def _until_established(self, dialog: Dialog) -> None:
+        """The proxy has several processes, so a BYE could overtake the ACK, and its report that of the answer."""
+        await until(lambda: dialog.call_id in self.proxy.far.acknowledged, "the callee has the ACK")
+        if self.reports_events:
+            await until(lambda: (ID, {"event": "answered"}) in self.node.asked, "the node is told of the answer")
 
     async def cdr(self, dialog: Dialog) -> dict[str, str]:
         """Return the CDR of a call that has ended."""
@@ -109,6 +118,7 @@ async def test_own_calls_are_announced_before_they_leave(tmp_path: Path) -> None
     async with arranged(tmp_path) as calls:
         signature = "a.b_c.d-e;info=<https://cert.example/a.pem>;alg=ES256;ppt=shaken"
         calls.node.answer = {"id": ID, "told": "bravo", "identity": signature}
+        calls.reports_events = True
         asserted = "sip:+442071838750;phone-context=a&b@lab.test"
         forged = ("X-Call-Announcement", "f" * 32), ("X-Call-Verdict", "announced")
         status, invite, cdr = await calls.call(calls.own, headers=(("P-Asserted-Identity", f"<{asserted}>"), *forged))
@@ -178,6 +188,7 @@ async def test_the_proxy_forwards_a_call_with_its_signatures(tmp_path: Path, has
 async def test_node_receives_the_events_of_unannounced_calls(tmp_path: Path) -> None:
     async with arranged(tmp_path) as calls:
         calls.node.answer = {"id": None, "call": ID, "told": None, "why": "no member serves the callee's number"}
+        calls.reports_events = True
         status, invite, cdr = await calls.call(calls.own)
         assert (status, cdr["announcement"]) == (200, "")
         assert invite is not None
@@ -295,7 +306,7 @@ async def test_a_call_that_turns_out_to_be_forged_stops_ringing(tmp_path: Path) 
     async with arranged(tmp_path) as calls:
         calls.node.answer = {"verdict": "unknown", "id": None, "again_ms": 80}
         calling = asyncio.create_task(calls.call(calls.other, RINGS))
-        await until(lambda: len(calls.node.asked) >= 3)
+        await until(lambda: calls.proxy.far.invites and len(calls.node.asked) >= 3)
         assert not calling.done()
         calls.node.answer = {"verdict": "contradicted", "id": None, "again_ms": 0}
         status, invite, cdr = await calling
@@ -320,7 +331,7 @@ async def test_forged_call_is_refused_with_603_and_a_reason_header(tmp_path: Pat
         for callee, verdict in ((RINGS, "unknown"), (ANSWERS, "contradicted")):
             calls.node.answer = {"verdict": verdict, "id": None, "again_ms": 80}
             calling = asyncio.create_task(phone.invite(CALLER, callee, 9))
-            await until(lambda: len(calls.node.asked) >= 3)
+            await until(lambda: calls.proxy.far.invites and len(calls.node.asked) >= 3)
             calls.node.answer = {"verdict": "contradicted", "id": None, "again_ms": 0}
             dialog, answer = await calling
             assert answer.start == "SIP/2.0 603 Network Blocked"
