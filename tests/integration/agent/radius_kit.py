@@ -10,9 +10,14 @@ SECRET = "testing123"
 NOW_S = time.time()
 
 
-async def radclient(port: int, attributes: str, secret: str = SECRET, *options: str) -> tuple[int, str]:
-    """Send one request as FreeRADIUS' client; return its exit status and what it says."""
-    command = ("radclient", "-x", "-r", "1", "-t", "1", *options, f"127.0.0.1:{port}", "acct", secret)
+async def radclient(
+    port: int, attributes: str, secret: str = SECRET, *options: str, wait_s: int = 30
+) -> tuple[int, str]:
+    """Send one request as FreeRADIUS' client; return its exit status and what it says.
+
+    wait_s: for the response; short where none is expected.
+    """
+    command = ("radclient", "-x", "-r", "1", "-t", str(wait_s), *options, f"127.0.0.1:{port}", "acct", secret)
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=asyncio.subprocess.STDOUT)
     output, _ = await process.communicate(attributes.encode())

@@ -124,7 +124,7 @@ async def test_connect_previews_radius_calls_without_acknowledging_them(tmp_path
     assert command.stdout is not None
     with command.stdout:
         assert "found the traffic received" in await asyncio.to_thread(command.stdout.readline)
-        status, _ = await radclient(port, stop("a@cisco"), SECRET, "-r", "4")
+        status, _ = await radclient(port, stop("a@cisco"), SECRET, "-r", "4", wait_s=1)
         shown = await asyncio.to_thread(command.stdout.read)
     assert await asyncio.to_thread(command.wait, 30) == 0, shown
     assert (status, "1 calls, 0 refused" in shown) == (1, True), shown

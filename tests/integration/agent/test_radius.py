@@ -60,6 +60,8 @@ async def receiving(
     node = FakeNode(World(tmp_path / "unused"))
     more = {"radius": Address("127.0.0.1", port), "radius_clients": tmp_path / "clients"}
     async with serving(node) as url, running_agent(configure(tmp_path, url, **more)) as (agent, listen):
+        # The agent opens the port in the background.
+        await until(lambda: f":{port:04X} 00000000:0000 " in Path("/proc/net/udp").read_text(), "the port is open")
         yield agent, node, port, f"http://{listen}"
 
 
@@ -86,7 +88,7 @@ async def test_each_call_of_a_gateway_is_a_record_once(tmp_path: Path) -> None:
         signed, _ = await radclient(port, "Message-Authenticator = 0x00, " + stop("c@cisco"))
         assert (again, other, signed, agent.intake.counters.spooled) == (0, 0, 0, 3)
         await until(lambda: agent.backlog == 0 and len(node.taken) == 2)
-        wrong, _ = await radclient(port, stop("b@cisco"), "another secret")
+        wrong, _ = await radclient(port, stop("b@cisco"), "another secret", wait_s=1)
         counted = await metrics(url)
         assert (wrong, agent.dead_letter_count) == (1, 0)
     assert counted == {"spooled": 3, "dead": 0, "read": 6, "lost": 0, "refused": 0, "invalid": 1, "flooded": 0}
@@ -96,14 +98,14 @@ async def test_each_call_of_a_gateway_is_a_record_once(tmp_path: Path) -> None:
 @needs_radclient
 async def test_unknown_client_or_full_disk_gets_no_response(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with receiving(tmp_path, "192.0.2.0/24 secret\n") as (agent, _, port, url):
-        stranger, _ = await radclient(port, stop("a@cisco"))
+        stranger, _ = await radclient(port, stop("a@cisco"), wait_s=1)
         counted = await metrics(url)
         assert (stranger, counted["refused"] > 0, agent.intake.counters.spooled) == (1, True, 0)
     monkeypatch.setattr("ledgerd.agent.intake.watches.RETRY_S", 0.1)
     async with receiving(tmp_path) as (agent, node, port, _):
         with monkeypatch.context() as full:
             full.setattr(agent.intake._writer, "append", refuse)
-            silent, _ = await radclient(port, stop("a@cisco"))
+            silent, _ = await radclient(port, stop("a@cisco"), wait_s=1)
         sent, _ = await radclient(port, stop("a@cisco"))
         await until(lambda: agent.backlog == 0 and len(node.taken) == 1)
     assert (silent, sent) == (1, 0)
@@ -111,8 +113,7 @@ async def test_unknown_client_or_full_disk_gets_no_response(tmp_path: Path, monk
 
 async def test_keep_alives_are_answered_and_not_stored(tmp_path: Path) -> None:
     request = AcctPacket(code=StatusServer, secret=SECRET.encode(), dict=read_dictionary())
-    async with receiving(tmp_path) as (agent, _, port, url):
-        await metrics(url)
+    async with receiving(tmp_path) as (agent, _, port, _):
         with socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as device:
             device.connect(("127.0.0.1", port))
             device.send(request.RequestPacket())
