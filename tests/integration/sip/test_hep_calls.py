@@ -28,8 +28,10 @@ pytestmark = [pytest.mark.system("kamailio", "sipp"), pytest.mark.xdist_group("s
 
 MANUAL = Path(__file__).parents[3] / "docs" / "connect" / "hep.md"
 CALLER, CALLED, ELSEWHERE = "+442071838750", "+12025550123", "+12025550777"
-LOST_S = 3
+LOST_S = 8
 """Instead of a day without a sign of life."""
+PAUSE_MS = 700
+"""How long a call rings before it is cancelled, or lasts before its BYE."""
 
 PROXY = """
 debug=1
@@ -113,11 +115,11 @@ def place(way: str, *, pause_ms: int, final: int, cancels: bool = False, hangs_u
         steps += ['<recv response="200"/>']
     steps += [f'<recv response="{final}" rrs="true"/>', note("answer" if final == 200 else "end")]
     if final != 200:
-        return scenario(*steps, request(f"ACK sip:{CALLED}@b.example", "1 ACK"))
+        return scenario(*steps, request(f"ACK sip:{CALLED}@b.example", "1 ACK"), note("done"))
     steps += [request("ACK [next_url]", "1 ACK", "[routes]\n"), f'<pause milliseconds="{pause_ms}"/>']
     if hangs_up:
         steps += [note("end"), request("BYE [next_url]", "2 BYE", "[routes]\n"), '<recv response="200"/>']
-    return scenario(*steps)
+    return scenario(*steps, note("done"))
 
 
 def respond(*steps: str | int) -> str:
@@ -222,7 +224,7 @@ class Network:
         way = "+".join(str(self._ports[phone]) for phone in ways)
         file = name.replace(" ", "-") + "-call"
         port = ["-p", str(free_udp_port()), "-m", "1", f"127.0.0.1:{self._ports['proxy']}"]
-        caller = await self._sipp(file, place(way, pause_ms=700, **how), *port)
+        caller = await self._sipp(file, place(way, pause_ms=PAUSE_MS, **how), *port)
         async with asyncio.timeout(20):
             assert await caller.process.wait() == 0, caller.output()
         log = (self._folder / f"{file}.log").read_text()
@@ -262,9 +264,13 @@ async def test_final_records_match_the_sipp_calls(tmp_path: Path, monkeypatch: p
         for record in decode_each(decode(world.raws[tx_id], Transaction).items, CallRecord)
     ]
     for record, (name, ticks) in zip(sorted(records, key=lambda one: one.setup_ms), done.items(), strict=True):
-        expected = CALLS[name][2]
+        _, how, expected = CALLS[name]
         assert (record.sip_code, record.released_by, record.q850_cause) == expected[:2] + expected[3:], name
         since = record.answer_ms or record.setup_ms
-        assert since - record.setup_ms == pytest.approx(ticks.get("answer", ticks["setup"]) - ticks["setup"], abs=100)
+        # SIPp and the proxy see a message at different times. Together, these delays are all but the call's pause.
+        paused_ms = PAUSE_MS if how["final"] == 200 or "cancels" in how else 0
+        error_ms = max(100, ticks["done"] - ticks["setup"] - paused_ms)
+        rang_ms = ticks.get("answer", ticks["setup"]) - ticks["setup"]
+        assert since - record.setup_ms == pytest.approx(rang_ms, abs=error_ms), name
         talked_ms = ticks["end"] - ticks.get("answer", ticks["setup"]) if "end" in ticks else 0
-        assert record.end_ms - since == pytest.approx(talked_ms, abs=100), name
+        assert record.end_ms - since == pytest.approx(talked_ms, abs=error_ms), name
