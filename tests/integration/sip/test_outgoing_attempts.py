@@ -30,6 +30,8 @@ NUMBER = "33612345678"
 DIALLED = f"sip:77{NUMBER}@lab.test"
 SILENT = 0
 """Stands for a gateway that never responds."""
+SILENT_S = 8
+"""When the proxy gives up on a gateway. The others must respond by then, also on a busy machine."""
 
 
 class Peer(Endpoint):
@@ -72,7 +74,7 @@ class Carrier:
     def add_routing(self, text: str) -> str:
         first = f'$rU = "9901{NUMBER}"; $du = "sip:127.0.0.1:" + "{self.first.port}";'
         second = f'$ru = "sip:9902{NUMBER}@127.0.0.1:{self.second.port}"; $du = $ru;'
-        timeout = "$T_fr_timeout = 2;" if self.platform == "opensips" else "t_set_fr(60000, 2000);"
+        timeout = f"$T_fr_timeout = {SILENT_S};" if self.platform == "opensips" else f"t_set_fr(60000, {SILENT_S}000);"
         routing = f'if ($fU == "fork") {{ {second} append_branch(); setflag(9); }} {first} {timeout}'
         failover = f'{second} setflag(9); t_on_failure("CALL_FAILED"); t_relay(); exit;'
         failure_route = "\nfailure_route[CALL_FAILED] {"

@@ -18,6 +18,8 @@ from tests.integration.sip.wholesale_model import CALLS, CUSTOMERS, GATEWAYS, SI
 
 GUIDE = (CONFIG.parents[1] / "connect" / "kamailio.md").read_text().split("\n## Failover\n")[1].split("\n## ")[0]
 RING_MS = 500
+SILENT_MS = 8_000
+"""When the proxy gives up on a gateway. The others must respond by then, also on a busy machine."""
 TO_INTERNATIONAL = "$(rU{s.numeric}{re.subst,/^770[12]//}{re.subst,/^(00|011)//}{re.subst,/^0/49/})"
 
 
@@ -97,7 +99,7 @@ def write_config(folder: Path, suppliers: list[Supplier]) -> Path:
     text = CONFIG.read_text()
     edits = {
         'modparam("tm", "fr_timer", 10000)': module.replace("/etc/kamailio", str(folder))
-        + 'modparam("tm", "fr_timer", 3000)',
+        + f'modparam("tm", "fr_timer", {SILENT_MS})',
         re.findall(r"(?ms)^route\[CHOOSE_WAY\].*?^}\n", text)[0]: routes.replace("$(rU{s.numeric})", TO_INTERNATIONAL),
         "\nfailure_route[CALL_FAILED] {\n": "\nfailure_route[CALL_FAILED] {\n" + failover,
     }
