@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -31,6 +31,8 @@ CUSTOMER, SUPPLIER = Place("127.0.0.2"), Place("127.0.0.3")
 TALK_S = 10
 LOSE_EVERY = 7
 GOOD, BAD = 4.0, 3.6
+DELAY_MS_MAX = 75
+"""Round trip and twice the jitter, as rtpengine's formula adds them. A line with so little is still good."""
 MIRROR = re.findall(r'```\n(loadmodule "siptrace.*?)```', (CONFIG.parents[1] / "connect/hep.md").read_text(), re.DOTALL)
 
 
@@ -81,7 +83,16 @@ class Lab(Exchange):
             far.start(sdp_port(self.callee.invites[dialog.call_id].body), with_rtcp=True)
             await asyncio.sleep(TALK_S)
             await self._both_measured(dialog.call_id)
+            # If this process stalls, the relay measures a delay, which only further reports average out.
+            # After a timeout, the figures decide.
+            with suppress(AssertionError):
+                await waiting.until(lambda: self._has_little_delay(dialog.call_id), seconds=150, pause_s=1)
             await self.caller.bye(dialog)
+
+    async def _has_little_delay(self, call_id: str) -> bool:
+        answer = await asyncio.to_thread(ask_rtpengine, self._control_port, call_id, waiting.WAIT_S)
+        means = [source["average MOS"] for source in answer["SSRC"].values()]
+        return all(mean["round-trip time"] / 1000 + 2 * mean["jitter"] <= DELAY_MS_MAX for mean in means)
 
 
 @asynccontextmanager
