@@ -6,6 +6,9 @@ import base64
 import json
 import urllib.error
 import urllib.request
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
 
 
 def forms(text: bytes) -> set[bytes]:
@@ -13,6 +16,15 @@ def forms(text: bytes) -> set[bytes]:
     wide = text.decode().encode("utf-16-le")
     coded = {base64.b64encode(bytes(shift) + text)[-(-4 * shift // 3) :].rstrip(b"=")[:-1] for shift in range(3)}
     return {text, wide, text.hex().encode(), *coded}
+
+
+def read_files(paths: Iterable[Path]) -> dict[Path, bytes]:
+    """Return the contents of the files among ``paths``, except those that a running program deletes meanwhile."""
+    files = {}
+    for path in filter(Path.is_file, paths):
+        with suppress(FileNotFoundError):
+            files[path] = path.read_bytes()
+    return files
 
 
 def post(url: str, token: str, document: object) -> tuple[int, bytes]:

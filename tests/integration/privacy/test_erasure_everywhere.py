@@ -8,7 +8,7 @@ import json
 import socket
 import struct
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -20,7 +20,7 @@ from ledgerd.programs.ledger_agent import running_agent
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.database_kit import PostgreSQL, missing_programs
 from tests.integration.development_node import development_node
-from tests.integration.privacy.kit import forms, post
+from tests.integration.privacy.kit import forms, post, read_files
 from tests.ledgerd.kafka.stand_in import TOPIC, Cluster
 from tests.waiting import until
 
@@ -93,11 +93,7 @@ def send(port: int, *packets: bytes) -> None:
 def files_with(number: str, folder: Path) -> list[str]:
     """Return the files that have the last digits of a number as text, UTF-16, hex or base64."""
     needles = forms(number[-9:].encode())
-    files = {}
-    for path in filter(Path.is_file, folder.rglob("*")):
-        # A running node creates and deletes temporary files.
-        with suppress(FileNotFoundError):
-            files[path] = path.read_bytes()
+    files = read_files(folder.rglob("*"))
     return sorted(str(path.relative_to(folder)) for path, data in files.items() if any(one in data for one in needles))
 
 

@@ -30,7 +30,7 @@ from ledgerd.setup.local_processes import LocalNode, stop_all
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from tests.integration.cluster_kit import get, running_cluster
 from tests.integration.fault_kit import Loop, Relays, lead_through
-from tests.integration.privacy.kit import forms
+from tests.integration.privacy.kit import forms, read_files
 from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
@@ -296,7 +296,7 @@ def feed_everything(proxy: Client, node: Client, spool: Path) -> None:
     wait_until("the bad file is put aside", lambda: any(watched.glob("failed/*-bad.json.reason")))
     # All but the begin of a call is on the chain or a dead letter, and no longer in the clear.
     wait_until("all is final", lambda: json.loads(proxy.ask("/healthz")[1])["backlog"] == 1)
-    wait_until("the spool is at rest", lambda: not b"".join(path.read_bytes() for path in spool.glob("*.seg")))
+    wait_until("the spool is at rest", lambda: not any(read_files(spool.glob("*.seg")).values()))
 
 
 def metrics_of(nodes: list[LocalNode]) -> list[bytes]:

@@ -21,7 +21,7 @@ from ledgerd.runtime.keyfile import read_key, read_secret
 from ledgerd.vault.key_files import derive_key
 from ledgerd.vault.vault import Vault
 from tests.integration.development_node import development_node
-from tests.integration.privacy.kit import post
+from tests.integration.privacy.kit import post, read_files
 from tests.waiting import wait_until
 
 HELPLINE, PATIENT, LAWYER, CLIENT = "448081961234", "447700900123", "442079460177", "33142685311"
@@ -74,8 +74,7 @@ def forms_of(number: str, secrets: list[bytes]) -> Iterator[bytes]:
 def found_in(folder: Path, number: str, secrets: list[bytes]) -> set[str]:
     """Return the names of the files in which a telephone number stands, as text or as a hash."""
     forms = set(forms_of(number, secrets))
-    files = [path for path in folder.rglob("*") if path.is_file()]
-    return {path.name for path in files if any(form in data for data in [path.read_bytes()] for form in forms)}
+    return {path.name for path, data in read_files(folder.rglob("*")).items() if any(form in data for form in forms)}
 
 
 def secrets_of(data: Path) -> list[bytes]:
