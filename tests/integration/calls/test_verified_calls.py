@@ -102,10 +102,12 @@ class Arranged:
 
 
 @asynccontextmanager
-async def arranged(folder: Path, settings: dict[str, str] | None = None) -> AsyncIterator[Arranged]:
+async def arranged(
+    folder: Path, settings: dict[str, str] | None = None, config: Path = CONFIG
+) -> AsyncIterator[Arranged]:
     """Give a proxy that asks a stub."""
     with StubNode() as node:
-        async with proxy_with(folder, SETTINGS | {"CALLS_URL": f'"{node.url}"'} | (settings or {})) as proxy:
+        async with proxy_with(folder, SETTINGS | {"CALLS_URL": f'"{node.url}"'} | (settings or {}), config) as proxy:
             calls = Arranged(proxy, node)
             await calls.other.open()
             try:
@@ -312,6 +314,20 @@ async def test_a_call_that_turns_out_to_be_forged_stops_ringing(tmp_path: Path) 
         status, invite, cdr = await calling
         assert (status, invite is not None, cdr["sip_code"]) == (487, True, "487")
         assert len({str(parameters) for _, parameters in calls.node.asked}) == 1
+
+
+async def test_refusal_that_arrives_before_the_call_is_relayed_still_stops_it(tmp_path: Path) -> None:
+    config, text, route = tmp_path / "config" / "kamailio.cfg", CONFIG.read_text(), "route[NEW_CALL] {\n"
+    assert route in text
+    config.parent.mkdir()
+    config.write_text(text.replace(route, f'{route}usleep("900000");\n'))
+    async with arranged(tmp_path, config=config) as calls:
+        calls.node.answer = {"verdict": "unknown", "id": None, "again_ms": 20}
+        calling = asyncio.create_task(calls.call(calls.other, RINGS))
+        await until(lambda: len(calls.node.asked) >= 2)
+        calls.node.answer = {"verdict": "contradicted", "id": None, "again_ms": 0}
+        status, _, cdr = await calling
+        assert (status, cdr["sip_code"]) == (487, "487")
 
 
 class ShortForms(Caller):
