@@ -160,7 +160,7 @@ class Demo:
                 killed_at = final_height(self.nodes[0])
                 self.screen.say(f"kill -9 {victim.name}: the other three nodes form a quorum and continue")
             elif i >= 3 * BATCHES // 4 and not is_back:
-                held("blocks became final with one node down", final_height(self.nodes[0]) > killed_at)
+                until(lambda since=killed_at: final_height(self.nodes[0]) > since, "a final block with one node down")
                 self.revive(victim)
                 is_back = True
             time.sleep(max(0.0, due - time.monotonic()))
