@@ -252,7 +252,8 @@ def test_clock_skew_and_an_isolated_node_are_reported(tmp_path: Path) -> None:
         urls = [node.place.url for node in nodes]
         nodes[3].kill()
         skewed = nodes[3] = SkewedNode(nodes[3].place)
-        skewed.skew_ms = 700
+        # The doctor deducts half of the time that an answer takes, which may be seconds on a busy machine.
+        skewed.skew_ms = 10_000
         skewed.start()
         skewed.wait_ready()
         wait_until("it says that its clock is off", lambda: signing(skewed)["state"] == "clock-off", 30)
