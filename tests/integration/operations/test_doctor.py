@@ -17,13 +17,14 @@ from typer.testing import CliRunner
 
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.findings import CHECKS
+from ledgerd.remote import Client
 from ledgerd.setup.cluster import Cluster, add_agent
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster.kit import SkewedNode, make_final, signing
 from tests.integration.cluster_kit import Feeder, WarmAgent, get, is_final, running_cluster
 from tests.metric_kit import PROMTOOL, check_with_promtool, families_of, faults_of
-from tests.waiting import wait_until
+from tests.waiting import WAIT_S, wait_until
 
 Findings = list[dict[str, str]]
 
@@ -111,8 +112,10 @@ def test_refused_and_silent_addresses_are_reported_as_no_response() -> None:
     assert findings[1]["what"].startswith("no response from the node: ")
 
 
-def test_doctor_times_out_on_a_trickling_response() -> None:
+def test_doctor_times_out_on_a_trickling_response(monkeypatch: pytest.MonkeyPatch) -> None:
     """No single wait is too long, all together are."""
+    # On a busy machine, the next byte may take longer than the option allows.
+    monkeypatch.setattr("ledgerd.doctor.gather.Client", lambda url, **_: Client(url, timeout_s=WAIT_S))
     stop = threading.Event()
     with socket.create_server(("127.0.0.1", 0)) as server:
 
