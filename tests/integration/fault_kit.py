@@ -26,7 +26,7 @@ from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.local_processes import LocalNode
 from p2p.messages import Message
 from p2p.transport import Transport, TransportConfig
-from tests.waiting import wait_until
+from tests.waiting import WAIT_S, wait_until
 
 T = TypeVar("T")
 CHUNK_BYTES = 64 * 1024
@@ -262,17 +262,25 @@ class OddPeer:
         """Say something to one node, once it is connected."""
         wait_until("the odd peer is connected", lambda: node_key_id in self.connected)
         for message in messages:
-            assert self._loop.call(self._transport.send, node_key_id, message)
+            assert self.send(node_key_id, message)
+
+    def send(self, node_key_id: bytes, message: Message) -> bool:
+        """Send a message to a node if it is connected now; return whether it was."""
+        return self._loop.call(self._transport.send, node_key_id, message)
 
 
 def say(address: Address, data: bytes, *, seconds: float = 1) -> bytes:
-    """Send raw bytes to a port, and return what comes back until the other end closes or says no more."""
+    """Send raw bytes to a port, and return what comes back until the other end closes or says no more.
+
+    seconds: the silence that ends an answer, once it has begun.
+    """
     answer = b""
-    connection = socket.create_connection((address.host, address.port), timeout=seconds)
+    connection = socket.create_connection((address.host, address.port), timeout=WAIT_S)
     with connection, contextlib.suppress(OSError):
         connection.sendall(data)
         while len(answer) < CHUNK_BYTES and (part := connection.recv(CHUNK_BYTES)):
             answer += part
+            connection.settimeout(seconds)
     return answer
 
 

@@ -450,7 +450,8 @@ def _lie_about_blocks(liar: OddPeer, lies: Lies, node: LocalNode, target: bytes)
         # One that comes after the head moved on may be ignored, as final already.
         if liar.ended:
             break
-        liar.tell(target, lies.block(own_slot=False))
+        # The ban for the earlier ones may come while this one is made.
+        liar.send(target, lies.block(own_slot=False))
         time.sleep(0.2)
     _await_rejection(node, "the slot belongs to a different producer")
     wait_until("the liar is banned", lambda: any("a different producer" in reason for reason in liar.ended), 20)
