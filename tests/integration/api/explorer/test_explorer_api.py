@@ -113,8 +113,10 @@ async def test_a_transaction_that_is_damaged_does_not_hide_the_rest(api):
     """The figures stand still, and the log says why; head, finality, producers and blocks are shown all the same."""
     tx = sign([encode(record) for record in RECORDS[290:]])
     await api.node.submit_transactions([encode(tx)])
-    await api.node.tick(3)
+    await api.node.tick()
+    # Before its block is final, because from then on it may be counted in the background.
     api.node.store.write(WriteBatch([], [(tx_id_of(tx.envelope), b"\xc1")]))
+    await api.node.tick(2)
     final = api.node.engine.final.height
     seen = await api.good("/v1/explore")
     assert (seen["final"]["height"], seen["blocks"][0]["height"]) == (final, api.node.engine.head.height)
