@@ -25,6 +25,7 @@ from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import HOUR_MS, WarmNode, wall_ms
 from tests.integration.relay_kit import relay_to
 from tests.tls_kit import Pair, write_certificate
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("cluster")
 
@@ -53,8 +54,17 @@ def make_records(count: int) -> list[dict[str, Any]]:
     return [to_readable(record) for record in itertools.islice(generate_records(traffic), count)]
 
 
+def wait_for_table(client: Client) -> None:
+    """Wait until searches cover all final blocks: a node that is still reading its chain answers with fewer."""
+    wait_until(
+        "the table of records is complete",
+        lambda: (page := client.get("/v1/records?limit=1"))["to_height"] >= page["final_height"],
+    )
+
+
 def count_of(client: Client) -> int:
     """Return how many records count on the chain."""
+    wait_for_table(client)
     return sum(1 for _ in client.records())
 
 
@@ -73,6 +83,7 @@ def test_submitted_records_become_final_and_have_verifiable_receipts(node: Local
         assert set(ledger.wait_for_all(handed)) == {"final"}
         receipt = ledger.receipt(handed[7].tx_id, 7)
         assert (receipt.member_id, receipt.counts, receipt.index) == ("alpha", True, 7)
+        wait_for_table(ledger)
         rows = list(ledger.records(order="oldest", limit=1_500))
         assert (len(rows), rows) == (1_500, sorted(rows, key=lambda row: row.setup_ms))
         with pytest.raises(NotFound):
