@@ -45,7 +45,8 @@ def test_fifty_kills_of_any_node_lose_nothing(tmp_path: Path) -> None:
                     f"{tx_id.hex()} final at {node.name}, seed {seed}\n{statuses(nodes)}",
                     lambda node=node, tx_id=tx_id: is_final(node, tx_id),
                 )
-        finals = [get(node, f"/v1/blocks/{_lowest_final(nodes)}") for node in nodes]
+        height = _lowest_final(nodes)
+        finals = [get(node, f"/v1/blocks/{height}") for node in nodes]
         assert all(final == finals[0] for final in finals)
         for node in nodes:
             assert metric(node, "ledgerd_faults_proven_total") == 0
