@@ -208,11 +208,14 @@ class MariaDB(Server):
 
     def set_up(self) -> None:
         options = ["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve", *SMALL]
-        self.run([find_program("mariadb-install-db"), "--no-defaults", f"--datadir={self.home / 'data'}", *options])
+        # A server that starts deletes all temporary tables in its tmpdir, including those of other servers.
+        folders = [f"--datadir={self.home / 'data'}", f"--tmpdir={self.home}"]
+        self.run([find_program("mariadb-install-db"), "--no-defaults", *folders, *options])
 
     def words(self) -> list[str]:
         options = {
             "datadir": self.home / "data",
+            "tmpdir": self.home,
             "socket": self.socket,
             "pid-file": self.home / "pid",
             "port": self.port,
