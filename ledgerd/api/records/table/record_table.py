@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from consensus.rows import read_dropped_blocks, read_final_id, read_joined_snapshot
+from consensus.rows import read_dropped_blocks, read_final_id, read_final_point, read_joined_snapshot
 from ledger.errors import ArchiveUnavailable, StoreError, StoreVersion
 from ledger.genesis import Genesis, chain_id_of
 from ledger.storage.leveldb import RESERVE_BYTES
@@ -105,15 +105,17 @@ class RecordTable:
         with self._appending:
             if self.is_closed or self.is_empty:
                 return False
-            pool = self._opened().connections
+            pool, final = self._opened().connections, read_final_point(self.blocks.store)
             if self.has_new_blocks():
                 self._append()
             # Only now: opening a connection costs more than adding a few records.
             pool.close_idle(connections.IDLE_S)
-            self._is_behind = self.has_new_blocks()
-            if not self._is_behind:
+            has_more = self.has_new_blocks()
+            # A block that became final meanwhile is no backlog: the next search adds it.
+            self._is_behind = has_more and final is not None and self.progress.height < final.height
+            if not has_more:
                 self._delete_legacy_database()
-            return self._is_behind
+            return has_more
 
     def catch_up(self) -> None:
         """Add the newest blocks, unless older ones are still being added. Raises StoreError."""

@@ -64,6 +64,23 @@ async def test_a_restart_reads_neither_old_blocks_nor_files(history, tmp_path, m
     assert read == [bytes.fromhex(history.rows[-1].tx_id)]
 
 
+async def test_a_block_that_becomes_final_during_a_step_is_added_before_the_next_search(history, tmp_path, monkeypatch):
+    loop, append = asyncio.get_running_loop(), RecordTable._append
+
+    def append_and_add_block(table):
+        append(table)
+        asyncio.run_coroutine_threadsafe(history.add_block(0), loop).result()
+
+    with closing(opened(history.node, tmp_path)) as table:
+        await history.add_block(0)
+        with monkeypatch.context() as patch:
+            patch.setattr(RecordTable, "_append", append_and_add_block)
+            assert await asyncio.to_thread(table.step)
+        table.catch_up()
+        assert table.progress.height >= history.rows[-1].height
+        check_table(table, history.rows)
+
+
 async def test_a_moved_table_is_verified_by_its_checksums(history, tmp_path, monkeypatch):
     opened(history.node, tmp_path / "old").close()
     moved = shutil.copytree(tmp_path / "old", tmp_path / "it's new")
