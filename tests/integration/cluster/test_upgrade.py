@@ -15,7 +15,7 @@ from harness.warm_start import run_program
 
 from ledger.block import Header, SealedHeader
 from ledger.codec import decode
-from ledger.genesis import VERSION_SHARED, genesis_to_json
+from ledger.genesis import VERSION_SHARED, Genesis, genesis_to_json
 from ledgerd.audit.chain.source import NodeSource
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.audit.reference.chain import verify_export
@@ -30,6 +30,7 @@ from tests.waiting import wait_until
 
 FIRST = "4fea4c1"
 """The commit whose program founds the chain."""
+STALL_MS = 500
 
 
 @pytest.fixture
@@ -72,6 +73,41 @@ class Load:
     def __exit__(self, *_: object) -> None:
         self._is_over = True
         self._thread.join()
+
+
+class Stalls:
+    """Notes when this machine stalls. A producer then misses its slot, whichever release it runs."""
+
+    def __init__(self) -> None:
+        self.spans_ms, self._is_over = list[tuple[int, int]](), threading.Event()
+        self._thread = threading.Thread(target=self._run, daemon=True)
+
+    def _run(self) -> None:
+        before_ms = wall_ms()
+        while not self._is_over.wait(0.05):
+            if (now_ms := wall_ms()) - before_ms >= STALL_MS:
+                self.spans_ms.append((before_ms, now_ms))
+            before_ms = now_ms
+
+    def slots(self, genesis: Genesis) -> set[int]:
+        """Return the slots during a stall, and each one before, whose block the next producer may not have read."""
+        slot_ms = genesis.parameters.slot_ms
+        spans = [[(time_ms - genesis.genesis_time_ms) // slot_ms for time_ms in span] for span in self.spans_ms]
+        return {slot for first, last in spans for slot in range(first - 1, last + 1)}
+
+    def __enter__(self) -> Self:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._is_over.set()
+        self._thread.join()
+
+
+@pytest.fixture
+def stalls() -> Iterator[Stalls]:
+    with Stalls() as watched:
+        yield watched
 
 
 @pytest.fixture
@@ -129,7 +165,7 @@ def lost_slots(headers: Sequence[Header], ended: Mapping[bytes, int], epoch_slot
 
 
 def test_rolling_upgrade_and_protocol_switch_lose_no_record(
-    founded: tuple[Feeder, list[LocalNode], list[LocalNode]], tmp_path: Path
+    stalls: Stalls, founded: tuple[Feeder, list[LocalNode], list[LocalNode]]
 ) -> None:
     feeder, old, nodes = founded
     genesis = feeder.cluster.genesis
@@ -166,4 +202,4 @@ def test_rolling_upgrade_and_protocol_switch_lose_no_record(
     assert report.totals.void == 0
     export = nodes[2].client.get_bytes("/v1/export?from=1", bytes_max=1 << 30)
     assert verify_export(io.BytesIO(export), genesis_to_json(genesis)).ok
-    assert lost_slots(headers, ended, genesis.parameters.epoch_slots) == []
+    assert set(lost_slots(headers, ended, genesis.parameters.epoch_slots)) - stalls.slots(genesis) == set()
