@@ -266,4 +266,6 @@ def test_the_call_from_the_readmes_program_is_billed(machines):
     assert balance == "alpha pays beta 0.85 EUR"  # ten minutes at 0.085 EUR
     wait_for(lambda: balance in alpha.run_when_in_step(command), alpha.everything)
     mos, wh, grams = re.search(r"MOS of (\S+) and .* (\S+) Wh and (\S+) g CO2e", readme).groups()
-    assert re.search(rf"(?s)total .* {mos} .*total .* {wh} +{grams}\n", alpha.run("ledgerctl traffic"))
+    # The traffic is summed after the account has the call, and the command waits only briefly for that.
+    figures = re.compile(rf"(?s)total .* {mos} .*total .* {wh} +{grams}\n")
+    wait_for(lambda: figures.search(alpha.run("ledgerctl traffic")), alpha.everything)
