@@ -94,9 +94,15 @@ async def test_short_calls_give_valid_unrated_records_for_each_codec(page: Page)
     script = """async (codec) => {
         const { LoopbackCall } = await import("/phone/loopback_call.js");
         const { readableRecord, recordFromStats } = await import("/protocol/callrecord.js");
-        const call = new LoopbackCall({ codec, source: "microphone", onStats() {} });
+        const { promise: hasSound, resolve } = Promise.withResolvers();
+        const onStats = (report) => {
+            const packets = (type, name) => report.find((one) => one.type === type)?.[name] ?? 0;
+            const least = Math.min(packets("outbound-rtp", "packetsSent"), packets("inbound-rtp", "packetsReceived"));
+            if (least >= 30) resolve();
+        };
+        const call = new LoopbackCall({ codec, source: "microphone", onStats });
         await call.start();
-        await new Promise((resolve) => setTimeout(resolve, 1_200));
+        await hasSound;
         const stats = await call.end();
         return readableRecord(recordFromStats(stats, {
             leg: "originating", released_by: "caller",
