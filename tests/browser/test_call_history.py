@@ -171,6 +171,8 @@ async def test_history_of_a_thousand_calls_is_paged_searched_and_deleted(
     assert await page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0
     await page.get_by_label("Search by number").fill("79460007")
     await expect(calls).to_have_count(1)
+    # The buttons of a call are replaced once its receipt has been checked.
+    await expect(calls).to_contain_text("proven")
     await calls.locator("summary").click()
     await calls.get_by_role("button", name="Delete").click()
     await answer(page, "Delete the call with +442079460007?", "Delete")
