@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import re
-import socket
 from pathlib import Path
 
 from playwright.async_api import Page, expect
 
 from ledgerd import check_receipt
 from ledgerd.audit.receipts.receipt import verify_receipt
+from ledgerd.setup.free_ports import free_ports
 from tests.browser.kit import BROWSER, DevNode, running_node
 
 pytestmark = BROWSER
@@ -93,8 +93,7 @@ async def test_ringing_call_can_be_declined_manually(page: Page, node: DevNode) 
 
 async def test_customer_page_works_on_the_public_api_port(page: Page, tmp_path: Path) -> None:
     """At an address that has nothing else: the page asks for nothing that is not there."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    (port,) = free_ports(1)
     with running_node(tmp_path / "data", "--public-api", f"127.0.0.1:{port}") as node:
         await page.goto(f"http://127.0.0.1:{port}/")
         await expect(page.get_by_role("heading", name="My number")).to_be_visible()
