@@ -10,6 +10,8 @@ import pytest
 from harness.virtual_clock import VirtualClock
 from harness.virtual_network import MemoryNetwork
 
+from tests.waiting import WAIT_S
+
 DECK_BYTES_MAX = 10**7
 
 
@@ -27,6 +29,8 @@ def virtual_machine():
         machine.network.install(patch)
         # A child process would protect the service's memory from a deck, and take a second to start.
         patch.setattr("ledgerd.runtime.limited_worker.SMALL_TEXT_BYTES", DECK_BYTES_MAX)
+        # The review for a statement is limited in CPU time, which is not virtual.
+        patch.setattr("ledgerd.agent.routing.overlaps.review._WAIT_S", WAIT_S)
         try:
             yield machine
         finally:

@@ -53,6 +53,7 @@ class SmtpServer:
             self._controller = Controller(
                 self, "127.0.0.1", self.port, authenticator=self._authenticate, auth_require_tls=False, **options
             )
+            self._controller.ready_timeout = WAIT_S
             self._controller.start()
         return self
 

@@ -9,7 +9,6 @@ processes, which read imported files and spreadsheets, are real and see the real
 import os
 import time
 from contextlib import contextmanager
-from unittest.mock import patch
 
 from tests.integration.service.whole_way_kit import Service, until
 from tests.virtual.machine import virtual_machine
@@ -59,8 +58,7 @@ class VirtualCarrier(Service):
 @contextmanager
 def virtual_carrier(folder, *, agent_config="", kind=VirtualCarrier):
     """Yield the running carrier alpha, without partners. agent_config: the text of agent.toml. kind: a subclass."""
-    # The review for a statement is limited in CPU time, which is not virtual.
-    with virtual_machine() as machine, patch("ledgerd.agent.routing.overlaps.review._WAIT_S", WAIT_S):
+    with virtual_machine() as machine:
         carrier = kind(folder, "alpha", machine)
         carrier.carrier.agent_config.write_text(agent_config)
         carrier.start()
