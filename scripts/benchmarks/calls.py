@@ -46,6 +46,8 @@ VERDICT_MS_MAX: Final = 5
 ANNOUNCED_MS_MAX: Final = 100
 BUSY_RECORDS: Final = sized(1_600_000, 4_000)
 """Enough for the time that calls are made meanwhile."""
+MUST_LAST: Final = scaled(True, False)
+"""The few records of a smoke run may be final while a forged call still rings."""
 BUSY_S: Final = sized_s(15.0, 0.5)
 DOWN_RATE: Final = scaled(200, 20)
 DOWN_S: Final = sized_s(10.0, 0.5)
@@ -290,7 +292,8 @@ def _records_coming_in(cluster: Cluster, paths: list[Path]) -> Iterator[None]:
     time.sleep(WARM_S)
     try:
         yield
-        if submitter.exitcode is not None:
+        status = submitter.exitcode
+        if status or (MUST_LAST and status is not None):
             raise RuntimeError("the records did not last, or were refused")
     finally:
         submitter.kill()
