@@ -24,6 +24,8 @@ from siplab.programs import missing_packages
 PAIRS: Final = scaled(60, 2)
 """Of calls, one with nodes and one without, by turns: whatever else the machine does concerns both."""
 WARM_UP: Final = scaled(3, 1)
+PATIENCE: Final[dict[str, str]] = scaled({}, {"CALLS_WAIT_MS": "4000"})
+"""Each of a smoke run's few calls must be announced, so its proxies wait for a node on a busy machine."""
 ROUTING: Final = """
     $avp(way) = CUSTOMERS;
     if ($si == "{own}") {{
@@ -70,7 +72,7 @@ async def _measure(near_one: Carrier, far_one: Carrier, folder: Path) -> tuple[l
                     "INGEST_URL": '"http://127.0.0.1:1/v1/ingest/kamailio"',
                 }
                 if asks:
-                    settings |= {
+                    settings |= PATIENCE | {
                         "CALLS_URL": f'"http://{carrier.host}:{carrier.port}"',
                         "CALLS_TOKEN": f'"{carrier.token}"',
                     }
