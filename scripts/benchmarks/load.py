@@ -29,11 +29,13 @@ class NodeView:
     Attributes:
         records: final ones.
         final_at: height -> slot, records, and the time it was told of, in milliseconds.
+        opened: set once the node has accepted the stream, and so tells of every later event.
     """
 
     records: int = 0
     void: int = 0
     final_at: dict[int, tuple[int, int, float]] = field(default_factory=dict)
+    opened: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class Load:
@@ -80,7 +82,8 @@ class Load:
                 for node, view in zip(self.cluster.nodes, self.views, strict=True)
             ]
             try:
-                await asyncio.sleep(0.5)
+                opening = [view.opened.wait() for view in self.views]
+                await _first_error(asyncio.gather(asyncio.sleep(0.5), *opening), streaming)
                 started = time.monotonic()
                 until = started + seconds
                 posting = [self._post(session, node, raws, until) for node in self._posted_to for _ in range(REQUESTS)]
@@ -131,6 +134,7 @@ class Load:
         """Follow a node's events; a line with data is one event."""
         async with session.get(f"{node.url}/v1/events") as response:
             response.raise_for_status()
+            view.opened.set()
             async for line in response.content:
                 if not line.startswith(b"data:"):
                     continue
