@@ -6,6 +6,7 @@ import json
 import subprocess
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,6 +21,7 @@ from ledger.codec import decode
 from ledger.errors import LedgerError
 from ledger.transaction import Kind, Transaction
 from ledgerd.audit.chain.export import ExportReader
+from ledgerd.remote import ApiFault
 
 NEVER: Final = {
     "request failed": "internal error",
@@ -79,6 +81,16 @@ def final_points(machines: Sequence[Machine]) -> dict[str, dict[str, Any]]:
         except LedgerError:
             continue
     return found
+
+
+def is_final(machine: Machine, tx_id: str) -> bool:
+    """Return whether a transaction is final on a node, which may not have heard of it yet."""
+    try:
+        return bool(machine.client.get(f"/v1/transactions/{tx_id}")["promise"]["state"] == "final")
+    except ApiFault as fault:
+        if fault.status == HTTPStatus.NOT_FOUND:
+            return False
+        raise
 
 
 def check_history(machines: Sequence[Machine]) -> int:

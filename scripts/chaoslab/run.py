@@ -17,7 +17,7 @@ import msgspec
 from harness.stage import NotHeld, Screen, held
 
 from chaoslab import plan
-from chaoslab.judge import Logs, audit, check_history, check_promises, final_points
+from chaoslab.judge import Logs, audit, check_history, check_promises, final_points, is_final
 from chaoslab.links import HOST, Links, Way
 from chaoslab.load import Sender
 from chaoslab.machines import Machine, has_disks
@@ -344,7 +344,7 @@ class Chaos:
         deadline_s = time.monotonic() + LEVEL_S
         for node in self.nodes:
             for tx_id in reversed(tx_ids):
-                while node.client.get(f"/v1/transactions/{tx_id}")["promise"]["state"] != "final":
+                while not is_final(node, tx_id):
                     held(f"transaction {tx_id} becomes final on {node.name}", time.monotonic() < deadline_s)
                     time.sleep(LOOK_S)
 
