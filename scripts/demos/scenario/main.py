@@ -102,6 +102,12 @@ class Scenario:
         """Wait for something, for some epochs at most besides the time that any step may take."""
         wait_for(what, is_so, STEP_S + epochs * self.epoch_s, self.check)
 
+    def level(self, nodes: Sequence[LocalNode]) -> None:
+        """Wait until what is final on one of some nodes is final on all: a command waits only for its own node."""
+        height = max(map(final_height, nodes))
+        for node in nodes:
+            self.until(f"block {height} on {node.name}", partial(self.has_final, node, height))
+
     def check(self) -> None:
         """Fail the run where records are no longer taken."""
         held(
@@ -139,6 +145,7 @@ class Scenario:
             node.wait_ready()
             self.until(f"{name} to be in sync", partial(self.is_in_step, node))
             self.screen.say(f"{name} has joined: it fetched the chain automatically and is in sync")
+        self.level(self.nodes)
         calls = []
         for name in NEWCOMERS:
             place = self.node(name).place
@@ -162,10 +169,13 @@ class Scenario:
             options = [part for pair in keys for part in pair]
             calls.append(["propose", "admit", name, "--weight", WEIGHT, *options, *self.signing("alpha")])
         proposals = [made["tx_id"] for made in self.ctl_all(calls)]
+        founders = self.nodes[: len(FOUNDERS)]
+        self.level(founders)
         for proposal in proposals:
             # Two-thirds of the weight, which is the same for all; alpha has approved by proposing.
             needed = -(-2 * len(self.members()) // 3)
             self.ctl_all([["approve", proposal, *self.signing(founder)] for founder in FOUNDERS[1:needed]])
+            self.level(founders)
         held("the newcomers are members", self.members() >= set(NEWCOMERS))
 
     def rotate_and_lie(self) -> None:
