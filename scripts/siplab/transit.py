@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 
 from siplab.places import Place
@@ -14,11 +15,13 @@ class Transit(Caller):
     Attributes:
         changed_caller: the number that calls come from after it has passed them on.
         kept: the beginnings of the numbers whose calls it answers itself.
+        answered: set whenever it answers a call itself.
     """
 
     def __init__(self, proxy: tuple[str, int], place: Place, *, changed_caller: str, kept: tuple[str, ...]) -> None:
         super().__init__(proxy, place)
         self.changed_caller, self.kept = changed_caller, kept
+        self.answered = asyncio.Event()
         self._callers: dict[str, str] = {}
 
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
@@ -40,6 +43,7 @@ class Transit(Caller):
         if number.startswith(self.kept) or addr == self.proxy or method == "BYE":
             if method == "INVITE":
                 self.send(reply(request, 200, "OK", tag="kept", body=sdp(9, self.host), contact=self.contact), addr)
+                self.answered.set()
             elif method != "ACK":
                 self.send(reply(request, 200, "OK"), addr)
             return

@@ -346,8 +346,12 @@ class Arranged:
     async def call_forwarded(self) -> None:
         """A call rings that a customer of a carrier that is no member forwards back to a member."""
         self.screen.title(f"Anna calls a customer of {STRANGER} who forwards calls to Ben")
+        self.stranger.answered.clear()
         calling = asyncio.create_task(self.alpha.border.call(ANNA, STRANGERS, talk_s=TALK_S))
-        await asyncio.sleep(TALK_S / 5)
+        # The stranger can forward the call only once it has it.
+        answered = asyncio.create_task(self.stranger.answered.wait())
+        await asyncio.wait((calling, answered), return_when=asyncio.FIRST_COMPLETED)
+        answered.cancel()
         self._arrived(await self._from_outside(ANNA), "")
         held("Anna's call was answered", (await calling).status == 200)
         self.screen.say("beta: unknown. alpha reports that Anna is calling another party, who may forward the call")
