@@ -33,12 +33,16 @@ class Path:
 class _Lane(asyncio.DatagramProtocol):
     """One relayed port: from the user agent on to rtpengine, from anybody else to the user agent."""
 
-    def __init__(self, near: tuple[str, int], path: Path, *, loses: bool, chance: random.Random) -> None:
+    def __init__(self, near: tuple[str, int], path: Path, *, loses: bool, seed: str) -> None:
         self._near = near
         self.far: tuple[str, int] | None = None
         self._path = path
         self._loses = loses
-        self._chance = chance
+        # One for each direction, so that a packet's fate does not depend on the order in which the two sides send.
+        self._chances = {
+            outward: random.Random(f"{seed} {outward}")  # noqa: S311 - a network's chance, not a secret
+            for outward in (True, False)
+        }
         self._free_at = {True: 0.0, False: 0.0}
         self._transport: asyncio.DatagramTransport | None = None
 
@@ -48,10 +52,11 @@ class _Lane(asyncio.DatagramProtocol):
     def datagram_received(self, data: bytes, address: tuple[str, int]) -> None:
         outward = address == self._near
         target = self.far if outward else self._near
-        if target is None or (self._loses and self._chance.random() * 100 < self._path.loss_percent):
+        chance = self._chances[outward]
+        if target is None or (self._loses and chance.random() * 100 < self._path.loss_percent):
             return
         loop = asyncio.get_running_loop()
-        delay_s = (self._path.delay_ms + self._chance.random() * self._path.jitter_ms) / 1000
+        delay_s = (self._path.delay_ms + chance.random() * self._path.jitter_ms) / 1000
         # In order, as in a queue: what left later arrives later.
         at = self._free_at[outward] = max(loop.time() + delay_s, self._free_at[outward])
         loop.call_at(at, self._send, data, target)
@@ -76,8 +81,10 @@ class Relay:
     async def open(cls, port: int, near_port: int, path: Path, seed: int) -> Relay:
         """Bind ``port`` and ``port + 1`` for the user agent at ``near_port``; raises OSError when one is taken."""
         loop = asyncio.get_running_loop()
-        chance = random.Random(seed)  # noqa: S311 - a network's chance, not a secret
-        lanes = [_Lane(("127.0.0.1", near_port + offset), path, loses=offset == 0, chance=chance) for offset in (0, 1)]
+        lanes = [
+            _Lane(("127.0.0.1", near_port + offset), path, loses=offset == 0, seed=f"{seed} {offset}")
+            for offset in (0, 1)
+        ]
         try:
             for offset, lane in enumerate(lanes):
                 await loop.create_datagram_endpoint(lambda lane=lane: lane, ("127.0.0.1", port + offset))
