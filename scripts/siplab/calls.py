@@ -28,6 +28,8 @@ IMPAIRED_TALK_S = 12.0
 """Longer: a share of few packets says little."""
 RING_S = 0.6
 RELAY_SEED = 4
+ANSWER_S = 20.0
+"""How long rtpengine may take to answer on a busy machine."""
 
 
 @dataclass(frozen=True)
@@ -192,13 +194,27 @@ class Exchange:
             far.start(sdp_port(self.callee.invites[dialog.call_id].body), with_rtcp=True)
             await asyncio.sleep(phone.TALK_S)
             outcome = Outcome("baresip", dialog.call_id, tag_of(dialog.remote), tag_of(dialog.local), 200, "callee")
-            outcome.rtpengine = await self._both_measured(dialog.call_id)
-            await self.callee.bye(dialog)
+            await self._both_measured(dialog.call_id)
+            # Silence first, as in the other calls. baresip cannot be told to stop its reports, so it is paused.
+            with program.paused():
+                await far.stop()
+                outcome.rtpengine = await self._ask_when_counted(dialog.call_id)
+                ending = asyncio.create_task(self.callee.bye(dialog))
+                await self._deleted(dialog.call_id, ending)
+            await ending
             return outcome
         finally:
             if far:
                 await far.stop()
             await program.stop()
+
+    async def _deleted(self, call_id: str, ending: asyncio.Task[None]) -> None:
+        """Wait until Kamailio has read a call's figures and deleted it from rtpengine, or its BYE is over."""
+        while not ending.done():
+            answer = await asyncio.to_thread(ask_rtpengine, self._control_port, call_id)
+            if answer["result"] != "ok":
+                return
+            await asyncio.sleep(0.05)
 
     async def _ask_when_counted(self, call_id: str) -> dict[str, object]:
         """Return rtpengine's figures for a call whose telephones are silent, once it has counted their last packets."""
@@ -239,7 +255,7 @@ def measured_sources(answer: dict[str, object]) -> int:
     return sum(source.get("average MOS", {}).get("MOS", 0) > 0 for source in sources.values())
 
 
-def ask_rtpengine(port: int, call_id: str | None = None, timeout_s: float = 2.0) -> dict[str, object]:
+def ask_rtpengine(port: int, call_id: str | None = None, timeout_s: float = ANSWER_S) -> dict[str, object]:
     """Return rtpengine's JSON answer to a query about ``call_id``, or to a ping without one.
 
     Source: rtpengine's "ng" control protocol: a cookie, a space, a dictionary.

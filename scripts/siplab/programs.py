@@ -10,6 +10,7 @@ import shutil
 import signal
 import socket
 from collections import deque
+from collections.abc import Iterator
 from itertools import cycle, islice
 from pathlib import Path
 
@@ -137,6 +138,16 @@ class Program:
         if self.process.returncode is not None:
             tail = "\n".join(self.output().splitlines()[-12:])
             raise LabError(f"{self.name} exited with status {self.process.returncode}:\n{tail}")
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Let it stand still while the context is open. Raises LabError if it has ended."""
+        self.check_alive()
+        os.killpg(self.process.pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.killpg(self.process.pid, signal.SIGCONT)
 
     async def stop(self) -> None:
         """Ask it to end, wait, and insist; its whole process group is gone afterwards."""
