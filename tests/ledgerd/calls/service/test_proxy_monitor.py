@@ -13,7 +13,7 @@ import pytest
 
 from ledgerd.api.calls.call_endpoints import CallEndpoints
 from ledgerd.calls.impairments import Impairment
-from ledgerd.calls.service import pending_verdicts, proxy_monitor
+from ledgerd.calls.service import number_responder, pending_verdicts, proxy_monitor
 from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.calls.service.proxy_monitor import (
     ANNOUNCE_DELAY_MS_MAX,
@@ -61,6 +61,7 @@ async def desks(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[CallVeri
     monkeypatch.setattr(proxy_monitor, "ANNOUNCE_DELAY_MS_MAX", 60_000)
     monkeypatch.setattr(proxy_monitor, "FREQUENT_PAUSE_MS", 60_000)
     monkeypatch.setattr(proxy_monitor, "LATE_SAMPLE_MS", 60_000)
+    monkeypatch.setattr(number_responder, "RESPONSE_TIMEOUT_S", 60.0)
     for name in ("OPEN_MS", "LATE_MS"):
         monkeypatch.setattr(pending_verdicts, name, 60_000)
     found: dict[str, CallVerification] = {}
@@ -240,8 +241,8 @@ async def test_answer_waits_for_the_proxy_backlog_after_a_pause(monkeypatch):
     monkeypatch.setattr(proxy_monitor, "ANNOUNCE_DELAY_MS_MAX", 60_000)
     desk = CallVerification(UNCONNECTED, lambda: "alfa", lambda: NUMBERS)
     loop = asyncio.get_running_loop()
-    desk.proxies.add_process_pause(40)
     began_s = loop.time()
+    desk.proxies.add_process_pause(40)
     loop.call_later(0.1, desk.proxies.add_process_pause, 60)
     assert not await desk.may_lack_calls()
     assert loop.time() - began_s >= (BACKLOG_MS_MIN + BACKLOG_FACTOR * 100 - 5) / 1000
