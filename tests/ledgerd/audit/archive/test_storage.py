@@ -17,6 +17,7 @@ import pytest
 from ledger.errors import ConfigError, StoreDamaged, StoreError
 from ledgerd.audit.archive import storage
 from ledgerd.audit.archive.storage import ArchiveStorage, open_storage
+from tests.waiting import wait_until
 
 
 @pytest.fixture(params=["folder", "memory"])
@@ -105,6 +106,7 @@ def test_unresponsive_store_is_reported_and_retried_later(tmp_path: Path, monkey
         for _ in range(2):
             with pytest.raises(StoreError, match="the storage service is not responding"):
                 place.exists("a.archive")
+        wait_until("the request's thread reaches the store", lambda: asked)
     over.set()
     assert len(asked) == 1
     monkeypatch.setattr(storage, "TIMEOUT_S", 60)
