@@ -655,11 +655,13 @@ def test_reading_while_another_thread_writes(tmp_path: Path, small_segments: Non
     """What the newest row promises is there."""
     store = LevelStore(tmp_path)
     faults: list[BaseException] = []
+    has_read = threading.Event()
 
     def work() -> None:
         try:
             for number in range(150):
                 store.write(step(number))
+                assert has_read.wait(60)
         except BaseException as error:
             faults.append(error)
 
@@ -673,6 +675,7 @@ def test_reading_while_another_thread_writes(tmp_path: Path, small_segments: Non
             assert store.body(tx(2 * number + 1)) == body_of(2 * number + 1)
             assert len(list(store.scan(*HEIGHTS))) >= number
             reads += 1
+            has_read.set()
     writer.join()
     assert faults == []
     assert reads > 0
