@@ -28,7 +28,7 @@ from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, NOW_MS, RULES, SECRET, Parts, World, cdr, spooled
 from tests.ledgerd.agent.building.kit import comparable
-from tests.processes import children_of, command_of
+from tests.processes import children_of, command_of, is_gone
 from tests.waiting import wait_until
 
 OPTIONS = {
@@ -189,7 +189,7 @@ async def test_killing_workers_loses_and_duplicates_no_records(
         spooled(parts.spool, *(cdr(number - number % 5 // 4) for number in range(400)))
         parts.builder.process_batch()
         wait_ready(pools[0])
-        committed = _kill_on_the_way(parts, kills)
+        committed = _kill_on_the_way(parts, pools[0], kills)
         await parts.settle()
         assert sorted(world.counted.values()) == [1] * 320
         assert parts.reasons() == []
@@ -295,14 +295,16 @@ async def test_prefetched_batches_survive_a_failed_commit(
         parts.close()
 
 
-def _kill_on_the_way(parts: Parts, kills: int) -> list[int]:
+def _kill_on_the_way(parts: Parts, pool: WorkerPool, kills: int) -> list[int]:
     """Build, with as many kills of a worker; return the position behind each commit."""
     positions = []
     is_anything: Callable[[], bool] = parts.builder.process_batch
     while is_anything():
         positions.append(parts.builder.position.sequence)
+        wait_until("a replacement is started", lambda: workers() or not pool._starting)
         if kills and (found := workers()):
             kills -= 1
             os.kill(found[-1], signal.SIGKILL)
+            wait_until("the worker ends", lambda: is_gone(found[-1]))
     assert kills < 4
     return positions
