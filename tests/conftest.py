@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import structlog
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from ledgerd.runtime.python_process import GC_OBJECTS
 
@@ -81,6 +82,12 @@ LONGEST = (
 """Groups and folders that take longest, in this order. Begun late, one would keep a worker busy alone at the end."""
 ID_MAX = 100
 DIRECTORIES = pytest.StashKey[dict[Path, object]]()
+
+
+def pytest_sessionstart() -> None:
+    """Keep seeded examples independent of earlier tests: Hypothesis also draws the constants of all loaded modules."""
+    if settings().derandomize:
+        pytest.MonkeyPatch().setattr(providers, "_get_local_constants", providers.Constants)
 
 
 @pytest.hookimpl(optionalhook=True)
