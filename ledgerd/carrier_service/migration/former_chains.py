@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -82,6 +82,8 @@ class FormerChains:
         self._readers, self._read_s = Counter[str](), dict[str, float]()
         self._unfinished = host.carrier.former_chains()
         self._arriving = {chain.path.name for chain in self._unfinished if _has_account(chain)}
+        self._copied: ChainRunner | None = None
+        """The chain whose account is being copied. The service may remove it before the move has ended."""
         self.failures: dict[str, str] = {}
         self.move_count = 0
         self._unread = set[str]()
@@ -106,12 +108,19 @@ class FormerChains:
 
     def is_arriving(self, name: str) -> bool:
         """Return whether the account of a chain has left it, and the carrier's chain does not serve it yet."""
-        former, own = self._host.chains.get(name), self._host.chains.get(self._host.carrier.own_chain.name)
-        if former is not None:
-            return former.is_moving and former.chain.has_moved
+        if any(runner.chain.name == name for runner in self._left_chains()):
+            return True
+        if name in self._host.chains:
+            return False
+        own = self._host.chains.get(self._host.carrier.own_chain.name)
         if name in self._arriving and own is not None and any(move.chain == name for move in own.moves.values()):
             self._arriving.remove(name)
         return name in self._arriving
+
+    def _left_chains(self) -> Iterator[ChainRunner]:
+        """Return the chains that an account has just left."""
+        runners = filter(None, (self._copied, *self._host.chains.values()))
+        return (runner for runner in runners if runner.is_moving and runner.chain.has_moved)
 
     def is_about_to_move(self, partner: str) -> bool:
         """Return whether a partner's account is still on a chain of its own, and its move has not failed."""
@@ -124,8 +133,7 @@ class FormerChains:
         for partner in list(self._unread):
             if own is None or await asyncio.to_thread(_has_arrived, own, partner):
                 self._unread.discard(partner)
-        is_leaving = any(runner.is_moving and runner.chain.has_moved for runner in self._host.chains.values())
-        return is_leaving or bool(self._unread)
+        return any(self._left_chains()) or bool(self._unread)
 
     def lacks_checks(self, name: str) -> bool:
         """Return whether the invoice checks of a former chain may not have followed its account yet."""
@@ -210,7 +218,7 @@ class FormerChains:
         settlement = settlement_settings(chain, runner.make_client()).settlement
         try:
             async with host.paused_router():
-                runner.is_moving = True
+                runner.is_moving, self._copied = True, runner
                 host.update_routes()
             async with agent.without_retries():
                 await self._wait_until(lambda: not agent.backlog, "it has calls that are not recorded yet")
@@ -221,6 +229,7 @@ class FormerChains:
                     if chain.has_moved:
                         await self._retire(runner)
         finally:
+            self._copied = None
             if not chain.has_moved:
                 runner.is_moving = False
             host.routes_changed.set()

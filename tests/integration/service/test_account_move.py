@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -160,13 +161,13 @@ def fill_disk_at_each_step(monkeypatch, is_reported):
     """Fail the first sync of a move, then the second of the next attempt, and so on. Return the failures.
 
     No attempt passes its first sync until the event is set, because a successful move removes the task that reports it.
-    A failure after the rename waits until the service has noticed the move, and has stopped the chain by itself.
+    A failure after the rename waits until the service has noticed the move, and has removed the chain by itself.
     """
     sync, failures, steps = os.fsync, [], count()
     moving, move = [], FormerChains._move
 
     async def note_and_move(former, runner):
-        moving[:] = [runner]
+        moving[:] = [runner, former._host]
         await move(former, runner)
 
     def sync_or_fail(descriptor):
@@ -176,7 +177,8 @@ def fill_disk_at_each_step(monkeypatch, is_reported):
                 failures.append(descriptor)
             steps = count()
             if is_within("move_account") and moving[0].chain.has_moved:
-                until(moving[0].stop.is_set)
+                until(lambda: moving[0] not in list(moving[1].chains.values()))
+                time.sleep(0.3)  # for requests to arrive meanwhile
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         sync(descriptor)
 
