@@ -8,11 +8,12 @@ import errno
 import json
 import os
 import re
+import signal
 import socket
 import subprocess
 import threading
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -180,6 +181,20 @@ def lead_through(relays: Relays, loop: Loop, cluster: Cluster) -> None:
         set_option(place, "peers", [f"ws://127.0.0.1:{port}" for port in ports])
         # What peers tell each other would lead around the relays.
         set_option(place, "endpoint", NOWHERE)
+
+
+# --- Processes ------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def paused(nodes: Sequence[LocalNode]) -> Iterator[None]:
+    """Suspend the processes of nodes until the ``with`` block ends."""
+    with ExitStack() as stack:
+        for node in nodes:
+            assert node.process is not None
+            node.process.send_signal(signal.SIGSTOP)
+            stack.callback(node.process.send_signal, signal.SIGCONT)
+        yield
 
 
 # --- Disks ----------------------------------------------------------------------------------------------------

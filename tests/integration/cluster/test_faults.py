@@ -55,11 +55,12 @@ from tests.integration.fault_kit import (
     events,
     fill,
     lead_through,
+    paused,
     say,
     set_option,
     small_disk,
 )
-from tests.waiting import wait_until
+from tests.waiting import WAIT_S, wait_until
 
 Net = tuple[Cluster, list[LocalNode]]
 
@@ -130,8 +131,11 @@ def test_a_full_disk_refuses_records_and_recovers_by_itself(tmp_path: Path) -> N
             assert feeder.send(full) is not None
             all_final(nodes, feeder)
             # Its engine has something to write for this one, too: the blocks that bring it, and votes.
-            assert feeder.send(full) is not None
-            ballast = fill(full.place.data)
+            with paused(others):
+                assert feeder.send(full) is not None
+                ballast = fill(full.place.data)
+                assert refusal(full, feeder)[0] == 507
+            await_event(full, "disk full, waiting for free space", seconds=WAIT_S)
             for _ in range(4):
                 status, problem = refusal(full, feeder)
                 assert (status, problem["type"]) == (507, "urn:ledgerd:problem:store-full")
