@@ -186,8 +186,9 @@ def _compare_lrns(new: Fingerprint, earlier: Fingerprint) -> Verdict:
 def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
     if new.call_id != earlier.call_id:
         return Verdict.DIFFERENT
-    is_forwarded = new.is_answered and _differ(new.called, earlier.called)
-    if sides.agree and is_copy(new, earlier) and not is_forwarded:
+    # The hash of the outcome covers the numbers too, but only one byte of it is stored.
+    has_other_number = new.is_answered and (_differ(new.called, earlier.called) or _differ(new.caller, earlier.caller))
+    if sides.agree and is_copy(new, earlier) and not has_other_number:
         return Verdict.SAME
     if not new.is_export:
         return Verdict.OTHER_NUMBER if _may_be_translated(new, earlier, sides) else Verdict.DIFFERENT

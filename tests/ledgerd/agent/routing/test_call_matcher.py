@@ -275,6 +275,19 @@ async def test_a_copy_is_not_recorded_if_three_bytes_of_the_hashes_of_two_from_t
         assert (alpha.sides(), alpha.doubts()) == (sides_of([earlier, CALL]), [])
 
 
+@pytest.mark.parametrize("change", [{"caller": "+4930901820"}, {"called": "+4930901820"}])
+async def test_a_cdr_with_another_number_is_no_repeat_if_the_hashes_of_the_outcomes_collide(
+    tmp_path, monkeypatch, change
+):
+    monkeypatch.setattr("ledgerd.agent.routing.fingerprints._outcome_of", lambda *_: "")
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(CALL)
+        await alpha.send(CALL._replace(**change))
+        assert alpha.router.held.counts()["repeated"] == 0
+        await alpha.send(CALL)
+        assert alpha.router.held.counts()["repeated"] == 1
+
+
 async def test_a_switchs_own_identifier_is_not_taken_for_a_call_id(tmp_path):
     async with Carrier(tmp_path) as alpha:
         await alpha.send(CALL)
