@@ -30,6 +30,7 @@ pytest_plugins = [
     "tests.plugins.readers",
     "tests.plugins.decks",
     "tests.plugins.disk",
+    "tests.plugins.member_secrets",
 ]
 
 # A machine with other work to do is no reason to fail: properties are held, times are not measured here.

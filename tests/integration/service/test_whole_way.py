@@ -341,7 +341,7 @@ def test_calls_outside_the_account_stop_a_signature_until_they_are_accepted(two)
     history.deliver(two.alpha, [lost])
     history.dead_letter()
     history.check()
-    two.alpha.send([two.alpha.cdr(billed, "192.0.2.1", sip_code="202")])
+    two.alpha.send([two.alpha.cdr(billed, "192.0.2.1", end_time=f"{billed.start_s + 2 + 103:.3f}")])
     two.alpha.stop()
     with closing(sqlite3.connect(two.alpha.carrier.spool / "vault" / "vault.sqlite")) as db, db:
         db.execute("DELETE FROM held_call WHERE number = (SELECT max(number) FROM held_call)")
@@ -357,7 +357,7 @@ def test_calls_outside_the_account_stop_a_signature_until_they_are_accepted(two)
         "1 call (10.0 minutes) on unassigned trunks, worth about 6.00 EUR",
         "1 call (10.0 minutes) with beta that no agreement covers, worth about 6.00 EUR",
         "1 call (10.0 minutes) received but not accounted for, worth about 6.00 EUR",
-        "1 call (1.7 minutes) with beta that could not be recorded (dead letters), worth about 1.00 EUR",
+        "1 call (1.7 minutes) with beta that could not be recorded (dead letters), worth about 1.03 EUR",
     }
     examined = examine_service(two.alpha.carrier, timeout_s=WAIT_S)
     findings = [(each.level, each.what) for each in examined if each.check == "billing"]

@@ -1,0 +1,23 @@
+"""Seeds the secrets of the carriers that a test creates in its own process.
+
+They are the keys of the router's short hashes, so random ones would let other CDRs collide in each run.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Generator
+from functools import partial
+
+import pytest
+
+from ledgerd.runtime.keyfile import SECRET_BYTES
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    # With several workers, a test's group is appended to its name.
+    seeded = random.Random(item.nodeid.partition("@")[0])
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("ledgerd.carrier.creation.new_secret", partial(seeded.randbytes, SECRET_BYTES))
+        return (yield)
