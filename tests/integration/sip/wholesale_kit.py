@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from siplab.places import Place
@@ -31,13 +31,16 @@ class Supplier(Endpoint):
         self._branches: set[str] = set()
         self._to_refresh: dict[str, Dialog] = {}
         self.rows: list[dict[str, object]] = []
-        self._answered: dict[str, dict[str, object]] = {}
+        self._answered: dict[str, tuple[dict[str, object], datetime]] = {}
 
     def handle_request(self, request: Message, _addr: tuple[str, int]) -> None:
         if request.method == "BYE":
             self.send(reply(request, 200, "OK"))
-            if row := self._answered.pop(request.one("Call-ID"), None):
-                row["Disconnect Time"] = _now()
+            if answered := self._answered.pop(request.one("Call-ID"), None):
+                row, start = answered
+                # Two truncated times could use up the tolerance of 1 s, and leave none for the delay to the proxy.
+                duration = timedelta(seconds=round((datetime.now(UTC) - start).total_seconds()))
+                row["Disconnect Time"] = f"{start + duration:%F %T}"
         elif request.method == "INVITE" and request.one("Via") not in self._branches:
             self._branches.add(request.one("Via"))
             self._tasks.add(asyncio.create_task(self._respond(request)))
@@ -67,7 +70,8 @@ class Supplier(Endpoint):
         if code == 200:
             self.send(reply(invite, 180, "Ringing", tag=tag, contact=self.contact))
             await asyncio.sleep(RING_MS / 1000)
-            row["Answer Time"], self._answered[invite.one("Call-ID")] = _now(), row
+            start = datetime.now(UTC)
+            row["Answer Time"], self._answered[invite.one("Call-ID")] = f"{start:%F %T}", (row, start)
             if call.customer.partner == WITH_REINVITE:
                 self._to_refresh[invite.one("Call-ID")] = Dialog(
                     call_id=invite.one("Call-ID"),
