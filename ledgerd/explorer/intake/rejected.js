@@ -11,7 +11,7 @@ const NAMED_PARTNERS = 3;
 const NAMED_CALLS = 10;
 const ZONE_ADVICE = " The other calls of the source with the wrong clock were recorded with wrong times, and may have wrong prices. Undo its import on the Import page, and import the file again with the right time zone. Do not shift them if another source has calls at those times, because a shift moves these too.";
 
-/** Apply an action to a group. Both are read from the button, because a refresh reuses it for other groups and actions. */
+/** Apply an action to a group. Both are read from the button, because a refresh reuses it for other groups. */
 async function act({ target }, onChanged) {
   const action = target.value;
   const { cause, cdrs, last } = target.parentElement.dataset;

@@ -39,8 +39,8 @@ export function setContent(node, ...children) {
 
 /**
  * Change the contents of `node` to `children` by updating only the differences, so that focus, selection, scroll
- * position and opened details stay. Do not use it for elements with listeners: those of `children` are lost if an
- * element already exists.
+ * position and opened details stay. Only buttons may have listeners. One that has changed is replaced, and an equal one
+ * keeps its earlier listener.
  */
 export function update(node, ...children) {
   syncChildren(node, appendChildren(document.createDocumentFragment(), children));
@@ -54,7 +54,7 @@ function syncChildren(node, fresh) {
     const old = now[place];
     if (!old) node.append(child);
     else if (old.isEqualNode(child)) return;
-    else if (old.nodeName !== child.nodeName) old.replaceWith(child);
+    else if (old.nodeName !== child.nodeName || old.nodeName === "BUTTON") old.replaceWith(child);
     else if (old.nodeType === Node.TEXT_NODE) old.data = child.data;
     else {
       syncAttributes(old, child);

@@ -7,7 +7,7 @@ import { errorText } from "../settlement/settlement_api.js";
 
 export const ALARMS_PATH = "v1/alarms";
 
-/** The alarm is read from the button, because a refresh reuses buttons for other alarms. */
+/** The alarm is read from the button, because a refresh would reuse an equal one for another alarm. */
 const dismiss = ({ target }, onChanged) => fetchJson(`${ALARMS_PATH}/${target.dataset.alarm}/dismissal`, { body: {} }).then(onChanged, (error) => notify(errorText(error)));
 
 /**

@@ -1,5 +1,7 @@
 """An analyst follows an alarm to its calls, dismisses it, and sets a credit limit."""
 
+import re
+
 import pytest
 from playwright.async_api import expect
 
@@ -18,6 +20,13 @@ def alpha(tmp_path, monkeypatch):
     service.stop()
 
 
+async def until_loaded(page):
+    """Wait for the amounts, which move the tasks down."""
+    await expect(
+        page.get_by_role("region", name="Needs action").get_by_text(re.compile(r"^\d+ items?$"))
+    ).to_be_visible()
+
+
 async def test_alarm_leads_to_its_calls_and_a_limit_is_set(alpha, page, faults):
     alpha.calls(1, BRITAIN, 60)
     alpha.calls(6, SOMALIA, 1_800)
@@ -28,9 +37,11 @@ async def test_alarm_leads_to_its_calls_and_a_limit_is_set(alpha, page, faults):
     task = page.get_by_role("listitem").filter(has_text="Unusual spending by beta")
     await expect(task).to_contain_text("144.00 EUR for 6 calls to Somalia <b>&</b>")
     faults[:] = [fault for fault in faults if "401" not in fault]
+    await until_loaded(page)
     await task.get_by_role("link", name="View calls").click()
     await expect(page.get_by_role("row").filter(has_text="gamma")).to_have_count(6)
     await page.go_back()
+    await until_loaded(page)
     await task.get_by_role("button", name="Dismiss").click()
     await expect(task).to_have_count(0)
 
@@ -39,6 +50,24 @@ async def test_alarm_leads_to_its_calls_and_a_limit_is_set(alpha, page, faults):
     await page.get_by_role("button", name="Save the limit").click()
     await expect(page.get_by_role("row").filter(has_text="150.00")).to_contain_text("5.99")
     until_equal(alpha.tasks, {"credit-low": "144.01"})
+
+
+async def test_a_task_that_moves_into_the_place_of_an_alarm_has_its_own_buttons(alpha, page, faults):
+    alpha.calls(6, SOMALIA, 1_800)
+    alpha.send([{"call_id": "unreadable", "from_tag": "a", "sip_code": "200", "end_time": "later"}])
+    until_equal(alpha.tasks, {"unusual-spending": "144.00"})
+    await page.goto(alpha.carrier.api_url)
+    await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
+    await page.keyboard.press("Enter")
+    rejected = page.get_by_role("listitem").filter(has_text="1 CDR rejected")
+    await expect(rejected).to_be_visible()
+    await until_loaded(page)
+    faults[:] = [fault for fault in faults if "401" not in fault]
+    await page.get_by_role("button", name="Dismiss").click()
+    await expect(page.get_by_role("region", name="Needs action").get_by_role("listitem").first).to_contain_text("1 CDR")
+    await rejected.get_by_role("button", name="Discard").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Discard").click()
+    await expect(rejected).to_have_count(0)
 
 
 async def test_fraud_is_not_folded_under_alarms_of_another_kind(alpha, page, faults):
