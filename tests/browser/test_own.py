@@ -58,8 +58,7 @@ async def test_own_calls_are_found_by_number_without_exposing_it_in_urls(
     await (await download.value).save_as(path)
     with path.open(newline="") as file:
         assert next(csv.DictReader(file))["caller"] == f"'{CALLER}"
-    assert [url for url in asked if "7183" in url or "lt_" in url] == []
-    assert "7183" not in page.url
+    assert [url for url in [*asked, page.url] if re.search(r"7183.{0,3}8750|lt_", url)] == []
     # Until the tab is closed.
     await page.reload()
     await expect(page.get_by_label("Token with the private role")).to_have_value(node.token)
