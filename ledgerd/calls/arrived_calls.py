@@ -16,6 +16,7 @@ from ledgerd.calls.ttl_cache import TTLCache
 
 SAME_CALLER_MAX: Final = 32
 """Maximum number of calls that can be found by one caller's number."""
+FIRST_SUCCESS: Final = 200
 FIRST_FAILURE: Final = 300
 """The lowest SIP response code that means that a call was not answered."""
 
@@ -100,6 +101,9 @@ class ArrivedCalls:
             # It arrived on several routes at once, and was answered on another one.
             return None
         self._calls.pop(announcement_id)
+        if not call.answer_ms and FIRST_SUCCESS <= sip_code < FIRST_FAILURE:
+            # A proxy reports from several processes, so the end of a very short call can overtake its answer.
+            call.answer_ms, call.answered_ms = wall_ms, now_ms
         end_ms = call.answer_ms + now_ms - call.answered_ms if call.answer_ms else wall_ms
         return call.member_id, CallEnd(announcement_id, call.answer_ms, end_ms, sip_code)
 

@@ -193,6 +193,17 @@ def test_a_clock_that_is_set_during_a_call_does_not_change_how_long_it_was():
     assert (told[1].answer_ms, told[1].end_ms) == (WALL_MS, WALL_MS + 60_000)
 
 
+@pytest.mark.parametrize(("sip_code", "mismatch"), [(200, None), (0, NOT_ANSWERED), (486, NOT_ANSWERED)])
+def test_a_short_call_is_no_false_answer_if_the_report_of_its_end_overtakes_that_of_the_answer(sip_code, mismatch):
+    calls, arrived = sent(), ArrivedCalls()
+    calls.on_call_answered(ID, now_ms=1_000)
+    calls.on_call_ended(ID, now_ms=1_020)
+    arrived.add(ID, "alfa", is_altered=False, now_ms=0)
+    _, end = arrived.on_call_ended(ID, sip_code, now_ms=1_020, wall_ms=WALL_MS)
+    found = calls.on_end_report("bravo", end, now_ms=1_100)
+    assert (found and found.kind) == mismatch
+
+
 @pytest.mark.parametrize("is_one_report", [True, False])
 def test_call_answered_on_a_second_route_raises_no_alarm(is_one_report):
     calls = sent()
