@@ -70,15 +70,15 @@ class Reception:
             self.last_sr_at_s = now_s
 
     def report_block(self, now_s: float) -> bytes:
-        """Return the 24-byte report block since the last one, empty when nothing was heard yet."""
-        if self.ssrc is None:
-            return b""
+        """Return the 24-byte report block since the last one; empty if nothing was heard since (RFC 3550, 6.4)."""
         expected = self.last_seq - self.first_seq + 1
-        lost = max(0, expected - self.received)
         expected_since = expected - self.prior_expected
+        if self.ssrc is None or not expected_since:
+            return b""
+        lost = max(0, expected - self.received)
         lost_since = expected_since - (self.received - self.prior_received)
         self.prior_expected, self.prior_received = expected, self.received
-        fraction = min(255, (max(0, lost_since) << 8) // expected_since) if expected_since else 0
+        fraction = min(255, (max(0, lost_since) << 8) // expected_since)
         delay = int((now_s - self.last_sr_at_s) * 65536) if self.last_sr_middle else 0
         return struct.pack(
             "!IIIIII",
