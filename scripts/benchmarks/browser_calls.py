@@ -29,7 +29,7 @@ SEE: Final = """
     const seen = {};
     const selectors = {
         ready: "[data-line=ready]", link: ".phone-buttons .primary", ringing: "[data-verdict]", talking: ".clock",
-        final: "[data-state=final][aria-current]",
+        final: "[data-state=final][aria-current]", idle: "[name=number]",
     };
     const look = () => {
         for (const [name, selector] of Object.entries(selectors)) {
@@ -93,6 +93,8 @@ async def _measure(path: str) -> tuple[list[int], list[int]]:
 
 async def _dial(anna: Page, ben: Page) -> int:
     """Call, and return after how many milliseconds it rang."""
+    for page in (anna, ben):
+        await page.evaluate("appeared('idle')")
     await anna.evaluate(f"document.querySelector('[name=number]').value = '{BEN.number}'")
     pressed_ms: int = await anna.evaluate("press('.dial .primary')")
     return await ben.evaluate("appeared('ringing')") - pressed_ms
