@@ -7,7 +7,7 @@ import { errorText } from "../settlement/settlement_api.js";
 
 export const ALARMS_PATH = "v1/alarms";
 
-/** The alarm is read from the button, because a refresh would reuse an equal one for another alarm. */
+/** The alarm is an attribute of the button, because a refresh keeps an equal button with its listener. */
 const dismiss = ({ target }, onChanged) => fetchJson(`${ALARMS_PATH}/${target.dataset.alarm}/dismissal`, { body: {} }).then(onChanged, (error) => notify(errorText(error)));
 
 /**
