@@ -1,7 +1,5 @@
 """An analyst follows an alarm to its calls, dismisses it, and sets a credit limit."""
 
-import re
-
 import pytest
 from playwright.async_api import expect
 
@@ -21,10 +19,8 @@ def alpha(tmp_path, monkeypatch):
 
 
 async def until_loaded(page):
-    """Wait for the amounts, which move the tasks down."""
-    await expect(
-        page.get_by_role("region", name="Needs action").get_by_text(re.compile(r"^\d+ items?$"))
-    ).to_be_visible()
+    """Wait for the last of the parts that move the tasks down."""
+    await expect(page.get_by_text("Drop an invoice from gamma.")).to_be_visible()
 
 
 async def test_alarm_leads_to_its_calls_and_a_limit_is_set(alpha, page, faults):
