@@ -1,4 +1,7 @@
-"""Counts answered calls and their seconds by day and outcome, in a vault's database, for the reconciliation.
+"""Sums answered calls and their seconds by day and outcome, for the reconciliation.
+
+The router adds to its sums in the commit of each manifest. The agent of a private chain, which builds its records
+later, sums only the duplicates that it finds. The carrier's chain has no sums.
 
 Source: docs/operate/service.md, "Reconciliation".
 """
@@ -18,12 +21,17 @@ RECEIVED: Final = "received"
 TRANSIT: Final = "transit"
 """The second partner of a call that has two."""
 DELIVERED: Final = "delivered"
+DELIVERED_AGAIN: Final = "delivered_again"
+"""Counted in addition to DELIVERED if the carrier's chain had been given that side before."""
 UNREFERENCED: Final = "unreferenced"
 """Counted in addition to DELIVERED if the record will not name the partner."""
 OWN: Final = "own"
 DUPLICATE: Final = "duplicate"
 REJECTED: Final = "rejected"
-"""Calls that became dead letters, and were not retried."""
+"""Held calls that became dead letters."""
+RETRIED: Final = "retried"
+DROPPED: Final = "dropped"
+"""With RETRIED, how the dead letters of delivered calls were closed. Their file has these sums."""
 EXPIRED: Final = "expired"
 ERASED: Final = "erased"
 DISCARDED: Final = "discarded"
@@ -32,7 +40,8 @@ DISCARDED_UNDATED: Final = "discarded_undated"
 """Such dead letters with an unreadable time, by the day of their arrival."""
 ERASED_LETTER: Final = "erased_letter"
 ERASED_UNDATED: Final = "erased_undated"
-"""With ERASED_LETTER, the same for dead letters that were erased, on request or by retention."""
+"""With ERASED_LETTER, the same for dead letters that were erased, on request or by retention. Those of delivered calls
+count as ERASED_LETTER in addition to DROPPED."""
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS call_count (
     day INTEGER NOT NULL,       -- in UTC, on which the calls began
@@ -88,12 +97,12 @@ class CountChanges:
         """Count a call that may have been answered."""
         self._calls[time_ms // DAY_MS, outcome, partner, ""] += 1
 
-    def add_slip(self, outcome: str, slip: bytes, calls: int = 1) -> None:
+    def add_slip(self, outcome: str, slip: bytes) -> None:
         """Count the call of a document for the partners on its routing slip, if it has one."""
         if slip:
             routed = decode_slip(slip)
             for partner in routed.counted_for:
-                self.add(outcome, routed.setup_ms, routed.seconds, partner, calls=calls)
+                self.add(outcome, routed.setup_ms, routed.seconds, partner)
 
     def as_counts(self, now_ms: int) -> list[CallCount]:
         """Return the calls as rows of the table."""

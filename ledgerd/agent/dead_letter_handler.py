@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
@@ -25,8 +25,7 @@ from ledgerd.agent.dead_letters.queue import (
 )
 from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.intake.sensitive_documents import empty_if_sensitive, remove_sensitive_parties
-from ledgerd.agent.spool.frames import attach_slip, detach_slip
-from ledgerd.agent.spool.writer import SpoolWriter
+from ledgerd.agent.spool.frames import attach_slip
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.record_checks import future_end_ms
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector, is_reduced
@@ -59,28 +58,23 @@ class DeadLetterHandler:
 
     Attributes:
         counters: counts since the start.
-        retrying: held while dead letters return to the spool.
+        retrying: held while dead letters are retried.
     """
 
     def __init__(
         self,
         letters: DeadLetterQueue,
-        writer: SpoolWriter,
+        resubmit: Callable[[Sequence[tuple[int, bytes]]], Awaitable[None]],
         adapters: Mapping[int, Adapter],
         now_ms: Callable[[], int],
         sensitive: SensitiveCallDetector = NO_LIST,
-        on_retried: Callable[[Sequence[bytes]], None] = lambda _slips: None,
     ) -> None:
-        """writer: writes retried documents to the spool. adapters: the adapter for each kind of document.
-
-        on_retried: gets the routing slips of the documents that are in the spool again; may block.
-        """
-        self._on_retried = on_retried
+        """resubmit: durably takes retried documents. adapters: the adapter for each kind of document."""
         self.sensitive = sensitive
         self.counters = DeadLetterCounters()
         self.retrying = asyncio.Lock()
         self._letters = letters
-        self._writer = writer
+        self._resubmit = resubmit
         self._adapters = adapters
         self._now_ms = now_ms
         self._earliest_end_ms: float = 0
@@ -169,7 +163,7 @@ class DeadLetterHandler:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
     async def _retry(self, retries: Sequence[Retry]) -> None:
-        """Put dead letters back into the spool, and store those again that still cannot be read."""
+        """Submit dead letters again, and store those again that still cannot be read."""
         good, bad, done = list[tuple[int, bytes]](), list[QueueEvent](), list[Retry]()
         for retry in retries:
             adapter = self._adapters.get(retry.kind)
@@ -190,10 +184,9 @@ class DeadLetterHandler:
             bad.append(letter)
             if letter.id != retry.id:
                 done.append(retry)
-        await asyncio.gather(*(self._writer.append([one]) for one in good))
+        if good:
+            await self._resubmit(good)
         self.counters.retried += len(good)
-        if slips := [slip for kind, data in good if (slip := detach_slip(kind, data)[2])]:
-            await self._in_thread(self._on_retried, slips)
         await self._in_thread(self._letters.add, bad)
         # After a crash before this line, the documents are retried again. In the opposite order, they could be lost.
         await self._in_thread(self._letters.mark_retried, done, self._now_ms())

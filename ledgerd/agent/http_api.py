@@ -26,6 +26,7 @@ from prometheus_client.core import (
 )
 
 from ledger.errors import FieldError, LedgerError
+from ledgerd.agent.agent_service import AgentService
 from ledgerd.agent.intake.intake import IntakeResult
 from ledgerd.agent.intake.watches import Watch, WatchCounters
 from ledgerd.agent.spool_service import SpoolService
@@ -82,27 +83,65 @@ def _wrong_method(head: Head, expected: str) -> ApiError:
     return error
 
 
-class AgentHttpApi:
-    """Handles the requests to an agent. A request that sends CDRs needs one of ``tokens``, with the role ``cdr``.
+class StatusPages:
+    """Answers the requests for an agent's health and metrics.
 
     Attributes:
         metrics: the agent's metrics, without those of the process.
         answer_s: duration of posts, from the last byte received to the answer, in seconds.
     """
 
-    body_bytes_max: Final = BODY_BYTES_MAX
-
-    def __init__(self, agent: SpoolService, tokens: Sequence[KnownToken], watches: Sequence[Watch] = ()) -> None:
+    def __init__(self, agent: AgentService, watches: Sequence[Watch] = ()) -> None:
         self._agent = agent
         self._watches = watches
-        self._adapters = {f"{INGEST_PATH}{name}".encode(): adapter for name, adapter in agent.adapters.by_name.items()}
-        self._types = {path: adapter.accepted_types() for path, adapter in self._adapters.items()}
-        self._token_check = TokenCheck(tokens)
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
         self.answer_s = Histogram(LATENCY_BUCKETS_S)
         self.metrics = Metrics(agent, watches, self.answer_s)
         self._registry.register(self.metrics)
+
+    def health(self) -> Reply:
+        """Return the reply to ``GET /healthz``."""
+        agent = self._agent
+        is_well = agent.has_room and agent.failure is None
+        health: dict[str, Any] = {
+            "status": "ok" if is_well else "full" if agent.failure is None else "failed",
+            "backlog": agent.backlog,
+            "oldest_age_ms": agent.oldest_age_ms,
+            "dead_letters": agent.dead_letter_count,
+            "nodes_failing": sum(failures > 0 for failures in agent.failure_counts.values()),
+            "unread_numbers": agent.build_counters.unread_numbers,
+            "disk_free_bytes": agent.disk_free_bytes,
+            "version": program_version(),
+        }
+        if disks := agent.disks:
+            health["disks"] = disks
+        if (left_ms := agent.window_left_ms) is not None:
+            health["window_left_ms"] = left_ms
+        if (gap := read_gap(agent.directory)) is not None:
+            health["resend"] = gap
+        if in_doubt := agent.sources_in_doubt:
+            health["sources_in_doubt"] = in_doubt
+        if self._watches:
+            health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
+        return Reply(200 if is_well else 503, msgspec.json.encode(health))
+
+    def metrics_page(self) -> Reply:
+        """Return the reply to ``GET /metrics``."""
+        return Reply(200, generate_latest(self._registry), b"text/plain; version=0.0.4; charset=utf-8")
+
+
+class AgentHttpApi(StatusPages):
+    """Handles the requests to an agent. A request that sends CDRs needs one of ``tokens``, with the role ``cdr``."""
+
+    body_bytes_max: Final = BODY_BYTES_MAX
+
+    def __init__(self, agent: SpoolService, tokens: Sequence[KnownToken], watches: Sequence[Watch] = ()) -> None:
+        super().__init__(agent, watches)
+        self._intake = agent.intake
+        self._adapters = {f"{INGEST_PATH}{name}".encode(): adapter for name, adapter in agent.adapters.by_name.items()}
+        self._types = {path: adapter.accepted_types() for path, adapter in self._adapters.items()}
+        self._token_check = TokenCheck(tokens)
         self._pages = {b"/healthz": self.health, b"/metrics": self.metrics_page}
 
     def set_tokens(self, tokens: Sequence[KnownToken]) -> None:
@@ -140,7 +179,7 @@ class AgentHttpApi:
                 answer(self._reply_to_result(result))
                 self.answer_s.observe(time.perf_counter() - began_s)
 
-            self._agent.intake.post(adapter, body, tell, client)
+            self._intake.post(adapter, body, tell, client)
         except Exception as error:  # noqa: BLE001 - the last line of defence; logged under an id
             answer(internal_error_reply(error))
 
@@ -156,36 +195,6 @@ class AgentHttpApi:
         if isinstance(result, Exception):
             return internal_error_reply(result)
         return reply_to_post(result)
-
-    def health(self) -> Reply:
-        """Return the reply to ``GET /healthz``."""
-        agent = self._agent
-        is_well = agent.has_room and agent.failure is None
-        health: dict[str, Any] = {
-            "status": "ok" if is_well else "full" if agent.failure is None else "failed",
-            "backlog": agent.backlog,
-            "oldest_age_ms": agent.oldest_age_ms,
-            "dead_letters": agent.dead_letter_count,
-            "nodes_failing": sum(failures > 0 for failures in agent.failure_counts.values()),
-            "unread_numbers": agent.build_counters.unread_numbers,
-            "disk_free_bytes": agent.disk_free_bytes,
-            "version": program_version(),
-        }
-        if disks := agent.disks:
-            health["disks"] = disks
-        if (left_ms := agent.window_left_ms) is not None:
-            health["window_left_ms"] = left_ms
-        if (gap := read_gap(agent.directory)) is not None:
-            health["resend"] = gap
-        if in_doubt := agent.intake.figures.in_doubt:
-            health["sources_in_doubt"] = in_doubt
-        if self._watches:
-            health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
-        return Reply(200 if is_well else 503, msgspec.json.encode(health))
-
-    def metrics_page(self) -> Reply:
-        """Return the reply to ``GET /metrics``."""
-        return Reply(200, generate_latest(self._registry), b"text/plain; version=0.0.4; charset=utf-8")
 
 
 def _sip_metrics(watches: Sequence[Watch]) -> Iterator[Metric]:
@@ -238,7 +247,7 @@ def _check_ingest_query(query: bytes) -> None:
 class Metrics:
     """The agent's metrics in the format of Prometheus."""
 
-    def __init__(self, agent: SpoolService, watches: Sequence[Watch] = (), answer_s: Histogram | None = None) -> None:
+    def __init__(self, agent: AgentService, watches: Sequence[Watch] = (), answer_s: Histogram | None = None) -> None:
         """``answer_s`` has how long answers to posts took, in seconds."""
         self._agent = agent
         self._watches = watches
@@ -253,7 +262,7 @@ class Metrics:
             {"version": program_version(), "python": PYTHON},
         )
         counts = (
-            ("spooled", "CDRs written to disk.", agent.intake.counters.spooled),
+            ("spooled", "CDRs written to disk.", agent.intake_counters.spooled),
             ("built", "Records built and signed.", agent.build_counters.built),
             (
                 "warned",
@@ -279,9 +288,9 @@ class Metrics:
             (
                 "refused",
                 "CDRs rejected because the disk was full or too slow; the sender keeps them.",
-                agent.intake.counters.refused,
+                agent.intake_counters.refused,
             ),
-            ("retried", "Dead letters returned to the spool for a retry.", counters.retried),
+            ("retried", "Dead letters that were retried.", counters.retried),
         )
         for name, text, count in counts:
             yield CounterMetricFamily(f"ledger_agent_{name}_records", text, value=count)
@@ -336,7 +345,7 @@ class Metrics:
                     "Number of sources in which the timestamps and durations of most calls are "
                     'inconsistent. See docs/connect/agent.md, "Times and durations that disagree".'
                 ),
-                len(agent.intake.figures.in_doubt),
+                len(agent.sources_in_doubt),
             ),
             (
                 "vault_damaged",

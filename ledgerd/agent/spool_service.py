@@ -1,4 +1,4 @@
-"""What an agent and the router of a carrier's service have in common: intake, spool, dead letters and a vault.
+"""Accepts CDRs into a spool, for the router of a carrier's service and for every agent that has one.
 
 Source: docs/connect/agent.md, "What delivery promises".
 """
@@ -8,59 +8,27 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sqlite3
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
-
-import structlog
 
 from ledger.errors import StoreError
-from ledger.storage.durable_files import store_error_of
-from ledgerd.agent.building.pending_documents import PendingDocuments
-from ledgerd.agent.call_counts import REJECTED, CountChanges
-from ledgerd.agent.dead_letter_handler import DeadLetterHandler
-from ledgerd.agent.dead_letters.queue import DeadLetterQueue
-from ledgerd.agent.delivery.delivery import BY_OLD_RULES, BY_OLD_RULES_1_0, DeliveryCounters
-from ledgerd.agent.delivery.outbox import Outbox
+from ledgerd.agent.agent_service import PURGE_POLL_S, PURGE_S, AgentService, VaultLocation
 from ledgerd.agent.intake.intake import Intake
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.agent.spool.writer import SpoolWriter
-from ledgerd.agent.spool_processor import BuildCounters, align_spool_with_outbox
+from ledgerd.agent.spool_processor import align_spool_with_outbox
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.disk_usage import DiskMonitor, DiskUsage, free_bytes, group_by_disk
 from ledgerd.runtime.spool_files import spool_id
-from ledgerd.runtime.spool_gap import end_gap, open_gap
 from ledgerd.vault.vault import Vault
 
-PURGE_S: Final = 15.0
-PURGE_POLL_S: Final = 0.05
 
-
-class VaultLocation(NamedTuple):
-    """The directory of a vault that is not open yet, and its secret."""
-
-    directory: Path
-    secret: bytes
-
-
-class SpoolService(ABC):
+class SpoolService(AgentService):
     """Accepts CDRs and stores them in a spool, which a subclass processes.
 
     Attributes:
-        directory: the spool's directory.
-        counters: dead letters since the start, and how many were retried.
-        build_counters: records signed since the start.
-        delivery_counters: records delivered since the start.
-        adapters: parse the documents of each platform.
         intake: stores the CDRs that proxies send.
-        vault: stores private data, and how far the spool was processed.
-        vault_damaged: returns the number of damaged places found in the vault.
-        failure: the error that stopped the service, None while it runs.
-        ended: set when the service has stopped.
     """
 
     def __init__(
@@ -73,47 +41,11 @@ class SpoolService(ABC):
         reserve_bytes: int,
         on_stored: Callable[[int, Iterable[bytes]], None] = lambda _kind, _documents: None,
     ) -> None:
-        """Open spool and vault. The caller closes a vault that was already open.
-
-        Raises StoreLocked or another StoreError, ConfigError for a wrong secret.
-        """
-        self.directory, self.adapters = directory, adapters
-        self.failure: BaseException | None = None
-        self.vault_damaged: Callable[[], int] = int
-        self.ended = asyncio.Event()
-        self.build_counters, self.delivery_counters = BuildCounters(), DeliveryCounters()
-        self._log = structlog.get_logger().bind(part="agent")
-        self._tasks: list[asyncio.Task[None]] = []
-        self._is_stopping = False
-        self._disks: list[DiskMonitor] = []
-        with contextlib.ExitStack() as stack:
-            self._spool = Spool(directory, reserve_bytes=reserve_bytes)
-            stack.callback(self._spool.close)
-            self._dead_letters = DeadLetterQueue(directory)
-            stack.callback(self._dead_letters.close)
-            if self._spool.has_room:
-                self._dead_letters.compact()
-                self._dead_letters.retry_by_reason((BY_OLD_RULES, BY_OLD_RULES_1_0), now_ms())
-            if isinstance(vault, VaultLocation):
-                vault = Vault(vault.directory, vault.secret, self._log.warning)
-                stack.callback(vault.close)
-            self.vault = vault
-            self._outbox, self._waiting = Outbox(vault), PendingDocuments(vault)
-            try:
-                self._spool_id = spool_id(directory)
-                self._check_for_gap()
-            except OSError as error:
-                raise store_error_of(error, directory) from error
-            align_spool_with_outbox(self._spool, self._outbox, self._spool_id)
-            self._close = stack.pop_all().close
+        """Open spool and vault, as ``AgentService`` does."""
+        super().__init__(directory, vault, adapters=adapters, sensitive=sensitive, reserve_bytes=reserve_bytes)
         for notice in self._spool.notices:
             self._log.warning("spool: repaired at start", notice=notice)
-        self._build_thread = ThreadPoolExecutor(1, thread_name_prefix="builder")
         self._writer = SpoolWriter(self._spool, now_ms)
-        self._letter_handler = DeadLetterHandler(
-            self._dead_letters, self._writer, adapters.by_kind, now_ms, sensitive, self._count_retried
-        )
-        self.counters = self._letter_handler.counters
         self.intake = Intake(
             self._writer,
             add_dead_letters=self._letter_handler.add_rejected,
@@ -122,69 +54,30 @@ class SpoolService(ABC):
             on_stored=on_stored,
             sensitive=sensitive,
         )
+        self.intake_counters = self.intake.counters
 
-    def _count_retried(self, slips: Sequence[bytes]) -> None:
-        counts = CountChanges()
-        for slip in slips:
-            counts.add_slip(REJECTED, slip, calls=-1)
-        with self.vault.transaction() as db:
-            counts.save(db, now_ms())
+    def _open_directory(self, stack: contextlib.ExitStack) -> None:
+        self._spool = Spool(self.directory, reserve_bytes=self._reserve_bytes)
+        stack.callback(self._spool.close)
 
-    def _check_for_gap(self) -> None:
-        """Report CDRs that were lost by a restore, or with the vault's database. Raises OSError, StoreError."""
+    def _compare_with_vault(self) -> None:
+        self._spool_id = spool_id(self.directory)
         if self._outbox.is_behind(self._spool_id, self._spool.cursor):
-            open_gap(self.directory, 0, str(self.vault.directory / "vault.sqlite"))
+            self._open_gap()
             self._outbox.put([], [], spool=self._spool_id, position=self._spool.cursor, also=self._note_gap)
-        if end_gap(self.directory, now_ms()) is not None:
-            self._log.warning("CDRs may be missing: resend them", see="ledgerctl doctor")
+        align_spool_with_outbox(self._spool, self._outbox, self._spool_id)
 
-    def _note_gap(self, db: sqlite3.Connection) -> None:  # noqa: B027 - optional
+    def _note_gap(self, db: sqlite3.Connection) -> None:
         """Note what has to be repaired after the vault was replaced, in the open transaction of ``db``."""
 
-    def _report_lost_vault(self) -> None:
-        """Report that the vault's database is older than the calls that it was given. Raises StoreError."""
-        try:
-            open_gap(self.directory, 0, str(self.vault.directory / "vault.sqlite"))
-            self._check_for_gap()
-        except OSError as error:
-            raise store_error_of(error, self.directory) from error
+    async def _resubmit(self, documents: Sequence[tuple[int, bytes]]) -> None:
+        await asyncio.gather(*(self._writer.append([document]) for document in documents))
 
-    def _start_tasks(self, work: Mapping[str, Coroutine[object, object, None]]) -> None:
-        """Run each coroutine as a task with its name, and retry dead letters. If one ends, ``ended`` is set."""
-        named = {**work, "retries": self._letter_handler.retry_marked(), "disk": self._measure_disks()}
-        self._tasks = [asyncio.create_task(coroutine, name=name) for name, coroutine in named.items()]
-        for task in self._tasks:
-            task.add_done_callback(self._request_stop_on_task_end)
-
-    async def _measure_disks(self) -> None:
-        """Measure spool and vault until cancelled: together, unless they are on different disks."""
-        directories = self.directory, self.vault.directory
-        self._disks = await asyncio.to_thread(lambda: [DiskMonitor(*group) for group in group_by_disk(directories)])
-        await asyncio.gather(*(disk.run() for disk in self._disks))
-
-    def _request_stop_on_task_end(self, task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and self.failure is None:
-            self.failure = task.exception()
-        self.ended.set()
-
-    async def stop(self) -> None:
-        """Stop the service. Everything is on disk, and the next start continues from there."""
-        self._is_stopping = True
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+    async def _wind_down(self) -> None:
         await self.intake.close()
-        await self._finish_work()
-        await asyncio.to_thread(self._build_thread.shutdown)
+        await super()._wind_down()
         await self._clean_spool()
         await self._writer.close()
-        await asyncio.to_thread(self._letter_handler.close)
-        self._log.info("stopped", backlog=self.backlog)
-        self._close()
-
-    @abstractmethod
-    async def _finish_work(self) -> None:
-        """Release what the subclass holds, after its tasks have ended."""
 
     async def wait_until_purged(self) -> None:
         """Wait, at most ``PURGE_S``, until the CDRs that have arrived are processed and deleted from the spool."""
@@ -208,48 +101,6 @@ class SpoolService(ABC):
             self._log.error("spool: deleting delivered CDRs failed", error=error.sentence())
 
     @property
-    @abstractmethod
-    def backlog(self) -> int:
-        """Return the number of documents and records that are not finished yet."""
-
-    @property
-    @abstractmethod
-    def oldest_age_ms(self) -> int:
-        """Return the age of the oldest document that is not finished yet, 0 if there is none."""
-
-    @property
-    def window_left_ms(self) -> int | None:
-        """Return the time until the first waiting call leaves the chain's record window; None if none waits."""
-        return None
-
-    @property
-    def disks(self) -> dict[str, DiskUsage]:
-        """Return the usage of the disk with the ``spool``, and of that with the ``vault`` if it is another."""
-        return {name: disk.usage for name, disk in zip(("spool", "vault"), self._disks, strict=False)}
-
-    @property
-    def failure_counts(self) -> dict[str, int]:
-        """Return the number of consecutive failures of each node."""
-        return {}
-
-    @property
-    def has_room(self) -> bool:
-        """Return whether the disk has space for more CDRs."""
-        with contextlib.suppress(OSError):
-            return self._spool.has_room
-        return False
-
-    @property
-    def disk_free_bytes(self) -> int:
-        """Return the free space on the disk of the spool, 0 if it is not known."""
-        return free_bytes(self.directory)
-
-    @property
-    def unjoined_document_count(self) -> int:
-        """Return the number of documents that wait for other documents of the same call."""
-        return self._waiting.count
-
-    @property
-    def dead_letter_count(self) -> int:
-        """Return the number of open dead letters."""
-        return len(self._dead_letters)
+    def sources_in_doubt(self) -> dict[str, dict[str, int]]:
+        """Return the sources in which the times and durations of most calls disagree."""
+        return self.intake.figures.in_doubt

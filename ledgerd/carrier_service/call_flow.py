@@ -1,8 +1,8 @@
 """Compares the calls that a carrier's service received with those at each later stage. No I/O.
 
-The router counts what it receives and passes on, an agent what it does not record, and settlement what it has. Held
-calls and dead letters are counted where they are stored. Where a stage cannot tell how many calls it has, its limit
-only explains a difference that is there. So a call that a restart passes on twice does not show as a surplus.
+The router's sums are compared with the calls in the accounts. Held calls and dead letters are counted where they are
+stored. A sum of duplicates is a limit that only explains a difference that is there, so a call that a restart passes on
+twice does not show as a surplus.
 
 Source: docs/operate/service.md, "Reconciliation".
 """
@@ -52,6 +52,7 @@ class ChainCalls(NamedTuple):
 
     name: str
     agent: Sequence[CallCount]
+    """The duplicates that a private chain has found, and the sums of earlier releases."""
     settled: Sequence[OwnCalls]
     pending_since_ms: int | None
     """Calls that were delivered from then on may not have reached settlement; None if all have."""
@@ -63,7 +64,7 @@ class CallFlow(NamedTuple):
     table: RoutingTable
     router: Sequence[CallCount]
     changing: Collection[CallCount]
-    """Those of ``router`` that changed while the chains were counted."""
+    """Those of ``router`` and ``closed_letters`` that changed while the chains were counted."""
     held: Sequence[HeldGroup]
     dead: Sequence[DeadCall]
     chains: Sequence[ChainCalls]
@@ -76,6 +77,8 @@ class CallFlow(NamedTuple):
     record_window_ms: int = HOLD_MS
     """The longest time after its end for which a chain accepts a call."""
     open_sides: Sequence[OpenSideGroup] = ()
+    closed_letters: Sequence[CallCount] = ()
+    """Those of the chains, read together with ``dead``."""
 
 
 class Missing(NamedTuple):
@@ -275,7 +278,7 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
             found[count.day, count.partner].pending_since_ms = flow.now_ms
 
     for count in flow.router:
-        if count.outcome == call_counts.UNREFERENCED:
+        if count.outcome in {call_counts.UNREFERENCED, call_counts.DELIVERED_AGAIN}:
             found[count.day, count.partner].limits[count.outcome] += _size_of(count)
         elif count.outcome == call_counts.DELIVERED:
             found[count.day, count.partner].entered += _size_of(count)
@@ -285,11 +288,13 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
                 found[count.day, count.partner].limits["closed"] += _size_of(count)
             else:
                 note_pending(count, chain)
+    for count in flow.closed_letters:
+        found[count.day, count.partner].limits[count.outcome] += _size_of(count)
+        if count.outcome == call_counts.RETRIED:
+            note_pending(count, chains[count.chain])
     for chain in flow.chains:
         for count in chain.agent:
             found[count.day, count.partner].limits[count.outcome] += _size_of(count)
-            if count.outcome == call_counts.REJECTED:
-                note_pending(count, chain)
         for calls in chain.settled:
             for outcome, size in calls.outcomes.items():
                 found[calls.day, calls.partner].outcomes[outcome] += size
@@ -307,8 +312,8 @@ def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iter
     if not delivered.left:
         return
     delivered.explain("dead_letters", dead)
-    delivered.explain("duplicates", limits[call_counts.DUPLICATE])
-    delivered.explain("discarded", limits[call_counts.REJECTED] - dead)
+    delivered.explain("discarded", limits[call_counts.DROPPED])
+    delivered.explain("duplicates", limits[call_counts.DELIVERED_AGAIN] + limits[call_counts.DUPLICATE])
     delivered.explain("closed_chain", limits["closed"])
     if (unreferenced := delivered.explain("no_agreement", limits[call_counts.UNREFERENCED])).calls:
         yield Missing("unreferenced", partner, *span, unreferenced)

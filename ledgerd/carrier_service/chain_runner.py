@@ -18,11 +18,15 @@ from typing import Any, Final, Protocol
 import structlog
 from aiohttp import web
 
-from ledger.errors import LedgerError, StoreDamaged
+from ledger.errors import LedgerError, StoreDamaged, StoreFull
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.agent import Agent
+from ledgerd.agent.call_counts import CallCount
+from ledgerd.agent.chain_agent import ChainAgent
+from ledgerd.agent.dead_letters.former_counts import convert_rejected_counts
+from ledgerd.agent.own_chain_agent import OwnChainAgent
 from ledgerd.agent.routing.chain_inlets import ChainInlet, Committer
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import ChainReferences, Cover, RoutingTable
@@ -158,7 +162,7 @@ class ChainRunner:
             self._read_files()
 
     @property
-    def agent(self) -> Agent | None:
+    def agent(self) -> ChainAgent | None:
         """The chain's agent, while it can take calls."""
         running = self.running
         return None if running is None or self.stop.is_set() else running.agent
@@ -174,9 +178,9 @@ class ChainRunner:
 
         A private chain collects them first, because the size of a transaction would show its partner their share.
         """
-        if (agent := self.agent) is None:
-            return None
-        return Committer(agent.commit_sides) if self.chain.is_carriers_own else agent.add_documents
+        if isinstance(agent := self.agent, OwnChainAgent):
+            return Committer(agent.commit_sides, agent.last_late_batch)
+        return agent.add_documents if isinstance(agent, Agent) else None
 
     @property
     def sole_partner(self) -> str:
@@ -370,7 +374,7 @@ class ChainRunner:
                 self.settlement.stop()
                 await settlement
 
-    async def _watch(self, running: RunningNode, agent: Agent, farewells: Farewells) -> None:
+    async def _watch(self, running: RunningNode, agent: ChainAgent, farewells: Farewells) -> None:
         """Keep the agent's partners up to date until the chain is to stop. Raises what has ended one of its parts."""
         node, driver = running.node, running.node.start()
         events = [asyncio.create_task(event.wait()) for event in (self.stop, agent.ended)]
@@ -403,7 +407,7 @@ class ChainRunner:
         if self.chain.is_closed:
             await _finish_building(agent)
 
-    async def _update_linking(self, node: Node, agent: Agent) -> None:
+    async def _update_linking(self, node: Node, agent: ChainAgent) -> None:
         before, linking = self.linking, self._read_linking(node, agent.profile.record_key)
         if linking != before or before is None or linking.everyone is not before.everyone:
             await agent.set_partner_references(linking)
@@ -434,29 +438,37 @@ class ChainRunner:
         )
 
     @asynccontextmanager
-    async def _running_agent(self, node: Node, vault: Vault) -> AsyncIterator[Agent]:
+    async def _running_agent(self, node: Node, vault: Vault) -> AsyncIterator[ChainAgent]:
         secret = read_secret(self.chain.member_secret)
         self.linking = self._read_linking(node, secret)
         self._check_link_keys(node, self.linking, secret)
         settings = agent_settings(self.chain, self.platform, self.linking, url=self._url, api=self._host.local_api)
-        # No partner sees the sizes of the transactions on the carrier's chain.
-        collect = None if self.chain.is_carriers_own else self._host.wait_until_routed
-        settings = replace(settings, collect=collect, is_admitted=lambda: node.identity.member_id is not None)
-        if self.chain.is_carriers_own and self.genesis is not None:
-            self._new_legs = NewLegs(vault, self.genesis)
-            settings = replace(
+        settings = replace(settings, is_admitted=lambda: node.identity.member_id is not None)
+        moved_counts = [CallCount(*count) for move in self.moves.values() for count in move.counts]
+        with contextlib.suppress(StoreFull):
+            await asyncio.to_thread(convert_rejected_counts, self.chain.spool, vault, moved_counts)
+        agent: ChainAgent
+        if self.chain.is_carriers_own:
+            self._new_legs = NewLegs(vault, settings.genesis)
+            agent = OwnChainAgent(
                 settings,
+                vault,
                 price_records=self._new_legs.price,
-                committed_batches=self._host.router.manifests.last_batch,
+                manifested_batch=self._host.router.manifests.last_batch,
+                wake_router=self._wake_router,
             )
-        agent = Agent(settings, vault)
+        else:
+            agent = Agent(replace(settings, collect=self._host.wait_until_routed), vault)
         try:
             agent.start()
             yield agent
         finally:
             await agent.stop()
 
-    async def _run_settlement(self, agent: Agent, ending: asyncio.Event) -> None:
+    def _wake_router(self) -> None:
+        self._host.router.hurry()
+
+    async def _run_settlement(self, agent: ChainAgent, ending: asyncio.Event) -> None:
         self.settlement = control = SettlementControl(self._host.move_gate if self.chain.is_carriers_own else None)
         if ending.is_set():
             return
@@ -505,7 +517,7 @@ class ChainRunner:
         return self._host.api
 
 
-async def _finish_building(agent: Agent) -> None:
+async def _finish_building(agent: ChainAgent) -> None:
     """Wait until the calls in a closed chain's spool are records, which can be carried over to its successor."""
     await agent.build_collected()
     with contextlib.suppress(TimeoutError):

@@ -20,8 +20,8 @@ from ledger.genesis import chain_id_of
 from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
 from ledgerd.account_pages.own_accounts_view import open_accounts
-from ledgerd.agent.agent import AgentSettings
 from ledgerd.agent.building.record_builder import genesis_rules
+from ledgerd.agent.chain_agent import AgentSettings
 from ledgerd.agent.delivery.node_client import LocalNode
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import table_of, trunks_in

@@ -1,15 +1,16 @@
-"""Finds the calls among the open dead letters of a carrier's spools, for the reconciliation.
+"""Finds the calls among the dead letters of a carrier's spools, for the reconciliation.
 
 Source: docs/operate/service.md, "Reconciliation".
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
+from ledgerd.agent.call_counts import CallCount
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
 from ledgerd.agent.dead_letters.unbilled_calls import NOT_CALLS, answered_call_of, parse_letter
 from ledgerd.agent.routing.table import RoutingTable
@@ -38,27 +39,35 @@ class DeadCall(NamedTuple):
     """The partner that has its trunk now, if it was routed to another."""
 
 
+class DeadCalls(NamedTuple):
+    """The calls in one file of dead letters, at one moment."""
+
+    open: Sequence[DeadCall] = ()
+    closed: Sequence[CallCount] = ()
+
+
 class DeadCallFinder:
     """Reads dead letters, and keeps the result for a spool until its letters or the trunks change."""
 
     def __init__(self) -> None:
-        self._found: dict[Path, tuple[object, list[DeadCall]]] = {}
+        self._found: dict[Path, tuple[object, DeadCalls]] = {}
 
-    def find(self, spool: Path, adapters: Mapping[int, Adapter], table: RoutingTable) -> list[DeadCall]:
-        """Return the calls in the open dead letters of a spool. Blocks; raises StoreError."""
+    def find(self, spool: Path, adapters: Mapping[int, Adapter], table: RoutingTable) -> DeadCalls:
+        """Return the calls in the dead letters of a spool. Blocks; raises StoreError."""
         try:
             status = letters_file(spool).stat()
         except FileNotFoundError:
-            return []
+            return DeadCalls()
         version = status.st_ino, status.st_size, status.st_mtime_ns, table.assignments
-        known, calls = self._found.get(spool, (None, []))
+        known, calls = self._found.get(spool, (None, DeadCalls()))
         if known != version:
             with closing(DeadLetterQueue(spool)) as letters:
-                calls = [
+                still_open = [
                     call._replace(spool=str(spool), may_be_duplicate=letter.reason.startswith(DOUBT))
                     for letter in letters
                     for call in calls_in(letter, adapters, table)
                 ]
+                calls = DeadCalls(still_open, letters.closed_calls())
             self._found[spool] = version, calls
         return calls
 

@@ -7,23 +7,22 @@ Source: docs/operate/privacy.md, "Erase personal data".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from ledger.util.time_units import DAY_MS
 from ledgerd.agent.call_counts import ERASED, ERASED_LETTER, ERASED_UNDATED, read_counts_since
 from ledgerd.agent.routing.router import Router
 from ledgerd.carrier.reconciliation import Size, UnrecognisedCalls
-from ledgerd.carrier_service.call_flow import ChainCalls, Missing
+from ledgerd.carrier_service.call_flow import CallFlow, Missing
 from ledgerd.rating.periods import format_day
 
 
-def find_erased(chains: Sequence[ChainCalls], first_day: int, window_ms: int, router: Router) -> list[Missing]:
-    """Return the erased calls that may be of a day since ``first_day``. Blocks; raises StoreError.
+def find_erased(flow: CallFlow, window_ms: int, router: Router) -> list[Missing]:
+    """Return the erased calls that may be of the days of ``flow``. Blocks; raises StoreError.
 
     window_ms: the longest time after its end for which a chain accepts a call.
     """
-    counts = read_counts_since(router.vault, first_day, (ERASED, ERASED_LETTER, ERASED_UNDATED))
-    counts += [count for chain in chains for count in chain.agent if count.outcome == ERASED_LETTER]
+    counts = read_counts_since(router.vault, flow.days[0], (ERASED, ERASED_LETTER, ERASED_UNDATED))
+    on_chains = (*flow.closed_letters, *(count for chain in flow.chains for count in chain.agent))
+    counts += [count for count in on_chains if count.outcome == ERASED_LETTER]
     return [
         Missing(
             kind="erased",

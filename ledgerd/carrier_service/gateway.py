@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
 from ledger.errors import FieldError
-from ledgerd.agent.agent import Agent
-from ledgerd.agent.http_api import AgentHttpApi
+from ledgerd.agent.chain_agent import ChainAgent
+from ledgerd.agent.http_api import StatusPages
 from ledgerd.agent.routing.route_corrections import RouteQuery, RouteState, correct_routes
 from ledgerd.agent.routing.withdrawn_calls import Release
 from ledgerd.api.records.agent_vault_search import find_calls
@@ -200,7 +200,7 @@ async def forward_to_chain(request: web.Request) -> web.StreamResponse:
 
 async def get_agent_page(request: web.Request) -> web.Response:
     """Return the health or the metrics of a chain's agent."""
-    api = AgentHttpApi(_agent_of(request), ())
+    api = StatusPages(_agent_of(request))
     reply = api.health() if request.match_info["page"] == "healthz" else api.metrics_page()
     return web.Response(status=reply.status, body=reply.body, headers={hdrs.CONTENT_TYPE: reply.content_type.decode()})
 
@@ -238,7 +238,7 @@ def _viewed_partner(request: web.Request) -> str:
     return request.app[SERVICE].find_chain(request.match_info["chain"])[1]
 
 
-def _agent_of(request: web.Request) -> Agent:
+def _agent_of(request: web.Request) -> ChainAgent:
     runner = _runner_of(request)
     if runner.running is None or runner.running.agent is None:
         raise not_running(request)

@@ -37,7 +37,7 @@ from ledgerd.carrier_service.call_flow import (
     find_moving,
 )
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.dead_calls import DeadCall, calls_of
+from ledgerd.carrier_service.dead_calls import calls_of
 from ledgerd.carrier_service.erased_calls import find_erased, find_unrecognised
 from ledgerd.carrier_service.intake.assumed_terms import find_deck_questions
 from ledgerd.carrier_service.intake.chain_counts import count_chain
@@ -110,7 +110,8 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     chains += [former for pair in zip(runners, chains, strict=True) for former in _count_former_chains(*pair, days)]
     flow = await service.read_router(partial(_read_flow, service, runners, days, from_ms // DAY_MS))
     closed_partners = {partner for chain in service.closed.values() for partner in chain.partners}
-    flow = flow._replace(chains=chains, changing=set(flow.router) - before, closed_partners=closed_partners)
+    changing = (set(flow.router) - before) | {count for count in flow.closed_letters if count.changed_ms >= time_ms}
+    flow = flow._replace(chains=chains, changing=changing, closed_partners=closed_partners)
     window_ms = max(service.record_windows().values(), default=HOLD_MS)
     rows, missing = balance_calls(flow._replace(record_window_ms=window_ms))
     if (router := service.router).backlog >= READ_DOCUMENTS + router.unjoined_document_count or not read.is_routed:
@@ -130,7 +131,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     if is_period:
         doubts += await _find_uncorrected(service, scope.partner, from_ms, until_ms)
         doubts += await service.read_router(_find_lost)
-        doubts += await service.read_router(partial(find_erased, chains, days[0], window_ms))
+        doubts += await service.read_router(partial(find_erased, flow, window_ms))
         doubts += await service.read_router(partial(_find_unpaired, from_ms, until_ms))
     doubts += await find_misrouted(service, [*missing, *doubts], is_period=is_period)
     missing += [calls for calls in doubts if _is_within(calls, scope.partner, from_ms, until_ms)]
@@ -315,10 +316,13 @@ def _read_flow(
     service: CarrierService, runners: list[ChainRunner], days: Days, first_held_day: int, router: Router
 ) -> CallFlow:
     """Return the router's counts and the dead letters, without the counts of the chains. Blocks."""
-    table, spools = router.table, [router.directory, *(runner.chain.spool for runner in runners)]
-    dead: list[DeadCall] = [
-        call for spool in spools for call in service.dead_calls.find(spool, router.adapters.by_kind, table)
-    ]
+    table, adapters = router.table, router.adapters.by_kind
+    dead, closed_letters = list(service.dead_calls.find(router.directory, adapters, table).open), list[CallCount]()
+    for runner in runners:
+        calls = service.dead_calls.find(runner.chain.spool, adapters, table)
+        dead += calls.open
+        closed = (count for count in calls.closed if days[0] <= count.day <= days[1])
+        closed_letters += [count._replace(chain=runner.chain.name) for count in closed]
     counts, held, open_sides = router.held.count_by_day(days, first_held_day)
     return CallFlow(
         table=table,
@@ -331,6 +335,7 @@ def _read_flow(
         counted_since_ms=router.held.counted_since_ms,
         now_ms=now_ms(),
         open_sides=open_sides,
+        closed_letters=closed_letters,
     )
 
 

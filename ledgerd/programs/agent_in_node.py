@@ -9,7 +9,8 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
 from ledger.errors import ConfigError
-from ledgerd.agent.agent import Agent, AgentSettings
+from ledgerd.agent.agent import Agent
+from ledgerd.agent.chain_agent import AgentSettings
 from ledgerd.agent.delivery.node_client import LocalNode
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.config.energy_options import parse_energy_profile

@@ -20,9 +20,10 @@ from ledger.errors import ConfigError
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, genesis_from_json
 from ledger.state.rule_set_cache import RuleInputs
 from ledger.storage.durable_files import replace_file, store_error_of
-from ledgerd.agent.agent import Agent, AgentSettings
+from ledgerd.agent.agent import Agent
 from ledgerd.agent.building.call_assembly import KEEP_MS, JoinTimeouts
 from ledgerd.agent.building.record_builder import genesis_rules
+from ledgerd.agent.chain_agent import AgentSettings
 from ledgerd.agent.intake.watches import Watches
 from ledgerd.backup.files_to_copy import SCRUB_PROGRESS_FILE, BackupParts
 from ledgerd.backup.live_backup import serve_backups

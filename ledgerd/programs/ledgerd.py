@@ -77,7 +77,7 @@ from p2p.limits import HANDSHAKES_MAX
 from p2p.transport import PATH, Transport
 
 if TYPE_CHECKING:
-    from ledgerd.agent.agent import Agent
+    from ledgerd.agent.chain_agent import ChainAgent
     from ledgerd.http.certificates import ServerCertificate
 
 DATA_NAMES = frozenset(
@@ -123,7 +123,7 @@ class RunningNode:
     """Address of the public API."""
     calls: Address | None = None
     """Additional address for proxies' requests about calls."""
-    agent: Agent | None = None
+    agent: ChainAgent | None = None
     agent_listen: Address | None = None
 
 
@@ -143,7 +143,7 @@ class ServeApp(Protocol):
         """Serve ``app`` until ``stack`` is closed; return its address. Raises ConfigError."""
 
 
-StartAgent = Callable[[Node, Vault], AbstractAsyncContextManager["Agent"]]
+StartAgent = Callable[[Node, Vault], AbstractAsyncContextManager["ChainAgent"]]
 """Returns a context that runs the agent of a node, with the node's vault."""
 
 
@@ -323,7 +323,7 @@ async def _start_agent(
     vault: Vault | None,
     access: tuple[Address, LocalApi],
     start_agent: StartAgent | None,
-) -> tuple[Agent | None, Address | None]:
+) -> tuple[ChainAgent | None, Address | None]:
     """Run the node's agent, if it has one; return it and its address. access: the API's address and routes."""
     if config.agent_spool is None:
         return None, None

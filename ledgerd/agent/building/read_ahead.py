@@ -46,7 +46,7 @@ class ReadAhead:
 
     def __init__(self, spool: Spool, maker: RecordBuilder, pool: WorkerPool | None) -> None:
         self._spool = spool
-        self._maker = maker
+        self.builder = maker
         self._pool = pool
         self._readings: deque[PreparedBatch] = deque()
         self._is_mostly_prepared = False
@@ -119,8 +119,8 @@ class ReadAhead:
 
     def _build_here(self, batch: Batch, now_ms: int) -> Future[list[BuildResult]]:
         made: Future[list[BuildResult]] = Future()
-        made.set_result(self._maker.build_all(batch.frames, now_ms))
-        self._is_mostly_prepared = self._maker.is_mostly_prepared
+        made.set_result(self.builder.build_all(batch.frames, now_ms))
+        self._is_mostly_prepared = self.builder.is_mostly_prepared
         return made
 
     def _ready_workers(self, start: SpoolPosition) -> int:
@@ -132,7 +132,7 @@ class ReadAhead:
         # The agent builds less than half a batch itself, which is faster than asking a worker.
         if self._pool is None or behind < BATCH_DOCUMENTS // 2 or self._is_mostly_prepared:
             return 0
-        if behind >= WORKERS_FROM * (ORDINARY_BACKLOG_FACTOR if self._maker.is_mostly_ordinary else 1):
+        if behind >= WORKERS_FROM * (ORDINARY_BACKLOG_FACTOR if self.builder.is_mostly_ordinary else 1):
             self._pool.start()
         return self._pool.ready
 

@@ -4,12 +4,13 @@ One file, ``dead/letters.jsonl`` in the spool's directory; each line is a JSON o
 
     dead      a new dead letter, with its document and the reason; ``id`` is the beginning of the document's SHA-256
     retry     the operator requests a retry, with a corrected ``document`` if there is one
-    retried   the document is in the spool again, and the dead letter is closed
+    retried   the document was submitted again or moved to another queue, and the dead letter is closed
     dropped   the dead letter was discarded or erased, and is closed
     due       the dead letter has to be erased, but a dispute hold still protects it
+    sum       stands for closed dead letters of a chain: their calls with one partner on one day
 
 Lines are only appended, and synced under the lock ``dead/LOCK``, because the agent and the operator's commands use the
-file at the same time. A starting agent removes closed dead letters from the file.
+file at the same time. A starting agent removes closed dead letters from the file, and leaves only their sums.
 
 Source: docs/connect/agent.md, "Dead letters".
 """
@@ -30,12 +31,14 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of, sync_directory, write_all
+from ledgerd.agent.call_counts import DROPPED, ERASED_LETTER, RETRIED, CallCount, CountChanges
 from ledgerd.cdr.call_routes import account_of_slip, slip_for_corrected
 from ledgerd.cdr.platforms.base import DocumentKind
 
 ID_BYTES: Final = 8
 """The length of an id, enough for a million dead letters: the chance that any two have the same id is 1 in 36
 million."""
+ERASED: Final = "erased"
 
 
 class DeadLetter(NamedTuple):
@@ -56,7 +59,7 @@ AddDeadLetters = Callable[[Sequence[DeadLetter]], None]
 class QueueEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A line of the dead-letter file."""
 
-    event: Literal["dead", "retry", "retried", "dropped", "due"]
+    event: Literal["dead", "retry", "retried", "dropped", "due", "sum"]
     id: str
     time_ms: int
     """The time of the event."""
@@ -64,7 +67,8 @@ class QueueEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     """In the event ``dead``, where the document was rejected: ``intake`` or ``building`` (by this agent, on arrival or
     when its record was built), ``delivery`` (by a node), or ``spool`` (damaged on disk)."""
     reason: str = ""
-    """In the event ``dead``, why the document was rejected: the field, the expected value and the actual one."""
+    """In the event ``dead``, why the document was rejected: the field, the expected value and the actual one. In
+    ``dropped``, ``ERASED`` if it was erased."""
     document: str | None = None
     """The document as text: as it arrived, or in a ``retry`` as corrected."""
     document_base64: str | None = None
@@ -74,6 +78,8 @@ class QueueEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     0 if it was lost."""
     slip: str = ""
     """In the event ``dead``, the call's ``ledgerd.cdr.call_routes.RoutingSlip``, which a retry keeps."""
+    count: CallCount | None = None
+    """In the event ``sum``, the calls."""
 
     @property
     def has_document(self) -> bool:
@@ -94,6 +100,7 @@ class _OpenDeadLetter:
 
     offset: int
     length: int
+    has_slip: bool
     retry: QueueEvent | None = None
     due: QueueEvent | None = None
 
@@ -135,6 +142,11 @@ def corrected_document_event(id_: str, data: bytes, *, time_ms: int) -> QueueEve
     return QueueEvent("retry", id_, time_ms, document=text, document_base64=encoded)
 
 
+def sum_event(count: CallCount) -> QueueEvent:
+    """Return the event that adds to the calls of the closed dead letters."""
+    return QueueEvent("sum", f"{count.day}/{count.outcome}/{count.partner}", count.changed_ms, count=count)
+
+
 def _text_or_base64(data: bytes) -> tuple[str | None, str | None]:
     """Return a document as text, or as base64 if it is not UTF-8."""
     try:
@@ -156,6 +168,7 @@ class DeadLetterQueue:
         self._path = letters_file(spool)
         self._directory = self._path.parent
         self._places: dict[str, _OpenDeadLetter] = {}
+        self._closed: dict[tuple[int, str, str], CallCount] = {}
         self._end = 0
         self._fd = -1
         try:
@@ -181,6 +194,10 @@ class DeadLetterQueue:
         if place is None:
             raise ConfigError("no such dead letter", where=id_, hint="List them with: ledgerctl dead list")
         return msgspec.json.decode(self._read_line(place), type=QueueEvent)
+
+    def closed_calls(self) -> list[CallCount]:
+        """Return the delivered calls whose dead letters are closed, by day, partner and how they were closed."""
+        return list(self._closed.values())
 
     def _read_line(self, place: _OpenDeadLetter) -> bytes:
         try:
@@ -223,7 +240,7 @@ class DeadLetterQueue:
 
         If a crash interrupts this, the agent removes the remaining contents from the file when it starts again.
         """
-        self.add([QueueEvent("dropped", id_, time_ms) for id_ in ids])
+        self.add([QueueEvent("dropped", id_, time_ms, reason=ERASED) for id_ in ids])
         self.compact()
 
     def move_to(
@@ -242,7 +259,8 @@ class DeadLetterQueue:
         other.add(letters)
         other.add([msgspec.structs.replace(place.retry, id=id_) for id_, place in places.items() if place.retry])
         other.add([msgspec.structs.replace(place.due, id=id_) for id_, place in places.items() if place.due])
-        self.erase(ids, time_ms)
+        self.add([QueueEvent("retried", id_, time_ms) for id_ in ids])
+        self.compact()
 
     def retries(self) -> list[Retry]:
         """Return the dead letters to retry."""
@@ -295,7 +313,7 @@ class DeadLetterQueue:
             if ours.st_ino == named.st_ino and ours.st_size >= self._end:
                 return
         self.close()
-        self._places, self._end, self.unreadable = {}, 0, 0
+        self._places, self._closed, self._end, self.unreadable = {}, {}, 0, 0
         self._fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
 
     def close(self) -> None:
@@ -312,12 +330,36 @@ class DeadLetterQueue:
             return
         if letter.event == "dead":
             before = self._places.get(letter.id)
-            self._places[letter.id] = _OpenDeadLetter(offset, len(line), due=before.due if before is not None else None)
+            due = before.due if before is not None else None
+            self._places[letter.id] = _OpenDeadLetter(offset, len(line), has_slip=bool(letter.slip), due=due)
         elif letter.event in {"retry", "due"}:
             if letter.id in self._places:
                 setattr(self._places[letter.id], letter.event, letter)
-        else:
-            self._places.pop(letter.id, None)
+        elif letter.count is not None:
+            self._add_closed(letter.count)
+        elif (place := self._places.get(letter.id)) is not None:
+            if place.has_slip:
+                self._sum_closed(self.get(letter.id), letter)
+            del self._places[letter.id]
+
+    def _sum_closed(self, letter: QueueEvent, closing: QueueEvent) -> None:
+        calls = CountChanges()
+        # The call of a damaged slip is unknown, and remains in the reconciliation's remainder.
+        with contextlib.suppress(msgspec.DecodeError):
+            calls.add_slip(RETRIED if closing.event == "retried" else DROPPED, letter.slip.encode())
+            if closing.reason == ERASED:
+                calls.add_slip(ERASED_LETTER, letter.slip.encode())
+        for count in calls.as_counts(closing.time_ms):
+            self._add_closed(count)
+
+    def _add_closed(self, count: CallCount) -> None:
+        key = count.day, count.outcome, count.partner
+        before = self._closed.get(key, count._replace(calls=0, seconds=0))
+        self._closed[key] = count._replace(
+            calls=before.calls + count.calls,
+            seconds=before.seconds + count.seconds,
+            changed_ms=max(before.changed_ms, count.changed_ms),
+        )
 
     def compact(self) -> None:
         """Rewrite the file without closed dead letters. If this raises StoreError, the file is unchanged."""
@@ -327,6 +369,7 @@ class DeadLetterQueue:
             try:
                 with temporary.open("wb") as file:
                     os.fchmod(file.fileno(), 0o600)
+                    file.writelines(msgspec.json.encode(sum_event(count)) + b"\n" for count in self._closed.values())
                     for place in self._places.values():
                         file.write(self._read_line(place))
                         for mark in (place.retry, place.due):

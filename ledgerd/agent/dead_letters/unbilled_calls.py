@@ -59,11 +59,10 @@ class CountingQueue(DeadLetterQueue):
         super().erase(ids, time_ms)
 
     def _count(self, letter: QueueEvent, changes: CountChanges) -> None:
-        if letter.slip:
-            changes.add_slip(ERASED_LETTER, letter.slip.encode())
-        elif letter.kind in NOT_CALLS:
+        # The queue itself sums the calls that were delivered to a chain.
+        if letter.slip or letter.kind in NOT_CALLS:
             return
-        elif (source := parse_letter(letter, self._adapters)) is None:
+        if (source := parse_letter(letter, self._adapters)) is None:
             changes.add_without_duration(ERASED_UNDATED, letter.time_ms, "")
         elif (call := answered_call_of(source)) is None:
             return

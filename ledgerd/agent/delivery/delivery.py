@@ -33,7 +33,6 @@ from ledger.codec import decode
 from ledger.errors import StoreError
 from ledger.transaction import Transaction
 from ledgerd.agent.building.pending_documents import PendingDocuments
-from ledgerd.agent.call_counts import REJECTED, CountChanges
 from ledgerd.agent.dead_letters.queue import AddDeadLetters, DeadLetter
 from ledgerd.agent.delivery.node_answers import (
     NodeAnswer,
@@ -504,11 +503,8 @@ class Delivery:
             self._add_dead_letters(dead)
 
         def delete_finished(db: sqlite3.Connection) -> None:
-            counts = CountChanges()
             for letter in dead:
                 self._waiting.delete_finished(db, letter.kind, letter.document, letter.slip)
-                counts.add_slip(REJECTED, letter.slip)
-            counts.save(db, now_ms)
 
         # After a crash before this line, the record is refused again, and its dead letter already exists.
         self._outbox.replace(sent, outgoing, [item.record_key for item in refused], delete_finished)

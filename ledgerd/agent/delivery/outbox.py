@@ -215,8 +215,8 @@ class Outbox:
         entries: Sequence[AnyEntry],
         outgoing: Sequence[SignedTransaction],
         *,
-        spool: bytes,
-        position: SpoolPosition | None,
+        spool: bytes = b"",
+        position: SpoolPosition | None = None,
         also: Callable[[sqlite3.Connection], None] | None = None,
     ) -> None:
         """Store records and their transactions in one durable commit, or none of them.

@@ -86,7 +86,7 @@ class WaitingCallScanner:
 
     def __init__(
         self,
-        spool: Spool,
+        spool: Spool | None,
         waiting: PendingDocuments,
         outbox: Outbox,
         parse: Callable[[Frame | PendingDocument], object],
@@ -96,23 +96,24 @@ class WaitingCallScanner:
         self.first_unbuilt: Frame | None = None
         self._spool, self._waiting, self._outbox, self._parse = spool, waiting, outbox, parse
         self._documents, self._transactions = _Queue(), _Queue()
-        self._read_position, self._read_number = spool.cursor, 0
+        self._read_position, self._read_number = SpoolPosition(0, 0, 0), 0
 
-    def check(self, position: SpoolPosition, now_ms: int) -> None:
+    def check(self, position: SpoolPosition | None, now_ms: int) -> None:
         """Update the attributes. position: that of the first document without a record. Blocks; raises StoreError."""
-        self._read_spool(position, now_ms)
+        if self._spool is not None and position is not None:
+            self._read_spool(self._spool, position, now_ms)
         self._read_outbox(now_ms)
         overdue = self._waiting.due_calls(now_ms - SLOW_MS, BATCH_DOCUMENTS) if self._waiting.count else []
         ends_ms = self._ends_of(document for call in overdue for document in call)
         self.earliest_end_ms = min(self._documents.earliest() + self._transactions.earliest() + ends_ms, default=None)
 
-    def _read_spool(self, position: SpoolPosition, now_ms: int) -> None:
-        self.first_unbuilt = first = next(iter(self._spool.read(position, count_max=1).frames), None)
+    def _read_spool(self, spool: Spool, position: SpoolPosition, now_ms: int) -> None:
+        self.first_unbuilt = first = next(iter(spool.read(position, count_max=1).frames), None)
         has_moved = self._documents.advance(first.sequence if first else None)
         if first is None or (has_moved and now_ms - first.time_ms < SLOW_MS):
             return
         for _ in range(BATCHES_MAX):
-            batch = self._spool.read(max(position, self._read_position), count_max=BATCH_DOCUMENTS)
+            batch = spool.read(max(position, self._read_position), count_max=BATCH_DOCUMENTS)
             self._read_position = batch.end
             if not batch.frames:
                 return

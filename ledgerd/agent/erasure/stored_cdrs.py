@@ -6,7 +6,7 @@ Source: docs/operate/privacy.md, "Erase personal data".
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -27,7 +27,7 @@ from ledgerd.agent.erasure.copies import documents_in_dead_letters, documents_in
 from ledgerd.agent.intake.call_journal import find_journals
 from ledgerd.agent.routing.held_calls import HeldCalls, RoutedCall
 from ledgerd.agent.routing.sources.kept_files import delete_kept_files
-from ledgerd.agent.spool.spool import Spool
+from ledgerd.agent.spool.spool import Spool, has_spool
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.config.options import AgentConfig
@@ -102,9 +102,10 @@ class StoredCdrs:
         """
         if self.spool is None or self.is_running:
             return
-        with self._open_queue() as letters, closing(Spool(self.spool)) as opened:
+        with self._open_queue() as letters, ExitStack() as stack:
             assert letters is not None
-            opened.delete_if_processed()
+            if has_spool(self.spool):
+                stack.enter_context(closing(Spool(self.spool))).delete_if_processed()
             for journal in find_journals(self.spool, self.vault):
                 journal.compact()
             letters.erase([], now_ms)
@@ -123,7 +124,7 @@ class StoredCdrs:
 
         Raises StoreLocked while an agent uses the spool, StoreError.
         """
-        if self.spool is None:
+        if self.spool is None or not has_spool(self.spool):
             return 0
         if self.is_running:
             # A CDR that is just being written is unreadable, and so a possible match.

@@ -24,6 +24,8 @@ class Committer(NamedTuple):
 
     commit: Callable[[Sequence[RoutedSide], int], Awaitable[BatchReceipt]]
     """Also gets ``ManifestLog.last_batch``. Raises StoreError."""
+    last_late_batch: Callable[[], int]
+    """Returns the number of the last batch that the chain has committed by itself, such as of retried dead letters."""
 
 
 ChainInlet = Committer | AddDocuments

@@ -162,6 +162,8 @@ class RoutedCall:
     """The partners that it was passed on to."""
     side_fates: tuple[SideFate, ...] = ()
     """What the carrier's chain did with its sides in this step."""
+    delivered_again: tuple[tuple[Delivery, str], ...] = ()
+    """Those of these sides, each with its partner, that it had been given before."""
     is_held_twice: bool = False
     """Whether the same documents were already held when it arrived."""
 
@@ -179,6 +181,15 @@ class RoutedCall:
                 return RoutedSide(self.documents, call, call, side.slip, side.record)
         slip = make_slip(call, delivery, self.sides, is_repeat=self.is_repeat)
         return RoutedSide(self.documents, call, self.bare or call, slip)
+
+    def note_fate(self, delivery: Delivery, fate: SideFate) -> None:
+        """Note what the carrier's chain did with one of its deliveries."""
+        self.side_fates += (fate,)
+        if fate is SideFate.KNOWN:
+            self.delivered_again += tuple((delivery, partner) for partner in delivery.partners)
+        elif self.is_repeat and not delivery.completes_loop:
+            # Its first CDR was lost or rejected, or still waits. Only one of the two can be billed.
+            self.delivered_again += tuple((delivery, name) for name in delivery.partners if name in self.repeated_for)
 
     def mark_sent(self, delivery: Delivery) -> None:
         """Note that a chain has the call."""
@@ -319,7 +330,10 @@ class HeldCalls:
             for partner in partners.intersection(delivery.partners):
                 is_loop = [route.partner for route in delivery.routes].count(partner) == 2
                 yield call_counts.TRANSIT, "", "", is_loop
-                yield call_counts.DELIVERED, partner, delivery.chain, 1 + (is_loop and not delivery.completes_loop)
+                sides = 1 + (is_loop and not delivery.completes_loop)
+                yield call_counts.DELIVERED, partner, delivery.chain, sides
+                if (delivery, partner) in call.delivered_again:
+                    yield call_counts.DELIVERED_AGAIN, partner, delivery.chain, sides
                 yield call_counts.UNREFERENCED, partner, "", partner in delivery.unreferenced
         if outcome:
             yield outcome, "", "", call.held_count(self._carrier)
@@ -589,7 +603,7 @@ def _merge_delivered(calls: Iterable[RoutedCall]) -> Iterable[tuple[RoutedCall, 
     """Return each call with its seconds. Of new calls that are not held and count alike, one stands for all."""
     groups: dict[Hashable, tuple[RoutedCall, list[int]]] = {}
     for index, call in enumerate(calls):
-        is_plain = not (call.number or call.is_open or call.waits_for or call.is_repeat)
+        is_plain = not (call.number or call.is_open or call.waits_for or call.is_repeat or call.delivered_again)
         key = (call.setup_ms // DAY_MS, call.seconds > 0, *call.delivered) if is_plain else index
         groups.setdefault(key, (call, []))[1].append(call.seconds)
     return groups.values()

@@ -16,11 +16,12 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from ledger.errors import LedgerError, StoreError
+from ledgerd.agent.agent_service import VaultLocation
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.pending_documents import PendingDocuments
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
@@ -51,7 +52,7 @@ from ledgerd.agent.routing.trunks import IMPORTED, Trunk, table_of, trunks_in
 from ledgerd.agent.routing.unjoined_calls import UnjoinedCalls
 from ledgerd.agent.routing.work_plans import WorkPlans
 from ledgerd.agent.spool.spool import RESERVE_BYTES
-from ledgerd.agent.spool_service import SpoolService, VaultLocation
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.cdr.emergency import documents_with, emergency_search_texts
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
@@ -63,8 +64,6 @@ from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.runtime.commit_pace import CommitPace
 from ledgerd.runtime.spool_files import COPIES_SUFFIX, SpoolPosition
 from ledgerd.runtime.spool_gap import read_gap
-
-T = TypeVar("T")
 
 GATHER_S: Final = 0.05
 """The shortest time for which documents are collected, so that a step's disk syncs serve many."""
@@ -362,7 +361,11 @@ class Router(SpoolService):
         arrived = self._spool.end.sequence
         end, examined = await self._in_thread(partial(self._sort, result))
         self._is_behind = end.sequence < arrived or examined is not None or result.has_more_due or is_remembering
-        is_busy = end != self._position or self._examine_after is not None or result.changes_parts
+        for name, inlet in chains.items():
+            if isinstance(inlet, Committer) and inlet.last_late_batch() > self.manifests.last_batch:
+                result.deliveries.setdefault(name, [])
+        has_read = end != self._position
+        is_busy = has_read or self._examine_after is not None or result.changes_parts or bool(result.deliveries)
         if is_busy:
             await asyncio.gather(*(self._deliver(name, chains[name], result) for name in result.deliveries))
             await self._in_thread(partial(self._commit, result, end, examined))
@@ -433,8 +436,8 @@ class Router(SpoolService):
             if isinstance(inlet, Committer):
                 sides = [call.side_for(delivery) for call, delivery in deliveries]
                 result.receipt = await inlet.commit(sides, self.manifests.last_batch)
-                for (call, _), fate in zip(deliveries, result.receipt.fates, strict=True):
-                    call.side_fates += (fate,)
+                for (call, delivery), fate in zip(deliveries, result.receipt.fates, strict=True):
+                    call.note_fate(delivery, fate)
             else:
                 for documents, readings in groups_to_spool(deliveries):
                     await inlet(documents, readings)
@@ -481,7 +484,7 @@ class Router(SpoolService):
 
         if result.dead:
             self._letter_handler.add_dead_letters(result.dead)
-        if has_read or result.calls or result.routes or result.changes_parts:
+        if has_manifest or result.calls or result.routes or result.changes_parts:
             self._outbox.put([], [], spool=self._spool_id, position=end, also=save)
         parts.count += change
         self.manifests.last_batch = chain_part.batch
@@ -542,9 +545,6 @@ class Router(SpoolService):
 
     def _expire_unless_examining(self, before_ms: int) -> tuple[int, bool]:
         return self.held.expire(before_ms) if self._examine_after is None else (0, False)
-
-    async def _in_thread(self, work: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._build_thread, work)
 
     @property
     def _unread_count(self) -> int:

@@ -176,11 +176,6 @@ class Spool:
         """Return the number of documents that are not processed."""
         return self._end.sequence - self._cursor.sequence
 
-    @property
-    def has_room(self) -> bool:
-        """Return whether the free disk space exceeds the reserve."""
-        return self._free_bytes() > self._reserve_bytes
-
     # -- writing -----------------------------------------------------------------------------------------------------
 
     def append(
@@ -462,6 +457,11 @@ class Spool:
         if rest:
             self.notices.append(f"{path} at byte {position.offset}: removed {len(rest)} bytes of an incomplete write")
         return position
+
+
+def has_spool(directory: Path) -> bool:
+    """Return whether an agent's directory has a spool. That of the carrier's chain has only dead letters."""
+    return (directory / "cursor").exists() or any(directory.glob("*.seg"))
 
 
 def _read(path: Path, offset: int, size: int) -> bytes:

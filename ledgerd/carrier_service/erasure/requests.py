@@ -16,8 +16,8 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError, StoreError
+from ledgerd.agent.agent_service import AgentService
 from ledgerd.agent.routing.held_calls import RoutedCall
-from ledgerd.agent.spool_service import SpoolService
 from ledgerd.billing.legs.trunk_erasure import erase_trunks, find_trunks
 from ledgerd.carrier.erasure import CarrierErasure, ErasureReport, ErasureRequest, Place, places_of
 from ledgerd.carrier_service.erasure.prices import keep_prices
@@ -98,7 +98,7 @@ def add_erasure_requests(app: web.Application) -> None:
 
 async def _visit(service: CarrierService, erasure: CarrierErasure, place: Place) -> None:
     loop, router = asyncio.get_running_loop(), service.router
-    running: SpoolService | None = router
+    running: AgentService | None = router
     if place.chain:
         runner = service.chains.get(place.chain)
         running = agent = runner.agent if runner is not None else None

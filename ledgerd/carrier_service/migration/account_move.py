@@ -19,7 +19,7 @@ import msgspec
 from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.storage.durable_files import store_error_of, sync_directory
-from ledgerd.agent.call_counts import read_call_counts
+from ledgerd.agent.call_counts import REJECTED, read_call_counts
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letter_id, letters_file
 from ledgerd.backup.installation import SCHEDULE_FILE
 from ledgerd.billing.corrections.reassignment import read_own_records
@@ -123,12 +123,15 @@ def _store_calls(
 ) -> Move:
     partner = account.partner
     records = (record for record, *_ in read_own_records(settlement, ALL_DAYS, partner) if record.partner == partner)
+    counts = [count for count in read_call_counts(vault, *ALL_DAYS) if count.outcome != REJECTED]
+    with closing(DeadLetterQueue(chain.spool)) as letters:
+        counts += letters.closed_calls()
     return Move(
         chain=chain.name,
         height=journal.next_height(account.height),
         time_ms=account.tables.read_position().time_ms,
         parts=store_moved_calls(journal, account.tables, partner, records),
-        counts=list(read_call_counts(vault, *ALL_DAYS)),
+        counts=list(counts),
     )
 
 

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from ledger.errors import ConfigError, LedgerError, StoreError
-from ledgerd.agent.agent import RETAIN_S, Agent
+from ledgerd.agent.chain_agent import RETAIN_S, ChainAgent
 from ledgerd.agent.routing.router import Router
 from ledgerd.billing.service.former_vaults import open_vault
 from ledgerd.carrier.directory import Carrier, Chain, locked
@@ -201,7 +201,7 @@ class FormerChains:
         self.failures.pop(name, None)
         return True
 
-    def _own_agent(self) -> Agent | None:
+    def _own_agent(self) -> ChainAgent | None:
         own = self._host.chains.get(self._host.carrier.own_chain.name)
         return None if own is None else own.agent
 
@@ -267,7 +267,7 @@ class FormerChains:
         async with self._moving:
             await asyncio.to_thread(self._delete_expired, agent, time_ms)
 
-    def _delete_expired(self, agent: Agent, time_ms: int) -> None:
+    def _delete_expired(self, agent: ChainAgent, time_ms: int) -> None:
         for chain in self._host.carrier.former_chains():
             log = self._log.bind(chain=chain.name)
             try:
@@ -280,7 +280,7 @@ class FormerChains:
                 self._log.error("retention: deletion failed", chain=chain.name, error=error.sentence())
 
 
-async def _finish(chain: Chain, own_agent: Agent) -> None:
+async def _finish(chain: Chain, own_agent: ChainAgent) -> None:
     await asyncio.to_thread(finish_move, chain)
     await own_agent.reload_dead_letters()
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ledgerd.agent.agent import Agent
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.agent.routing.held_calls import Documents, RoutedCall
 from ledgerd.agent.routing.recorded_cdrs import CdrRecovery
 from ledgerd.agent.routing.router import Router
@@ -49,7 +49,7 @@ class NewPartners:
 
     router: Router
     chain: str
-    agent: Agent
+    agent: ChainAgent
     release: Release
     windows_ms: Mapping[str, int]
     destinations: Mapping[str, Destination]

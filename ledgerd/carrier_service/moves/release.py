@@ -11,8 +11,8 @@ from contextlib import ExitStack
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.agent import Agent
 from ledgerd.agent.call_counts import read_call_counts
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.agent.routing.withdrawn_calls import Fate, Release
 from ledgerd.billing.formats.account_parts import CorrectionKind
 from ledgerd.billing.service.former_vaults import vaults_of
@@ -29,7 +29,9 @@ SEARCH_S: Final = 5.0
 POLL_S: Final = 0.2
 
 
-async def release_calls(service: CarrierService, runner: ChainRunner, agent: Agent, release: Release) -> Counter[Fate]:
+async def release_calls(
+    service: CarrierService, runner: ChainRunner, agent: ChainAgent, release: Release
+) -> Counter[Fate]:
     """Open the moves of some calls, and count the calls by what becomes of them. Raises LedgerError."""
     async with service.moves_lock:
         sides = await _search_accounts(service, release)

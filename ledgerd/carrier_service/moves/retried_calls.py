@@ -8,32 +8,30 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.call_counts import REJECTED, read_counts_since
+from ledgerd.agent.call_counts import RETRIED
 from ledgerd.carrier.trunk_changes import TrunkChange
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.service import CarrierService
 
 
 class RetriedCalls:
-    """The open dead letters, and when those of each day were last added or retried."""
+    """The open dead letters, and when those of each day were last retried."""
 
     def __init__(self, service: CarrierService, runners: Collection[ChainRunner]) -> None:
         """Read them. Blocks; raises StoreError."""
         adapters, table = service.router.adapters.by_kind, service.router.table
-        # First, because a retry is counted before its letter is closed.
-        letters = [call for runner in runners for call in service.dead_calls.find(runner.chain.spool, adapters, table)]
-        self._open = {(call.partner, call.time_ms) for call in letters if call.is_routed}
+        found = [service.dead_calls.find(runner.chain.spool, adapters, table) for runner in runners]
+        self._open = {(call.partner, call.time_ms) for calls in found for call in calls.open if call.is_routed}
         self._last_ms: dict[int, int] = {}
-        for agent in filter(None, (runner.agent for runner in runners)):
-            for count in read_counts_since(agent.vault, 0, (REJECTED,)):
-                self._last_ms[count.day] = max(self._last_ms.get(count.day, 0), count.changed_ms)
+        for count in (count for calls in found for count in calls.closed if count.outcome == RETRIED):
+            self._last_ms[count.day] = max(self._last_ms.get(count.day, 0), count.changed_ms)
 
     def may_follow(self, change: TrunkChange) -> bool:
         """Return whether a retry may still record a call that a change concerns."""
         return any(change.may_concern(partner, setup_ms) for partner, setup_ms in self._open)
 
     def last_ms(self, setup_ms: int) -> int:
-        """Return the last time for the day of a call; 0 if that has had no dead letter."""
+        """Return the last time for the day of a call; 0 if none of its dead letters was retried."""
         return self._last_ms.get(setup_ms // DAY_MS, 0)
 
     def last_within_ms(self, change: TrunkChange) -> int:
@@ -42,5 +40,5 @@ class RetriedCalls:
         return max((last_ms for day, last_ms in self._last_ms.items() if day in days), default=0)
 
     def days_since_ms(self, time_ms: int) -> list[int]:
-        """Return the start of each day whose dead letters have changed since a time."""
+        """Return the start of each day whose dead letters were retried since a time."""
         return [day * DAY_MS for day, last_ms in self._last_ms.items() if last_ms > time_ms]

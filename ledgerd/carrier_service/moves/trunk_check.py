@@ -21,7 +21,7 @@ from weakref import WeakKeyDictionary
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
-from ledgerd.agent.call_counts import DELIVERED, DUPLICATE, CallCount, read_counts_since
+from ledgerd.agent.call_counts import DELIVERED, DELIVERED_AGAIN, DUPLICATE, CallCount, read_counts_since
 from ledgerd.agent.routing.quotes import Quote
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import RoutingTable
@@ -217,7 +217,7 @@ def _compare(
             if any(_may_concern(change, slot_ms, partners) for change in changes):
                 wanted.add(slot_ms)
     keys = {slot_ms: tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS) for slot_ms in wanted}
-    resent = _count_resent(runners, from_ms)
+    resent = _count_resent(service.router, runners, from_ms)
 
     def key_of(slot_ms: int, totals: Mapping[Difference, Total]) -> Hashable:
         # A CDR that is sent again may fill a gap in the vault, which changes no account.
@@ -234,9 +234,11 @@ def _compare(
     return len(results) == len(wanted)
 
 
-def _count_resent(runners: Mapping[str, ChainRunner], from_ms: int) -> Counter[int]:
+def _count_resent(router: Router, runners: Mapping[str, ChainRunner], from_ms: int) -> Counter[int]:
     """Return by day how many calls the chains have received again."""
     resent = Counter[int]()
+    for count in read_counts_since(router.vault, from_ms // DAY_MS, (DELIVERED_AGAIN,)):
+        resent[count.day] += count.calls
     for agent in filter(None, (runner.agent for runner in runners.values())):
         for count in read_counts_since(agent.vault, from_ms // DAY_MS, (DUPLICATE,)):
             resent[count.day] += count.calls

@@ -33,7 +33,8 @@ async def find_omissions(service: CarrierService, days: Days, *, is_summed: bool
 
 def _count_unrecorded(service: CarrierService, days: Days, router: Router) -> int:
     spools = [router.directory, *(runner.chain.spool for runner in list(service.chains.values()))]
-    dead = (call for spool in spools for call in service.dead_calls.find(spool, router.adapters.by_kind, router.table))
+    found = (service.dead_calls.find(spool, router.adapters.by_kind, router.table) for spool in spools)
+    dead = (call for calls in found for call in calls.open)
     rejected = sum(call.size.calls for call in dead if days[0] <= call.time_ms // DAY_MS <= days[1])
     return rejected + router.held.count_undelivered(days)
 

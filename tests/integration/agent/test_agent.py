@@ -22,7 +22,8 @@ import pytest
 from harness.warm_start import run_program
 
 from ledger.errors import ConfigError, StoreLocked
-from ledgerd.agent.agent import Agent, AgentSettings
+from ledgerd.agent.agent import Agent
+from ledgerd.agent.chain_agent import AgentSettings
 from ledgerd.agent.delivery import node_selection
 from ledgerd.agent.delivery.outbox import Outbox
 from ledgerd.agent.spool_processor import IntakePriority, SpoolProcessor

@@ -74,8 +74,8 @@ def that_night(monkeypatch: pytest.MonkeyPatch) -> None:
         return LEDGER_MS + int((time.monotonic() - started) * 1000)
 
     monkeypatch.setattr("tests.integration.agent.agent_kit.now_ms", now_ms)
-    monkeypatch.setattr("ledgerd.agent.agent.now_ms", now_ms)
-    monkeypatch.setattr("ledgerd.agent.spool_service.now_ms", now_ms)
+    for module in ("agent", "agent_service", "chain_agent", "spool_service"):
+        monkeypatch.setattr(f"ledgerd.agent.{module}.now_ms", now_ms)
     monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.FIRST_POLL_DELAY_MS", 10)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.IDLE_S", 0.02)

@@ -128,7 +128,7 @@ async def test_agent_expiry_requires_both_local_time_and_node_time(
     fill(tmp_path / "spool" / "vault")
     async with agent_on(configure(tmp_path)) as (agent, _):
         if who == "its own":
-            monkeypatch.setattr("ledgerd.agent.agent.now_ms", lambda: now_ms() - 380 * DAY_MS)
+            monkeypatch.setattr("ledgerd.agent.chain_agent.now_ms", lambda: now_ms() - 380 * DAY_MS)
             monkeypatch.setattr("ledgerd.agent.spool_service.now_ms", lambda: now_ms() - 380 * DAY_MS)
         if who != "no node":
             agent._clock.set_to_node_time(now_ms() if who == "its own" else now_ms() - 380 * DAY_MS)

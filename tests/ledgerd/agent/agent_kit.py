@@ -32,6 +32,7 @@ from ledgerd.agent.delivery.delivery import Delivery, RebuildCallbacks
 from ledgerd.agent.delivery.node_answers import NodeAnswer
 from ledgerd.agent.delivery.node_selection import NodeSelector
 from ledgerd.agent.delivery.outbox import Outbox, Signer
+from ledgerd.agent.recorder import Recorder
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.agent.spool_processor import SpoolProcessor, align_spool_with_outbox
 from ledgerd.cdr.builder import CarrierProfile
@@ -265,20 +266,18 @@ class Parts:
         chain_id = chain_id_of(GENESIS)
         signer = Signer(key, member_id=MEMBER, chain_id=chain_id, parameters=GENESIS.parameters)
         adapters = {**Adapters().by_kind, **(options or {})}
-        self.builder = SpoolProcessor(
-            self.spool,
+        self.recorder = Recorder(
             self.outbox,
             self.waiting,
-            spool_id=id_,
             adapters=adapters,
             profile=CarrierProfile(SECRET),
             chain=ChainRules(RULES, GENESIS.parameters),
             signer=signer,
-            clock=clock,
             add_dead_letters=self.add_dead_letters,
             times=times or JoinTimeouts(),
             make_pool=make_pool,
         )
+        self.builder = SpoolProcessor(self.spool, self.outbox, self.recorder, spool_id=id_, clock=clock)
         self.targets = NodeSelector(NODES, lambda: 0.0)
         self.delivery = Delivery(
             self.outbox,

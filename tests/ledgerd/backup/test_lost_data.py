@@ -8,7 +8,8 @@ from contextlib import closing
 import pytest
 
 from ledger.errors import FieldError, StoreDamaged
-from ledgerd.agent.agent import Agent, AgentSettings
+from ledgerd.agent.agent import Agent
+from ledgerd.agent.chain_agent import AgentSettings
 from ledgerd.backup.backup import write_backup
 from ledgerd.backup.files_to_copy import BackupParts, freeze_parts
 from ledgerd.cdr.builder import CarrierProfile

@@ -17,7 +17,8 @@ from structlog.testing import capture_logs
 from ledger.errors import ConfigError
 from ledger.genesis import MemberKey, Role
 from ledger.partner_references import ReferenceSecret
-from ledgerd.agent.agent import Agent, AgentSettings
+from ledgerd.agent.agent import Agent
+from ledgerd.agent.chain_agent import AgentSettings
 from ledgerd.agent.http_api import Metrics
 from ledgerd.agent.intake.watched_files import FolderSettings, WatchedFolder
 from ledgerd.cdr.builder import CarrierProfile

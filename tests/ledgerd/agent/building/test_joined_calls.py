@@ -301,7 +301,7 @@ async def test_cdr_resent_after_its_parts_are_purged_is_a_known_duplicate(world,
         await pass_time(parts, WAIT_S)
         take(parts, (DocumentKind.KAMAILIO, CDR))
         await pass_time(parts, WAIT_S)
-        assert (len(records_of(world)), parts.builder.counters.known, letters(parts)) == (2, 1, [])
+        assert (len(records_of(world)), parts.recorder.counters.known, letters(parts)) == (2, 1, [])
 
 
 async def test_late_report_is_a_dead_letter_and_changes_nothing(world, times):

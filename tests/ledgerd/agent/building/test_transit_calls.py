@@ -42,7 +42,7 @@ def record_calls(parts, references, leg, *documents):
     """Run CDRs through the agent, and return the records that it signed for them."""
     profile = CarrierProfile(SECRET, leg=leg, linking=references, sensitive=SensitiveCallDetector(linking=references))
     rules = RuleSet(GENESIS.rules, carbon_basis="lifecycle", version=3)
-    parts.builder.use_rules(ChainRules(rules, GENESIS.parameters), profile)
+    parts.recorder.use_rules(ChainRules(rules, GENESIS.parameters), profile)
     signed, put = [], parts.outbox.put
     parts.outbox.put = lambda entries, outgoing, **more: (signed.extend(outgoing), put(entries, outgoing, **more))[1]
     parts.spool.append([(int(DocumentKind.KAMAILIO), document) for document in documents], time_ms=NOW_MS)

@@ -194,9 +194,9 @@ async def test_killing_workers_loses_and_duplicates_no_records(
         assert sorted(world.counted.values()) == [1] * 320
         assert parts.reasons() == []
         assert committed == sorted(committed)
-        assert parts.builder.counters.known == 80
+        assert parts.recorder.counters.known == 80
     finally:
-        parts.builder.stop_workers()
+        parts.recorder.stop_workers()
         parts.close()
 
 
@@ -226,10 +226,10 @@ def test_workers_begin_with_a_long_backlog_and_build_each_document_once(
         while parts.builder.process_batch():
             pass
         assert given == list(range(1, 24))
-        assert parts.builder.counters.built == 23
+        assert parts.recorder.counters.built == 23
         assert not parts.builder.has_workers()
     finally:
-        parts.builder.stop_workers()
+        parts.recorder.stop_workers()
         parts.close()
 
 
@@ -251,7 +251,7 @@ def test_unstarted_batches_are_not_awaited(tmp_path: Path, monkeypatch: pytest.M
         spooled(parts.spool, *map(cdr, range(100)))
         while parts.builder.process_batch():
             pass
-        assert parts.builder.counters.built == 100
+        assert parts.recorder.counters.built == 100
     finally:
         parts.close()
 
@@ -291,7 +291,7 @@ async def test_prefetched_batches_survive_a_failed_commit(
         await parts.settle()
         assert sorted(world.counted.values()) == [1] * 100
     finally:
-        parts.builder.stop_workers()
+        parts.recorder.stop_workers()
         parts.close()
 
 

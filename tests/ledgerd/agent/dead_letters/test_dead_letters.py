@@ -100,7 +100,7 @@ async def test_letter_refused_again_before_its_retry_is_recorded_is_kept(tmp_pat
                 await asyncio.to_thread(desk.add_dead_letters, [dead])
 
     writer: Any = Writer()
-    desk = DeadLetterHandler(letters, writer, {DocumentKind.KAMAILIO: KamailioAdapter()}, lambda: 1)
+    desk = DeadLetterHandler(letters, writer.append, {DocumentKind.KAMAILIO: KamailioAdapter()}, lambda: 1)
     desk.add_dead_letters([dead])
 
     async def send_again() -> list[str]:
@@ -124,7 +124,7 @@ async def test_retrying_many_letters_takes_as_many_syncs_as_retrying_one(
     monkeypatch.setattr(os, "fdatasync", syncs.append)
     letters, spool = DeadLetterQueue(tmp_path), Spool(tmp_path)
     writer = SpoolWriter(spool, lambda: 1)
-    desk = DeadLetterHandler(letters, writer, {DocumentKind.KAMAILIO: KamailioAdapter()}, lambda: 1)
+    desk = DeadLetterHandler(letters, writer.append, {DocumentKind.KAMAILIO: KamailioAdapter()}, lambda: 1)
     template = b'{"call_id":"%d","from_tag":"1","start_time":"1","end_time":"2","sip_code":"200"}'
 
     async def syncs_for(documents: list[bytes]) -> int:

@@ -36,14 +36,14 @@ async def test_each_call_is_final_once_and_then_forgotten(tmp_path: Path) -> Non
         assert [len(tx) for tx in world.stored.values()] == [3, 0]
         assert (parts.backlog, parts.outbox.load(0, 10), len(parts.dead)) == (0, [], 0)
         counters = parts.delivery.counters
-        assert (parts.builder.counters.built, counters.stored, counters.final, counters.void) == (2_500,) * 3 + (0,)
+        assert (parts.recorder.counters.built, counters.stored, counters.final, counters.void) == (2_500,) * 3 + (0,)
         # What came again is known, also after a start.
         spooled(parts.spool, cdr(1), cdr(2_499))
         await parts.settle()
     with opened(world) as parts:
         spooled(parts.spool, cdr(2), cdr(2_500))
         await parts.settle()
-        assert (parts.builder.counters.built, parts.builder.counters.known) == (1, 1)
+        assert (parts.recorder.counters.built, parts.recorder.counters.known) == (1, 1)
     assert sum(world.counted.values()) == 2_501
 
 
@@ -55,7 +55,7 @@ async def test_duplicate_is_still_recognised_outside_the_record_window(tmp_path:
         world.pass_time(40 * DAY_S)
         spooled(parts.spool, cdr(1), cdr(2), cdr(1, sip_code="486"))
         await parts.settle()
-        assert (parts.builder.counters.built, parts.builder.counters.known) == (1, 1)
+        assert (parts.recorder.counters.built, parts.recorder.counters.known) == (1, 1)
         reasons = [reason.split(" (")[0] for _, reason in parts.reasons()]
     assert reasons == [
         "record.end_ms: the call is too old: it ended before the chain's record window",
@@ -104,7 +104,7 @@ async def test_late_session_log_becomes_a_dead_letter_naming_join_wait_s(
             assert parts.builder.process_batch()
         why = "HTTP 409: a log line arrived after its session was recorded: increase join_wait_s in sources.cmcd"
         assert parts.reasons() == [("building", why)]
-        assert (parts.builder.counters.built, parts.builder.counters.known) == (1, 1)
+        assert (parts.recorder.counters.built, parts.recorder.counters.known) == (1, 1)
 
 
 async def test_a_record_that_nodes_refuse_does_not_hold_back_the_others(tmp_path: Path) -> None:
@@ -428,7 +428,7 @@ async def test_a_wall_clock_that_jumps_loses_and_duplicates_nothing(tmp_path: Pa
         spooled(parts.spool, cdr(3, end_ms=world.ledger_ms - 1000))
         # Nothing is signed by this clock as long as nobody has told the time.
         await parts.step()
-        assert (parts.builder.counters.built, parts.backlog) == (0, 1)
+        assert (parts.recorder.counters.built, parts.backlog) == (0, 1)
         world.down = set()
         await parts.settle()
         assert len(parts.dead) == 0
@@ -516,7 +516,7 @@ async def test_impossible_mos_is_left_out_of_the_record_and_counted(tmp_path: Pa
     with opened(world) as parts:
         spooled(parts.spool, cdr(1), cdr(2, **heard))
         await parts.settle()
-        counters = parts.builder.counters
+        counters = parts.recorder.counters
         assert (counters.built, counters.warned, parts.reasons()) == (2, 1, [])
     records = [
         decode(item, CallRecord) for tx_id in world.final for item in decode(world.raws[tx_id], Transaction).items
@@ -530,10 +530,10 @@ async def test_an_emergency_call_overtakes_everything_that_waits_and_counts_once
     help_wanted = cdr(7_000, ruri="urn:service:sos")
     with opened(world) as parts:
         spooled(parts.spool, *map(cdr, range(2_500)), help_wanted, cdr(7_001))
-        urgent = parts.builder.build_emergency_calls(
-            [Frame(0, NOW_MS, int(DocumentKind.KAMAILIO), document) for document in (help_wanted,) * 2]
+        urgent = parts.recorder.build_emergency_calls(
+            [Frame(0, NOW_MS, int(DocumentKind.KAMAILIO), document) for document in (help_wanted,) * 2], NOW_MS
         )
-        while parts.builder.position != parts.spool.end and parts.builder.counters.built < 2_000:
+        while parts.builder.position != parts.spool.end and parts.recorder.counters.built < 2_000:
             parts.builder.process_batch()
         parts.delivery.notify(urgent)
         world.statuses = [503]
@@ -544,12 +544,13 @@ async def test_an_emergency_call_overtakes_everything_that_waits_and_counts_once
         assert next(iter(world.final)) == urgent[0]
         assert world.counted[record_key("call-7000")] == 1
         assert sum(world.counted.values()) == 2_502
-        assert (parts.builder.counters.built, parts.builder.counters.known) == (2_502, 0)
+        assert (parts.recorder.counters.built, parts.recorder.counters.known) == (2_502, 0)
         # Again, it is known as any other.
-        assert parts.builder.build_emergency_calls([Frame(0, NOW_MS, int(DocumentKind.KAMAILIO), help_wanted)]) == []
+        again = [Frame(0, NOW_MS, int(DocumentKind.KAMAILIO), help_wanted)]
+        assert parts.recorder.build_emergency_calls(again, NOW_MS) == []
         spooled(parts.spool, help_wanted)
         await parts.settle()
-        assert parts.builder.counters.known == 1
+        assert parts.recorder.counters.known == 1
 
 
 async def test_call_that_only_resembles_an_emergency_gets_no_priority(tmp_path: Path) -> None:
@@ -558,7 +559,7 @@ async def test_call_that_only_resembles_an_emergency_gets_no_priority(tmp_path: 
         looks_so = cdr(1, to="sip:+442071838750@a.test", note="urn:service:sos")
         spooled(parts.spool, looks_so, b"{}")
         frames = [Frame(0, NOW_MS, int(DocumentKind.KAMAILIO), document) for document in (looks_so, b"{}")]
-        assert parts.builder.build_emergency_calls(frames) == []
+        assert parts.recorder.build_emergency_calls(frames, NOW_MS) == []
         assert parts.outbox.records == 0
         await parts.settle()
         assert len(parts.reasons()) == 1

@@ -16,7 +16,7 @@ async def test_the_earliest_end_is_that_of_the_calls_that_are_not_final(tmp_path
     monkeypatch.setattr(record_window, "BATCH_TRANSACTIONS", 2)
     chance, world, waiting_ms = random.Random(seed), World(tmp_path), []
     with opened(world) as parts:
-        scanner = WaitingCallScanner(parts.spool, parts.waiting, parts.outbox, parts.builder.parse)
+        scanner = WaitingCallScanner(parts.spool, parts.waiting, parts.outbox, parts.recorder.parse)
         for turn in range(25):
             action = chance.choice(["arrive", "arrive", "build", "deliver", "restart"])
             if action == "arrive":
@@ -30,7 +30,7 @@ async def test_the_earliest_end_is_that_of_the_calls_that_are_not_final(tmp_path
                 await parts.settle()
                 waiting_ms.clear()
             else:
-                scanner = WaitingCallScanner(parts.spool, parts.waiting, parts.outbox, parts.builder.parse)
+                scanner = WaitingCallScanner(parts.spool, parts.waiting, parts.outbox, parts.recorder.parse)
             for _ in range(2):
                 scanner.check(parts.builder.position, NOW_MS)
             assert scanner.earliest_end_ms == min(waiting_ms, default=None), (turn, action)
@@ -39,7 +39,7 @@ async def test_the_earliest_end_is_that_of_the_calls_that_are_not_final(tmp_path
 @pytest.mark.parametrize(("waited_ms", "is_read"), [(1_000, False), (2 * HOUR_MS, True)])
 def test_queue_is_scanned_only_after_a_long_wait(tmp_path, waited_ms, is_read):
     with opened(World(tmp_path)) as parts:
-        scanner = WaitingCallScanner(parts.spool, parts.waiting, parts.outbox, parts.builder.parse)
+        scanner = WaitingCallScanner(parts.spool, parts.waiting, parts.outbox, parts.recorder.parse)
         spooled(parts.spool, cdr(1, end_ms=NOW_MS - HOUR_MS))
         scanner.check(parts.builder.position, NOW_MS + waited_ms)
         assert scanner.earliest_end_ms == (NOW_MS - HOUR_MS if is_read else None)

@@ -13,8 +13,9 @@ import pytest
 from ledger.errors import ConfigError
 from ledger.readable_json import to_readable
 from ledger.state_entries import RuleEffect, WrittenRule
-from ledgerd.agent.agent import Agent, AgentSettings
+from ledgerd.agent.agent import Agent
 from ledgerd.agent.building.record_builder import RulesInForce, compile_chain_rules, genesis_rules
+from ledgerd.agent.chain_agent import AgentSettings
 from ledgerd.agent.dead_letters.queue import DeadLetter, DeadLetterQueue, dead_letter_event
 from ledgerd.agent.delivery.delivery import BY_OLD_RULES, RebuildCallbacks
 from ledgerd.agent.delivery.node_answers import NodeAnswer

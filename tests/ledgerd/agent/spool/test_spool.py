@@ -364,7 +364,7 @@ def test_the_reserve_is_kept(tmp_path: Path) -> None:
     spool = Spool(tmp_path, reserve_bytes=disk.f_bavail * disk.f_frsize + 2**40)
     with pytest.raises(StoreFull, match="the disk is nearly full"):
         put(spool, b"a")
-    assert (spool.backlog, spool.has_room, only_segment(tmp_path).stat().st_size) == (0, False, 0)
+    assert (spool.backlog, only_segment(tmp_path).stat().st_size) == (0, 0)
 
 
 @pytest.mark.parametrize("call", ["pwrite", "fdatasync"])

@@ -1,0 +1,224 @@
+"""The carrier's chain has no spool and counts nothing, and yet every CDR has exactly one outcome."""
+
+import json
+import os
+import random
+import sqlite3
+import subprocess
+import time
+from collections import Counter
+from contextlib import closing, contextmanager
+
+import pytest
+from harness.earlier_releases import python_of
+
+from ledgerd.agent.spool.spool import has_spool
+from ledgerd.doctor.service_findings import examine_service
+from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, Call, Carrier, amounts_of, deck, make_calls
+from tests.integration.legs.test_manifests import read_fates
+from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.service.whole_way_kit import until, until_equal
+from tests.unpacking import install_release
+from tests.virtual.machine import virtual_machine
+from tests.waiting import WAIT_S
+
+FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-2").partition("-")
+STEPS = 12
+SOON_S, FAR_S = 40, 3 * 3_600
+"""A call that ends so soon waits in the chain's agent. One that ends so late is a dead letter until then."""
+
+
+def call_ending_in(serial, ahead_s):
+    talk_s = 600 + serial
+    return Call(serial, int(time.time()) + ahead_s - talk_s - 5, talk_s, f"+442079460{serial:03}")
+
+
+def letters_of(alpha, call):
+    letters = [json.loads(line) for line in alpha.run("dead", "list", "--json").splitlines()]
+    return [letter["id"] for letter in letters if letter["document"]["call_id"] == call.cdr()["call_id"]]
+
+
+def as_outcomes(calls_by_outcome):
+    """Each call counts for both partners."""
+    return {
+        outcome: (2 * len(calls), 2 * sum(call.talk_s for call in calls))
+        for outcome, calls in calls_by_outcome.items()
+        if calls
+    }
+
+
+def count_rows_of_chain(alpha):
+    with closing(sqlite3.connect(alpha.carrier.own_chain.data / "vault" / "vault.sqlite")) as db:
+        return db.execute("SELECT count(*) FROM sqlite_master WHERE name = 'call_count'").fetchone()[0]
+
+
+class History:
+    def __init__(self, alpha, seed):
+        self.alpha, self.dice = alpha, random.Random(seed)
+        self.sent, self.dropped = Counter(), Counter()
+        self.recorded, self.dead, self.erased = set(), set(), set()
+
+    def send(self, call):
+        self.alpha.post_cdrs([call.cdr()])
+        self.sent[call] += 1
+        (self.dead if call.setup_s > time.time() else self.recorded).add(call)
+
+    def new_calls(self):
+        for ahead_s in (-60, SOON_S, FAR_S, FAR_S):
+            call = call_ending_in(len(self.sent), ahead_s)
+            for _ in range(self.dice.choice([1, 1, 2])):
+                self.send(call)
+        self.alpha.advance(SOON_S)
+
+    def resend(self):
+        calls = sorted(self.sent.keys() - self.erased)
+        for call in self.dice.sample(calls, min(3, len(calls))):
+            self.send(call)
+
+    def close_letter(self):
+        call = self.dice.choice(sorted(self.dead))
+        self.dead.remove(call)
+        self.dropped[call] += 1
+        return call
+
+    def drop(self):
+        if self.dead:
+            assert self.alpha.run("dead", "drop", *letters_of(self.alpha, self.close_letter())) == "2 dropped\n"
+
+    def erase(self):
+        if self.dead:
+            self.erased.add(call := self.close_letter())
+            progress = self.alpha.request("POST", "/v1/erasure-requests", {"subject": call.called, "reason": "letter"})
+            until(lambda: self.alpha.request("GET", f"/v1/erasure-requests/{progress['request_id']}")["report"])
+
+    def retry_too_early(self):
+        assert self.alpha.run("dead", "retry", "--all") == f"{2 * len(self.dead)} queued for retry\n"
+
+    def restart(self):
+        self.alpha.restart()
+
+    def wait_for_their_ends(self):
+        self.alpha.restart(after_s=FAR_S)
+        self.recorded |= self.dead
+        self.dead = set()
+
+    def outcomes(self):
+        duplicates = self.sent - self.dropped - Counter(self.recorded) - Counter(self.dead)
+        return as_outcomes(
+            {
+                "in_account": self.recorded,
+                "dead_letters": self.dead,
+                "discarded": list(self.dropped.elements()),
+                "duplicates": list(duplicates.elements()),
+            }
+        )
+
+
+STEP_WEIGHTS = {
+    History.new_calls: 2,
+    History.resend: 3,
+    History.drop: 2,
+    History.erase: 1,
+    History.retry_too_early: 1,
+    History.restart: 1,
+    History.wait_for_their_ends: 1,
+}
+
+
+@pytest.fixture
+def alpha(tmp_path):
+    with virtual_carrier(tmp_path, kind=Carrier) as carrier:
+        carrier.add_partners()
+        carrier.wait_until_idle()
+        yield carrier
+
+
+@pytest.mark.parametrize("seed", range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1))
+def test_every_cdr_has_one_outcome_whatever_happens_to_dead_letters(alpha, seed):
+    history = History(alpha, seed)
+    steps = history.dice.choices(list(STEP_WEIGHTS), list(STEP_WEIGHTS.values()), k=STEPS)
+    for step in [History.new_calls, *steps, History.wait_for_their_ends]:
+        print(step.__name__)
+        step(history)
+        alpha.wait_until_idle()
+        assert alpha.outcomes() == history.outcomes()
+    # This also finds each transaction in exactly one manifest.
+    assert sum(read_fates(alpha).values()) == history.sent.total()
+    assert (has_spool(alpha.carrier.own_chain.spool), count_rows_of_chain(alpha)) == (False, 0)
+    alpha.audit()
+
+
+def test_a_vault_from_before_a_retry_is_noticed_although_no_call_has_followed(alpha):
+    def findings():
+        return [each for each in examine_service(alpha.carrier, timeout_s=WAIT_S) if "resend" in str(each).lower()]
+
+    call = call_ending_in(1, FAR_S)
+    alpha.deliver([call], "live")
+    backup = alpha.back_up()
+    alpha.restart(after_s=FAR_S)
+    alpha.wait_until_idle()
+    assert (alpha.outcomes(), findings()) == (as_outcomes({"in_account": [call]}), [])
+
+    alpha.put_back(backup, "chains/alpha-own/data/vault")
+    assert findings()
+    alpha.deliver([call], "live")
+    assert alpha.outcomes() == as_outcomes({"in_account": [call], "duplicates": [call]})
+
+
+STALLING_RELEASE = """
+import pathlib, sys
+from ledgerd.agent.spool_processor import SpoolProcessor
+from ledgerd.cli.ledgerd import main
+flag, process = pathlib.Path(sys.argv.pop(1)), SpoolProcessor.process_batch
+SpoolProcessor.process_batch = lambda processor: not flag.exists() and process(processor)
+main()
+"""
+"""Leaves the calls in the spool of the carrier's chain once a file exists."""
+
+
+@contextmanager
+def serving_release(alpha, folder):
+    python = python_of(install_release("68334170", folder / "release"))
+    arguments = [folder / "stall", "serve", "--home", alpha.carrier.path, "--log-level", "error"]
+    command = [python, "-P", "-c", STALLING_RELEASE, *arguments]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout.readline()
+            yield
+        finally:
+            process.terminate()
+            process.communicate(timeout=WAIT_S)
+
+
+def test_the_spool_and_the_counts_of_release_1_3_are_taken_over(tmp_path):
+    alpha, calls = Carrier(tmp_path, "alpha", None), make_calls(6)
+    dropped, dropped_later, retried = future = [call_ending_in(serial, FAR_S) for serial in (11, 12, 13)]
+    with serving_release(alpha, tmp_path):
+        terms = {"first_day": time.strftime("%F", time.gmtime(calls[0].setup_s)), "cycle": "day"}
+        for name, side in (("beta", "prices"), ("gamma", "their_prices")):
+            partner = {"partner": name, side: deck(CENTS_A_MINUTE[name]), "trunks": [ADDRESSES[name]], "terms": terms}
+            alpha.request("POST", "/v1/partners", partner)
+        alpha.post_cdrs(call.cdr() for call in [*calls[:3], *future])
+        until_equal(alpha.outcomes, as_outcomes({"in_account": calls[:3], "dead_letters": future}))
+        alpha.run("dead", "drop", *letters_of(alpha, dropped))
+    with serving_release(alpha, tmp_path / "restarted"):
+        # A start removes dropped letters from the file, so that only the counts know of them.
+        (tmp_path / "restarted" / "stall").touch()
+        alpha.post_cdrs(call.cdr() for call in calls[2:])
+        until(lambda: alpha.request("GET", "/v1/chains")["chains"][0]["backlog"] == 2 * len(calls[2:]))
+
+    expected = {"in_account": calls, "duplicates": calls[2:3], "discarded": [dropped], "dead_letters": future[1:]}
+    with virtual_machine() as alpha.machine:
+        alpha.start()
+        try:
+            alpha.wait_until_idle()
+            assert alpha.outcomes() == as_outcomes(expected)
+            assert not has_spool(alpha.carrier.own_chain.spool)
+            alpha.run("dead", "drop", *letters_of(alpha, dropped_later))
+            alpha.restart(after_s=FAR_S)
+            alpha.wait_until_idle()
+            expected |= {"in_account": [*calls, retried], "discarded": future[:2], "dead_letters": []}
+            assert alpha.outcomes() == as_outcomes(expected)
+            assert alpha.close_day() == amounts_of(calls)
+        finally:
+            alpha.stop()
