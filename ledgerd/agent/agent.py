@@ -22,10 +22,7 @@ from ledgerd.agent.chain_agent import IDLE_S, PACING_MS_MAX, RESUME_POLL_S, Agen
 from ledgerd.agent.delivery.node_selection import BACKOFF_MS_MAX
 from ledgerd.agent.delivery.record_window import WaitingCallScanner
 from ledgerd.agent.spool.frames import PREPARED
-from ledgerd.agent.spool_processor import (
-    IntakePriority,
-    SpoolProcessor,
-)
+from ledgerd.agent.spool_processor import IntakePriority, SpoolProcessor
 from ledgerd.agent.spool_service import SpoolService
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector

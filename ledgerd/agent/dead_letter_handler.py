@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
@@ -35,9 +35,10 @@ STAGES: Final = ("intake", "building", "delivery", "spool")
 """The stages at which a document may become a dead letter."""
 RETRY_POLL_INTERVAL_S: Final = 1.0
 """How often the queue is checked for dead letters that are to be retried."""
-RETRY_BATCH_SIZE: Final = 32
-"""The most dead letters that are retried with the same disk syncs. The spool's writer has room for all of them, even if
-each is as long as a document may be."""
+RETRY_BATCH_SIZE: Final = 250
+"""The most dead letters that are retried with the same disk syncs. On the carrier's chain, they share a transaction."""
+RETRY_BATCH_BYTES: Final = 16 * 1024 * 1024
+"""The size at which a batch ends earlier, so that a spool's writer has room for it."""
 FUTURE_SCAN_INTERVAL_MS: Final = 10_000
 """The shortest time between two searches for calls whose end is no longer in the future."""
 
@@ -130,9 +131,9 @@ class DeadLetterHandler:
             try:
                 await self.reload()
                 retries = await self._in_thread(self._letters.retries)
-                for first in range(0, len(retries), RETRY_BATCH_SIZE):
+                for batch in _in_batches(retries):
                     async with self.retrying:
-                        await self._retry(retries[first : first + RETRY_BATCH_SIZE])
+                        await self._retry(batch)
             except LedgerError as error:
                 self._log.error("dead letters: retry failed", error=error.sentence())
 
@@ -190,3 +191,15 @@ class DeadLetterHandler:
         await self._in_thread(self._letters.add, bad)
         # After a crash before this line, the documents are retried again. In the opposite order, they could be lost.
         await self._in_thread(self._letters.mark_retried, done, self._now_ms())
+
+
+def _in_batches(retries: Sequence[Retry]) -> Iterator[list[Retry]]:
+    batch, size = list[Retry](), 0
+    for retry in retries:
+        batch.append(retry)
+        size += len(retry.document)
+        if len(batch) == RETRY_BATCH_SIZE or size >= RETRY_BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -13,10 +14,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.errors import ConfigError, StoreFull
+from ledger.util.time_units import DAY_MS
+from ledgerd.agent import dead_letter_handler
 from ledgerd.agent.dead_letter_handler import DeadLetterHandler
-from ledgerd.agent.dead_letters.queue import DeadLetter, DeadLetterQueue, QueueEvent, dead_letter_event, letter_to_json
+from ledgerd.agent.dead_letters.queue import (
+    DeadLetter,
+    DeadLetterQueue,
+    QueueEvent,
+    Retry,
+    dead_letter_event,
+    letter_to_json,
+)
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.agent.spool.writer import SpoolWriter
+from ledgerd.cdr.call_routes import CallRoute, RoutingSlip, encode_slip
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 
@@ -203,3 +214,35 @@ def test_dead_letter_without_a_kind_defaults_to_kamailio(tmp_path: Path) -> None
 def test_unknown_dead_letter_id_is_named_in_the_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="12ab: no such dead letter"):
         DeadLetterQueue(tmp_path).get("12ab")
+
+
+@pytest.mark.parametrize(("count", "size", "batches"), [(0, 1, []), (600, 300, [250, 250, 100]), (20, 2**20, [16, 4])])
+def test_retries_are_batched_by_number_and_size(count: int, size: int, batches: list[int]) -> None:
+    retries = [Retry(str(number), DocumentKind.KAMAILIO, bytes(size), number) for number in range(count)]
+    found = list(dead_letter_handler._in_batches(retries))
+    assert ([len(batch) for batch in found], [retry for batch in found for retry in batch]) == (batches, retries)
+
+
+def test_closed_letters_of_a_chain_leave_their_sums_and_nothing_else(tmp_path: Path) -> None:
+    def delivered(seconds: int) -> QueueEvent:
+        slip = RoutingSlip((CallRoute("beta", trunk="secret"),), 3 * DAY_MS + seconds, seconds, ("beta",))
+        return dead_letter_event(
+            b"%d" % seconds, stage="building", reason="", time_ms=1, kind=1, slip=encode_slip(slip)
+        )
+
+    retried, dropped, erased, moved = all_letters = [delivered(seconds) for seconds in (1, 20, 300, 4_000)]
+    with closing(DeadLetterQueue(tmp_path)) as letters, closing(DeadLetterQueue(tmp_path / "other")) as other:
+        letters.add(all_letters)
+        letters.add([QueueEvent("retried", retried.id, 5)])
+        for _ in range(2):
+            letters.add([QueueEvent("dropped", dropped.id, 6)])
+        letters.erase([erased.id], 7)
+        letters.move_to(other, [moved.id], 8)
+        letters.compact()
+    with closing(DeadLetterQueue(tmp_path)) as letters:
+        assert sorted(letters.closed_calls()) == [
+            (3, "dropped", "beta", "", 2, 320, 7),
+            (3, "erased_letter", "beta", "", 1, 300, 7),
+            (3, "retried", "beta", "", 2, 4_001, 8),
+        ]
+    assert [b"secret" in line or b"document" in line for line in lines_of(tmp_path)] == [False] * 3
