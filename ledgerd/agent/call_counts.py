@@ -32,6 +32,8 @@ REJECTED: Final = "rejected"
 RETRIED: Final = "retried"
 DROPPED: Final = "dropped"
 """With RETRIED, how the dead letters of delivered calls were closed. Their file has these sums."""
+CORRECTED: Final = "corrected"
+"""What their corrected CDRs took from a day. It is negative if they added to it."""
 EXPIRED: Final = "expired"
 ERASED: Final = "erased"
 DISCARDED: Final = "discarded"
@@ -97,12 +99,12 @@ class CountChanges:
         """Count a call that may have been answered."""
         self._calls[time_ms // DAY_MS, outcome, partner, ""] += 1
 
-    def add_slip(self, outcome: str, slip: bytes) -> None:
+    def add_slip(self, outcome: str, slip: bytes, calls: int = 1) -> None:
         """Count the call of a document for the partners on its routing slip, if it has one."""
         if slip:
             routed = decode_slip(slip)
             for partner in routed.counted_for:
-                self.add(outcome, routed.setup_ms, routed.seconds, partner)
+                self.add(outcome, routed.setup_ms, routed.seconds, partner, calls=calls)
 
     def as_counts(self, now_ms: int) -> list[CallCount]:
         """Return the calls as rows of the table."""

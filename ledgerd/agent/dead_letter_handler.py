@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 import structlog
 
 from ledger.errors import LedgerError
+from ledgerd.agent.call_counts import DUPLICATE, CountChanges
 from ledgerd.agent.dead_letters.queue import (
     DeadLetter,
     DeadLetterQueue,
@@ -22,11 +23,15 @@ from ledgerd.agent.dead_letters.queue import (
     Retry,
     dead_letter_event,
     letter_id,
+    sum_event,
 )
+from ledgerd.agent.dead_letters.unbilled_calls import parse_document
 from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.intake.sensitive_documents import empty_if_sensitive, remove_sensitive_parties
 from ledgerd.agent.spool.frames import attach_slip
+from ledgerd.cdr.call_routes import slip_with_times, talk_seconds
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.record_checks import future_end_ms
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector, is_reduced
 from ledgerd.runtime.ticks import poll_until
@@ -98,6 +103,14 @@ class DeadLetterHandler:
         """Store dead letters durably; blocks, so never call it from the event loop's thread. Raises StoreError."""
         self._thread.submit(self._add_dead_letters, dead).result()
 
+    def add_duplicates(self, slips: Iterable[bytes]) -> None:
+        """Add to the sums of closed dead letters the calls that were recorded already. Blocks; raises StoreError."""
+        duplicates = CountChanges()
+        for slip in slips:
+            duplicates.add_slip(DUPLICATE, slip)
+        if sums := [sum_event(count) for count in duplicates.as_counts(self._now_ms())]:
+            self._thread.submit(self._letters.add, sums).result()
+
     def mark_for_retry(self, dead: Sequence[DeadLetter]) -> None:
         """Mark dead letters for retry, as if the operator had requested it."""
         letters = [QueueEvent("retry", letter_id(one.document, one.slip), self._now_ms()) for one in dead]
@@ -163,10 +176,23 @@ class DeadLetterHandler:
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
+    def _with_corrected_times(self, retry: Retry) -> Retry:
+        """Return a retry whose routing slip counts the call as its corrected document has it."""
+        source = (
+            parse_document(retry.kind, retry.document, self._adapters) if retry.is_corrected and retry.slip else None
+        )
+        if isinstance(source, SourceCall):
+            return retry._replace(
+                slip=slip_with_times(retry.slip, source.setup_ms or source.end_ms, talk_seconds(source))
+            )
+        if source is not None and source.call is not None and source.call.setup_ms:
+            return retry._replace(slip=slip_with_times(retry.slip, source.call.setup_ms, None))
+        return retry
+
     async def _retry(self, retries: Sequence[Retry]) -> None:
         """Submit dead letters again, and store those again that still cannot be read."""
         good, bad, done = list[tuple[int, bytes]](), list[QueueEvent](), list[Retry]()
-        for retry in retries:
+        for retry in map(self._with_corrected_times, retries):
             adapter = self._adapters.get(retry.kind)
             document, fault = retry.document, None
             if adapter is not None and not is_reduced(document):

@@ -29,6 +29,7 @@ from ledgerd.agent.former_spool import FormerSpool
 from ledgerd.agent.recorder import Batch, CandidateRecord, PriceRecords
 from ledgerd.agent.spool.frames import Frame, detach_slip
 from ledgerd.agent.spool_processor import AHEAD_RECORDS_MAX
+from ledgerd.cdr.call_routes import decode_slip
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.runtime.batch_turns import batch_turn
 from ledgerd.runtime.clock import now_ms, steady_ms
@@ -154,6 +155,9 @@ class OwnChainAgent(ChainAgent):
         outgoing, _ = self._commit(batch)
         if outgoing:
             self._last_late_batch = self._last_batch
+        # The router has summed the repeats that it knew of.
+        unexpected = (slip for slip in batch.repeated_slips if slip and not decode_slip(slip).is_repeat)
+        self._letter_handler.add_duplicates(unexpected)
         return outgoing
 
     def last_late_batch(self) -> int:

@@ -56,6 +56,8 @@ class ChainCalls(NamedTuple):
     settled: Sequence[OwnCalls]
     pending_since_ms: int | None
     """Calls that were delivered from then on may not have reached settlement; None if all have."""
+    backlog_since_ms: int | None = None
+    """The same for the calls that the agent is known to have, while ``pending_since_ms`` may be 0 out of caution."""
 
 
 class CallFlow(NamedTuple):
@@ -79,6 +81,11 @@ class CallFlow(NamedTuple):
     open_sides: Sequence[OpenSideGroup] = ()
     closed_letters: Sequence[CallCount] = ()
     """Those of the chains, read together with ``dead``."""
+
+    @property
+    def counts_of_chains(self) -> list[CallCount]:
+        """The sums of the chains' closed dead letters and of their agents."""
+        return [*self.closed_letters, *(count for chain in self.chains for count in chain.agent)]
 
 
 class Missing(NamedTuple):
@@ -145,6 +152,7 @@ class _Delivered(_Tally):
 
     limits: defaultdict[str, Size] = field(default_factory=lambda: defaultdict(Size))
     pending_since_ms: int | None = None
+    may_be_in_backlog: bool = False
 
 
 def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
@@ -276,6 +284,10 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
             found[count.day, count.partner].pending_since_ms = chain.pending_since_ms
         elif count in flow.changing:
             found[count.day, count.partner].pending_since_ms = flow.now_ms
+        if count in flow.changing or (
+            chain.backlog_since_ms is not None and count.changed_ms >= chain.backlog_since_ms
+        ):
+            found[count.day, count.partner].may_be_in_backlog = True
 
     for count in flow.router:
         if count.outcome in {call_counts.UNREFERENCED, call_counts.DELIVERED_AGAIN}:
@@ -289,12 +301,14 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
             else:
                 note_pending(count, chain)
     for count in flow.closed_letters:
-        found[count.day, count.partner].limits[count.outcome] += _size_of(count)
         if count.outcome == call_counts.RETRIED:
             note_pending(count, chains[count.chain])
-    for chain in flow.chains:
-        for count in chain.agent:
+    for count in flow.counts_of_chains:
+        if count.outcome == call_counts.CORRECTED:
+            found[count.day, count.partner].outcomes["corrected"] += _size_of(count)
+        else:
             found[count.day, count.partner].limits[count.outcome] += _size_of(count)
+    for chain in flow.chains:
         for calls in chain.settled:
             for outcome, size in calls.outcomes.items():
                 found[calls.day, calls.partner].outcomes[outcome] += size
@@ -313,11 +327,17 @@ def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iter
         return
     delivered.explain("dead_letters", dead)
     delivered.explain("discarded", limits[call_counts.DROPPED])
-    delivered.explain("duplicates", limits[call_counts.DELIVERED_AGAIN] + limits[call_counts.DUPLICATE])
+    duplicates = delivered.explain("duplicates", limits[call_counts.DELIVERED_AGAIN] + limits[call_counts.DUPLICATE])
     delivered.explain("closed_chain", limits["closed"])
     if (unreferenced := delivered.explain("no_agreement", limits[call_counts.UNREFERENCED])).calls:
         yield Missing("unreferenced", partner, *span, unreferenced)
-    if delivered.pending_since_ms is not None and (waiting := delivered.explain("waiting", delivered.left)).calls:
+    if delivered.pending_since_ms is None:
+        return
+    waiting = delivered.explain("waiting", delivered.left)
+    if not waiting.calls and delivered.may_be_in_backlog:
+        # After a crash, the limit includes calls that were passed on twice and counted once. They may not be final yet.
+        waiting = duplicates
+    if waiting.calls:
         yield Missing("waiting", partner, *span, waiting, is_passing=now_ms - delivered.pending_since_ms < PASSING_MS)
 
 

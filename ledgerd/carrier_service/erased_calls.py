@@ -21,8 +21,7 @@ def find_erased(flow: CallFlow, window_ms: int, router: Router) -> list[Missing]
     window_ms: the longest time after its end for which a chain accepts a call.
     """
     counts = read_counts_since(router.vault, flow.days[0], (ERASED, ERASED_LETTER, ERASED_UNDATED))
-    on_chains = (*flow.closed_letters, *(count for chain in flow.chains for count in chain.agent))
-    counts += [count for count in on_chains if count.outcome == ERASED_LETTER]
+    counts += [count for count in flow.counts_of_chains if count.outcome == ERASED_LETTER]
     return [
         Missing(
             kind="erased",

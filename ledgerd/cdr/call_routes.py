@@ -210,6 +210,23 @@ def slip_for_corrected(encoded: bytes, document: bytes, corrected: bytes) -> byt
     return encode_slip(replace(slip, called=called, caller=caller, onward_caller=onward_caller))
 
 
+def slip_with_times(encoded: bytes, setup_ms: int, seconds: int | None) -> bytes:
+    """Return a slip that counts its call at other times. seconds: None if they are not known."""
+    slip = decode_slip(encoded)
+    if not slip.counted_for:
+        return encoded
+    seconds = slip.seconds if seconds is None else seconds
+    return encode_slip(
+        replace(slip, setup_ms=setup_ms, seconds=seconds, counted_for=slip.counted_for if seconds else ())
+    )
+
+
+def only_counted(encoded: bytes) -> bytes:
+    """Return a slip without its routes and numbers."""
+    slip = decode_slip(encoded)
+    return encode_slip(RoutingSlip((), slip.setup_ms, slip.seconds, slip.counted_for))
+
+
 def talk_seconds(call: SourceCall) -> int:
     """Return the duration of a call, rounded up as it is billed; 0 if it was not answered or is a streaming session."""
     return max(0, -((call.answer_ms - call.end_ms) // 1000)) if call.answer_ms and call.stream is None else 0

@@ -31,8 +31,8 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of, sync_directory, write_all
-from ledgerd.agent.call_counts import DROPPED, ERASED_LETTER, RETRIED, CallCount, CountChanges
-from ledgerd.cdr.call_routes import account_of_slip, slip_for_corrected
+from ledgerd.agent.call_counts import CORRECTED, DROPPED, ERASED_LETTER, RETRIED, CallCount, CountChanges
+from ledgerd.cdr.call_routes import account_of_slip, only_counted, slip_for_corrected
 from ledgerd.cdr.platforms.base import DocumentKind
 
 ID_BYTES: Final = 8
@@ -77,7 +77,8 @@ class QueueEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     """In the event ``dead``, the document's ``ledgerd.cdr.platforms.base.DocumentKind``, which determines its adapter;
     0 if it was lost."""
     slip: str = ""
-    """In the event ``dead``, the call's ``ledgerd.cdr.call_routes.RoutingSlip``, which a retry keeps."""
+    """In the event ``dead``, the call's ``ledgerd.cdr.call_routes.RoutingSlip``, which a retry keeps. In
+    ``retried``, that of a corrected document."""
     count: CallCount | None = None
     """In the event ``sum``, the calls."""
 
@@ -115,6 +116,7 @@ class Retry(NamedTuple):
     offset: int
     """The position of the dead letter in the file, which distinguishes it from a later one with the same document."""
     slip: bytes = b""
+    is_corrected: bool = False
 
 
 def letters_file(spool: Path) -> Path:
@@ -270,7 +272,7 @@ class DeadLetterQueue:
                 letter = self.get(id_)
                 mended = place.retry if place.retry.has_document else letter
                 slip = slip_for_corrected(letter.slip.encode(), letter.data, mended.data)
-                found.append(Retry(id_, letter.kind, mended.data, place.offset, slip))
+                found.append(Retry(id_, letter.kind, mended.data, place.offset, slip, mended.data != letter.data))
         return found
 
     def mark_retried(self, retries: Sequence[Retry], time_ms: int) -> None:
@@ -278,8 +280,9 @@ class DeadLetterQueue:
 
         If a retried document was already rejected again, that is a new dead letter, which stays open.
         """
-        same = [one.id for one in retries if one.id in self._places and self._places[one.id].offset == one.offset]
-        self.add([QueueEvent("retried", id_, time_ms) for id_ in same])
+        same = [one for one in retries if one.id in self._places and self._places[one.id].offset == one.offset]
+        slips = {one.id: only_counted(one.slip).decode() for one in same if one.is_corrected and one.slip}
+        self.add([QueueEvent("retried", one.id, time_ms, slip=slips.get(one.id, "")) for one in same])
 
     def retry_by_reason(self, prefixes: tuple[str, ...], time_ms: int) -> None:
         """Request a retry of all open dead letters whose reason has one of these prefixes. Raises StoreError."""
@@ -346,9 +349,12 @@ class DeadLetterQueue:
         calls = CountChanges()
         # The call of a damaged slip is unknown, and remains in the reconciliation's remainder.
         with contextlib.suppress(msgspec.DecodeError):
-            calls.add_slip(RETRIED if closing.event == "retried" else DROPPED, letter.slip.encode())
+            calls.add_slip(RETRIED if closing.event == "retried" else DROPPED, (closing.slip or letter.slip).encode())
             if closing.reason == ERASED:
                 calls.add_slip(ERASED_LETTER, letter.slip.encode())
+            if closing.slip:
+                calls.add_slip(CORRECTED, letter.slip.encode())
+                calls.add_slip(CORRECTED, closing.slip.encode(), calls=-1)
         for count in calls.as_counts(closing.time_ms):
             self._add_closed(count)
 

@@ -26,8 +26,13 @@ NOT_CALLS: Final = frozenset({
 
 def parse_letter(letter: QueueEvent, adapters: Mapping[int, Adapter]) -> Source | None:
     """Return what the document of a dead letter says; None if it is unreadable."""
+    return parse_document(letter.kind, letter.data, adapters)
+
+
+def parse_document(kind: int, document: bytes, adapters: Mapping[int, Adapter]) -> Source | None:
+    """Return what a document says; None if it is unreadable."""
     try:
-        return parse_stored(adapters[letter.kind], letter.data)
+        return parse_stored(adapters[kind], document)
     except (LedgerError, ArithmeticError, LookupError, TypeError, ValueError):
         # This includes errors of the adapter, which may be the reason for the dead letter.
         return None

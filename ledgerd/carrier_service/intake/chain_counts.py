@@ -20,7 +20,7 @@ async def count_chain(runner: ChainRunner, days: Days) -> ChainCalls:
     running, follower, name = runner.running, runner.settlement.follower, runner.chain.name
     if running is None or (agent := running.agent) is None:
         return ChainCalls(name, (), (), pending_since_ms=0)
-    pending_since_ms = now_ms() - agent.oldest_age_ms - DELIVERY_MS if agent.backlog else None
+    backlog_since_ms = now_ms() - agent.oldest_age_ms - DELIVERY_MS if agent.backlog else None
     # A document that waits for the end of its call has no age.
     is_known, height = not agent.unjoined_document_count, running.node.engine.final.height
 
@@ -29,9 +29,8 @@ async def count_chain(runner: ChainRunner, days: Days) -> ChainCalls:
         if follower is None:
             return ChainCalls(name, counts, (), pending_since_ms=0)
         is_synced = follower.wait_until_synced(height, SYNC_WAIT_S)
-        return ChainCalls(
-            name, counts, follower.count_own_calls(days), pending_since_ms if is_known and is_synced else 0
-        )
+        pending_since_ms = backlog_since_ms if is_known and is_synced else 0
+        return ChainCalls(name, counts, follower.count_own_calls(days), pending_since_ms, backlog_since_ms)
 
     try:
         return await asyncio.to_thread(count)

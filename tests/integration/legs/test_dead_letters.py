@@ -12,12 +12,15 @@ from contextlib import closing, contextmanager
 import pytest
 from harness.earlier_releases import python_of
 
+from ledger.errors import StoreError
+from ledgerd.agent.delivery.delivery import Delivery
+from ledgerd.agent.routing.router import Router
 from ledgerd.agent.spool.spool import has_spool
 from ledgerd.doctor.service_findings import examine_service
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, Call, Carrier, amounts_of, deck, make_calls
 from tests.integration.legs.test_manifests import read_fates
 from tests.integration.service.virtual_kit import virtual_carrier
-from tests.integration.service.whole_way_kit import until, until_equal
+from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
 from tests.unpacking import install_release
 from tests.virtual.machine import virtual_machine
 from tests.waiting import WAIT_S
@@ -163,6 +166,57 @@ def test_a_vault_from_before_a_retry_is_noticed_although_no_call_has_followed(al
     assert findings()
     alpha.deliver([call], "live")
     assert alpha.outcomes() == as_outcomes({"in_account": [call], "duplicates": [call]})
+
+
+def correct(alpha, call, cdr):
+    (file := alpha.carrier.path.parent / "corrected.json").write_text(json.dumps(cdr))
+    for id_ in letters_of(alpha, call):
+        assert alpha.run("dead", "retry", id_, "--record", file) == "1 queued for retry\n"
+    alpha.wait_until_idle()
+
+
+@pytest.mark.parametrize("was_resent", [False, True])
+def test_a_letter_that_is_corrected_to_another_day_leaves_no_remainder(alpha, was_resent):
+    wrong, (right,) = call_ending_in(0, FAR_S), make_calls(1)
+    right = right._replace(called=wrong.called)
+    alpha.deliver([wrong, *[right] * was_resent], "live")
+    correct(alpha, wrong, right.cdr())
+    for _ in range(2):
+        outcomes = alpha.outcomes()
+        # The sum of the two days' figures, without their signs.
+        assert outcomes.pop("corrected") == (4, 2 * (wrong.talk_s + right.talk_s))
+        assert outcomes == as_outcomes({"in_account": [right], "duplicates": [right] * was_resent})
+        alpha.restart()
+        alpha.wait_until_idle()
+    assert alpha.close_day() == amounts_of([right])
+
+
+def test_a_conflicting_cdr_that_is_corrected_to_the_recorded_one_is_a_duplicate(alpha):
+    (call,) = make_calls(1)
+    alpha.deliver([call], "live")
+    alpha.deliver([longer := call._replace(talk_s=call.talk_s + 100)], "live")
+    assert alpha.outcomes() == as_outcomes({"in_account": [call], "dead_letters": [longer]})
+    correct(alpha, call, call.cdr())
+    assert alpha.outcomes() == as_outcomes({"in_account": [call], "duplicates": [call]}) | {"corrected": (0, 200)}
+
+
+def test_calls_that_are_passed_on_twice_stop_the_closing_until_they_are_final(alpha, monkeypatch):
+    def fail(*_):
+        raise StoreError("the disk is full")
+
+    calls = make_calls(6)
+    alpha.deliver(calls[:2], "live")
+    with monkeypatch.context() as stalled:
+        stalled.setattr(Delivery, "_take_unsent", lambda _: [])
+        with monkeypatch.context() as crashing:
+            crashing.setattr(Router, "_commit", fail)
+            alpha.post_cdrs(call.cdr() for call in calls[2:])
+            alpha.advance(12)
+        alpha.advance(12)
+        with pytest.raises(RefusedError, match="4 calls .* not yet in the account"):
+            alpha.close_day()
+    alpha.wait_until_idle()
+    assert alpha.close_day() == amounts_of(calls)
 
 
 STALLING_RELEASE = """
