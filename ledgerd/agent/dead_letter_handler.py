@@ -178,13 +178,12 @@ class DeadLetterHandler:
 
     def _with_corrected_times(self, retry: Retry) -> Retry:
         """Return a retry whose routing slip counts the call as its corrected document has it."""
-        source = (
-            parse_document(retry.kind, retry.document, self._adapters) if retry.is_corrected and retry.slip else None
-        )
+        if not (retry.is_corrected and retry.slip):
+            return retry
+        source = parse_document(retry.kind, retry.document, self._adapters)
         if isinstance(source, SourceCall):
-            return retry._replace(
-                slip=slip_with_times(retry.slip, source.setup_ms or source.end_ms, talk_seconds(source))
-            )
+            setup_ms = source.setup_ms or source.end_ms
+            return retry._replace(slip=slip_with_times(retry.slip, setup_ms, talk_seconds(source)))
         if source is not None and source.call is not None and source.call.setup_ms:
             return retry._replace(slip=slip_with_times(retry.slip, source.call.setup_ms, None))
         return retry

@@ -284,9 +284,8 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
             found[count.day, count.partner].pending_since_ms = chain.pending_since_ms
         elif count in flow.changing:
             found[count.day, count.partner].pending_since_ms = flow.now_ms
-        if count in flow.changing or (
-            chain.backlog_since_ms is not None and count.changed_ms >= chain.backlog_since_ms
-        ):
+        is_since_backlog = chain.backlog_since_ms is not None and count.changed_ms >= chain.backlog_since_ms
+        if is_since_backlog or count in flow.changing:
             found[count.day, count.partner].may_be_in_backlog = True
 
     for count in flow.router:

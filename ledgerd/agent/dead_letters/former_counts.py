@@ -8,9 +8,11 @@ Source: docs/adr/0070.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
+
+import msgspec
 
 from ledgerd.agent.call_counts import DROPPED, REJECTED, RETRIED, CallCount, CountChanges, read_counts_since
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, sum_event
@@ -32,7 +34,9 @@ def convert_rejected_counts(directory: Path, vault: Vault, moved: Iterable[CallC
             return
         still_open = CountChanges()
         for letter in letters:
-            still_open.add_slip(DROPPED, letter.slip.encode())
+            # A damaged slip must not keep the chain from starting.
+            with suppress(msgspec.DecodeError):
+                still_open.add_slip(DROPPED, letter.slip.encode())
         in_file = [*still_open.as_counts(0), *(count for count in letters.closed_calls() if count.outcome == DROPPED)]
         lacking = CountChanges()
         for sign, counts in ((1, former), (-1, in_file)):
