@@ -213,7 +213,7 @@ def test_calls_that_are_passed_on_twice_stop_the_closing_until_they_are_final(al
             alpha.post_cdrs(call.cdr() for call in calls[2:])
             alpha.advance(12)
         alpha.advance(12)
-        with pytest.raises(RefusedError, match="4 calls .* not yet in the account"):
+        with pytest.raises(RefusedError, match=r"4 calls .* not yet in the account"):
             alpha.close_day()
     alpha.wait_until_idle()
     assert alpha.close_day() == amounts_of(calls)
