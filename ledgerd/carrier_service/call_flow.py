@@ -61,7 +61,7 @@ class ChainCalls(NamedTuple):
 
 
 class CallFlow(NamedTuple):
-    """The counts of all stages."""
+    """The router's sums, and the calls in the accounts, held calls and dead letters that they are compared with."""
 
     table: RoutingTable
     router: Sequence[CallCount]

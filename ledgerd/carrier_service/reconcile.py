@@ -1,4 +1,4 @@
-"""Collects the counts of all stages of a carrier's service, for statements, the start page, the doctor and metrics.
+"""Finds where the calls of a carrier's service are, for statements, the start page, the doctor and metrics.
 
 Source: docs/operate/service.md, "Reconciliation".
 """

@@ -1,4 +1,4 @@
-"""Numbers the batches that a router has given the carrier's chain, and keeps each until a manifest has it.
+"""Numbers the batches that the carrier's chain has committed, and keeps each until a manifest has it.
 
 Source: docs/adr/0062.
 """

@@ -77,7 +77,7 @@ class Move(msgspec.Struct, frozen=True):
     parts: list[tuple[int, int]]
     """The first and the last day in UTC of each file of its calls."""
     counts: list[tuple[int, str, str, str, int, int, int]]
-    """Each a ``CallCount`` of the former chain's agent."""
+    """Each a ``CallCount`` of the former chain's agent, or of its closed dead letters."""
 
 
 class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
