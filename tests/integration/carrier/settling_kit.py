@@ -15,7 +15,7 @@ from ledgerd.account_pages.database_socket import DatabaseRequest, request_datab
 from ledgerd.rating.periods import format_day
 from ledgerd.runtime.clock import now_ms
 from tests.service_kit import kamailio_cdr, serving
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}
 TRUNKS = {"alpha": {"beta": {"address": ADDRESSES["beta"]}}, "beta": {"alpha": {"address": ADDRESSES["alpha"]}}}
@@ -26,6 +26,7 @@ PROGRAMS = {
 }
 SUBSCRIBERS = "10.0.0.1"
 POLL_S = 0.4
+ON_THEIR_WAY = re.compile(r"error: [^;\n]* not yet in the account[^;\n]*\n +hint: Retry in a few minutes\n")
 TODAY = now_ms() // DAY_MS
 
 
@@ -78,7 +79,26 @@ class Party:
 
     def run(self, program, *arguments, status=0, stdin=""):
         """Run a command in the folder above the carrier's directory, and return what it printed."""
-        done = run_program(
+        done = self._run(program, arguments, stdin)
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def sign_balance(self, step, *arguments):
+        """Send or agree to a balance, and retry while that is refused only for calls that are on their way.
+
+        The account may already have all calls, because their duplicates also count as on their way for a moment.
+        """
+        attempts = []
+
+        def is_decided():
+            attempts.append(done := self._run("ledger-settle", ("balance", step, *arguments)))
+            return not ON_THEIR_WAY.fullmatch(done.stderr)
+
+        wait_until(lambda: attempts[-1].stderr, is_decided, pause_max_s=POLL_S)
+        assert attempts[-1].returncode == 0, attempts[-1].stdout + attempts[-1].stderr
+
+    def _run(self, program, arguments, stdin=""):
+        return run_program(
             PROGRAMS[program],
             *arguments,
             stdin=stdin,
@@ -86,8 +106,6 @@ class Party:
             folder=self.carrier.path.parent,
             timeout=2 * WAIT_S,
         )
-        assert done.returncode == status, done.stdout + done.stderr
-        return done.stdout + done.stderr
 
     def send(self, calls):
         self.service.post_cdrs([call.cdr(self.name) for call in calls])
@@ -126,6 +144,6 @@ def agree_on_rates(alpha, beta, first_day, folder=None, currency="EUR"):
 def agree_on_balance(sender, receiver, days, *accepted):
     """Settle some days; return the agreed balance."""
     period = "..".join(dict.fromkeys(map(format_day, days)))
-    sender.run("ledger-settle", "balance", "send", receiver.name, period)
-    receiver.run("ledger-settle", "balance", "agree", sender.name, period, *accepted)
+    sender.sign_balance("send", receiver.name, period)
+    receiver.sign_balance("agree", sender.name, period, *accepted)
     return json.loads(receiver.run("ledger-settle", "balance", "show", sender.name, period, "--json"))

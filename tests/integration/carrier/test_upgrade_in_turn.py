@@ -64,12 +64,10 @@ class UpgradingParty(Party):
         self.start()
         self.wait_until_running(self.partner)
 
-    def run(self, program, *arguments):
+    def _run(self, program, arguments, stdin=""):
         if self.programs is None:
-            return super().run(program, *arguments)
-        done = run_program(PROGRAMS[program], *arguments, timeout=2 * WAIT_S, **self._as_earlier)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout + done.stderr
+            return super()._run(program, arguments, stdin)
+        return run_program(PROGRAMS[program], *arguments, stdin=stdin, timeout=2 * WAIT_S, **self._as_earlier)
 
     def post_until_accepted(self, call):
         """Retry as a proxy does while the service is down."""
