@@ -301,6 +301,10 @@ class ChainAgent(AgentService):
         """Return the number of documents and records that are not final yet."""
         return self.unrecorded_count + self._outbox.records
 
+    async def is_backlog_final(self) -> bool:
+        """Return whether the backlog has only records that have become final since the last poll. Raises StoreError."""
+        return not self.unrecorded_count and await self._delivery.is_outbox_final()
+
     @property
     def oldest_age_ms(self) -> int:
         """Return the age of the oldest document that is not final yet, 0 if there is none."""

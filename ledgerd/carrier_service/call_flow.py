@@ -56,8 +56,8 @@ class ChainCalls(NamedTuple):
     settled: Sequence[OwnCalls]
     pending_since_ms: int | None
     """Calls that were delivered from then on may not have reached settlement; None if all have."""
-    backlog_since_ms: int | None = None
-    """The same for the calls that the agent is known to have, while ``pending_since_ms`` may be 0 out of caution."""
+    unfinal_since_ms: int | None = None
+    """The same for the calls that are not final at the node, while ``pending_since_ms`` may be 0 out of caution."""
 
 
 class CallFlow(NamedTuple):
@@ -120,6 +120,7 @@ class Missing(NamedTuple):
         "half_moved",
         "comparing_trunks",
         "comparing_calls",
+        "waiting_or_duplicate",
     ] = ""
     """A case of its kind that has its own text."""
     is_in_account: bool = False
@@ -284,8 +285,8 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
             found[count.day, count.partner].pending_since_ms = chain.pending_since_ms
         elif count in flow.changing:
             found[count.day, count.partner].pending_since_ms = flow.now_ms
-        is_since_backlog = chain.backlog_since_ms is not None and count.changed_ms >= chain.backlog_since_ms
-        if is_since_backlog or count in flow.changing:
+        may_be_unfinal = chain.unfinal_since_ms is not None and count.changed_ms >= chain.unfinal_since_ms
+        if may_be_unfinal or count in flow.changing:
             found[count.day, count.partner].may_be_in_backlog = True
 
     for count in flow.router:
@@ -332,12 +333,12 @@ def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iter
         yield Missing("unreferenced", partner, *span, unreferenced)
     if delivered.pending_since_ms is None:
         return
-    waiting = delivered.explain("waiting", delivered.left)
-    if not waiting.calls and delivered.may_be_in_backlog:
+    is_passing = now_ms - delivered.pending_since_ms < PASSING_MS
+    if (waiting := delivered.explain("waiting", delivered.left)).calls:
+        yield Missing("waiting", partner, *span, waiting, is_passing)
+    elif duplicates.calls and delivered.may_be_in_backlog:
         # After a crash, the limit includes calls that were passed on twice and counted once. They may not be final yet.
-        waiting = duplicates
-    if waiting.calls:
-        yield Missing("waiting", partner, *span, waiting, is_passing=now_ms - delivered.pending_since_ms < PASSING_MS)
+        yield Missing("waiting", partner, *span, duplicates, is_passing, wording="waiting_or_duplicate")
 
 
 def _make_day(day: int, tally: _Tally) -> ReconciledDay:

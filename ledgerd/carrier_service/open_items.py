@@ -66,6 +66,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "ledgerctl trunks propose",
     ),
     "waiting": ("{size}{with_partner} not yet in the account", "Retry in a few minutes", "ledgerctl doctor"),
+    "waiting_or_duplicate": (
+        "up to {size}{with_partner} not yet in the account",
+        "Retry in a few minutes",
+        "ledgerctl doctor",
+    ),
     "comparing_trunks": (
         "an unknown number of earlier calls that are still being compared with the trunks",
         "Retry in a few minutes",

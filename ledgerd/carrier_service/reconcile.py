@@ -343,4 +343,4 @@ def _count_former_chains(runner: ChainRunner, counted: ChainCalls, days: Days) -
     """Yield what the former chains of a chain's accounts had counted. Their calls are settled with its own."""
     for move in runner.moves.values():
         counts = [count for count in map(CallCount._make, move.counts) if days[0] <= count.day <= days[1]]
-        yield ChainCalls(move.chain, counts, (), counted.pending_since_ms, counted.backlog_since_ms)
+        yield ChainCalls(move.chain, counts, (), counted.pending_since_ms, counted.unfinal_since_ms)

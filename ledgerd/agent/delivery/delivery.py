@@ -374,10 +374,28 @@ class Delivery:
         await self._request_statuses(url, batch)
         return len(due) > len(batch)
 
+    async def is_outbox_final(self) -> bool:
+        """Return whether a node has all transactions of the outbox as final. Changes nothing. Raises StoreError.
+
+        Polling removes them only seconds later. The result is False if they do not fit into one request.
+        """
+        entries = await asyncio.to_thread(self._outbox.load, 0, STATUS_BATCH_SIZE + 1)
+        if len(entries) > STATUS_BATCH_SIZE:
+            return False
+        url, _ = self._targets.choose(self._steady_ms())
+        promises = parse_status_answer(await self._ask_for_statuses(url, entries))
+        if promises is None:
+            return False
+        statuses = (promises.of.get(entry.tx_id) for entry in entries)
+        return all(status is not None and status.state in {"final", "void"} for status in statuses)
+
+    async def _ask_for_statuses(self, url: str, entries: Sequence[OutboxEntry]) -> NodeAnswer:
+        ids = ",".join(entry.tx_id.hex() for entry in entries)
+        return await self._ask("GET", f"{url}/v1/promises?tx_ids={ids}", None)
+
     async def _request_statuses(self, url: str, batch: list[_LoadedTransaction]) -> None:
-        ids = ",".join(loaded.sent.tx_id.hex() for loaded in batch)
         offset_ms = self._clock.wall_offset_ms()
-        answer = await self._ask("GET", f"{url}/v1/promises?tx_ids={ids}", None)
+        answer = await self._ask_for_statuses(url, [loaded.sent for loaded in batch])
         promises = parse_status_answer(answer)
         now_ms = self._steady_ms()
         for loaded in batch:

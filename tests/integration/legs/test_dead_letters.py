@@ -213,10 +213,24 @@ def test_calls_that_are_passed_on_twice_stop_the_closing_until_they_are_final(al
             alpha.post_cdrs(call.cdr() for call in calls[2:])
             alpha.advance(12)
         alpha.advance(12)
-        with pytest.raises(RefusedError, match=r"4 calls .* not yet in the account"):
+        with pytest.raises(RefusedError, match=r"[Uu]p to 4 calls .* not yet in the account"):
             alpha.close_day()
     alpha.wait_until_idle()
     assert alpha.close_day() == amounts_of(calls)
+
+
+def test_duplicates_stop_no_closing_once_the_node_has_every_record_as_final(alpha, monkeypatch):
+    async def ignore(*_):
+        pass
+
+    calls = make_calls(3)
+    alpha.deliver(calls[:2], "live")
+    with monkeypatch.context() as unaware:
+        unaware.setattr(Delivery, "_apply_statuses", ignore)
+        alpha.post_cdrs(call.cdr() for call in calls)
+        until(lambda: alpha.outcomes() == as_outcomes({"in_account": calls, "duplicates": calls[:2]}))
+        assert any(chain["backlog"] for chain in alpha.request("GET", "/v1/chains")["chains"])
+        assert alpha.close_day() == amounts_of(calls)
 
 
 STALLING_RELEASE = """
