@@ -124,8 +124,10 @@ class OwnChainAgent(ChainAgent):
             return self._commit_late(batch)
 
         await self._wait_until_able()
-        self._deliver(await self._in_thread(commit))
-        self._wake_router()
+        try:
+            self._deliver(await self._in_thread(commit))
+        finally:
+            self._announce_late_batch()
 
     async def _record_waiting_calls(self) -> None:
         """Record the calls that are due, and those that an earlier release has spooled, until cancelled."""
@@ -133,11 +135,16 @@ class OwnChainAgent(ChainAgent):
             await poll_until(lambda: self._is_able and (self._waiting.count or self._former_spool.exists), IDLE_S)
             try:
                 while self._is_able and await self._in_thread(self._commit_waiting_calls):
-                    self._delivery.notify()
-                    self._wake_router()
+                    self._announce_late_batch()
             except StoreError as error:
+                self._announce_late_batch()
                 self._log.error("building records failed", error=error.sentence())
                 await asyncio.sleep(BACKOFF_MS_MAX / 1000)
+
+    def _announce_late_batch(self) -> None:
+        """Start its delivery and its manifest. Call this after an error too, which may have followed the commit."""
+        self._delivery.notify()
+        self._wake_router()
 
     def _commit_waiting_calls(self) -> bool:
         """Commit the next batch of them; return whether there was one."""

@@ -13,6 +13,7 @@ import pytest
 from harness.earlier_releases import python_of
 
 from ledger.errors import StoreError
+from ledgerd.agent.dead_letter_handler import DeadLetterHandler
 from ledgerd.agent.delivery.delivery import Delivery
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.spool.spool import has_spool
@@ -231,6 +232,19 @@ def test_duplicates_stop_no_closing_once_the_node_has_every_record_as_final(alph
         until(lambda: alpha.outcomes() == as_outcomes({"in_account": calls, "duplicates": calls[:2]}))
         assert any(chain["backlog"] for chain in alpha.request("GET", "/v1/chains")["chains"])
         assert alpha.close_day() == amounts_of(calls)
+
+
+def test_a_call_that_had_to_wait_is_delivered_although_the_disk_fills_after_its_commit(alpha, monkeypatch):
+    def fail(*_):
+        raise StoreError("the disk is full")
+
+    monkeypatch.setattr(DeadLetterHandler, "add_duplicates", fail)
+    call = call_ending_in(0, SOON_S)
+    alpha.post_cdrs([call.cdr()])
+    alpha.advance(SOON_S)
+    alpha.wait_until_idle()
+    assert alpha.outcomes() == as_outcomes({"in_account": [call]})
+    assert sum(read_fates(alpha).values()) == 1
 
 
 STALLING_RELEASE = """
