@@ -21,6 +21,8 @@ SETUP_MS_MAX: Final = 3 * MINUTE_MS
 
 _IS_CANDIDATE: Final = "NOT is_failover AND NOT is_withdrawn"
 _ARE_OPPOSITE: Final = "a.direction = 'incoming' AND b.direction = 'outgoing'"
+_MAY_SHARE_CDR: Final = "(a.call_id IS NULL OR b.call_id IS NULL)"
+"""For legs that have not been paired by their IDs. Those of separate CDRs need a called number in common."""
 _BY_ID: Final = f"""by_id AS MATERIALIZED (
         SELECT min(if(direction = 'incoming', number, NULL)) AS sold,
             min(if(direction = 'outgoing', number, NULL)) AS bought
@@ -52,18 +54,19 @@ def _unpaired_sql(legs: str, pairs: str) -> str:
 # A leg whose number is unknown has no key in common with its other side.
 _BY_TIMES: Final = f"""keyless AS MATERIALIZED (
         SELECT *, row_number() OVER (
-                PARTITION BY start_ms, seconds, direction ORDER BY is_unknown DESC, tx, index, number
+                PARTITION BY start_ms, seconds, direction
+                ORDER BY is_unknown DESC, call_id IS NOT NULL, tx, index, number
             ) AS turn
         FROM {_unpaired_sql("ranked", "by_key")}
     ), by_times AS MATERIALIZED (
         SELECT a.number AS sold, b.number AS bought FROM keyless a JOIN keyless b USING (start_ms, seconds, turn)
-        WHERE {_ARE_OPPOSITE} AND (a.is_unknown OR b.is_unknown)
+        WHERE {_ARE_OPPOSITE} AND {_MAY_SHARE_CDR} AND (a.is_unknown OR b.is_unknown)
     )"""
 # Neither has a leg whose number was translated.
 _BY_PLACE: Final = f"""by_place AS MATERIALIZED (
         WITH rest AS MATERIALIZED (FROM {_unpaired_sql("keyless", "by_times")})
         SELECT a.number AS sold, b.number AS bought FROM rest a JOIN rest b USING (tx, start_ms, span_ms)
-        WHERE {_ARE_OPPOSITE} AND b.index = a.index + 1
+        WHERE {_ARE_OPPOSITE} AND {_MAY_SHARE_CDR} AND b.index = a.index + 1
     )"""
 # Legs with separate CDRs are paired if each is the other's closest, and in order if they have equal times.
 # A correction changes a leg's seconds, but not its recorded end.

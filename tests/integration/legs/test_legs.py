@@ -185,6 +185,26 @@ def test_simultaneous_calls_to_neighbouring_numbers_keep_their_routes(alpha):
     assert sorted((each["key"]["customer"], each["key"]["supplier"]) for each in groups) == routes
 
 
+@pytest.mark.parametrize("subscriber", ["+442079460001", "1234"])
+def test_simultaneous_calls_to_and_from_subscribers_are_no_transit_call(alpha, subscriber):
+    own_address = "198.51.100.9"
+    alpha.add_partners()
+    alpha.request("PUT", "/v1/declared-trunks/alpha", {"partner": "alpha", "address": [own_address]})
+    (first,) = make_calls(1)
+    received = first._replace(called=subscriber).cdr() | {"dst_ip": own_address}
+    placed = first._replace(serial=1, called="+447700900123").cdr() | {"src_ip": own_address}
+    # The number of the transit call is translated, so that its legs have only their CDR in common.
+    translated = first._replace(serial=2, called="+441632960123").cdr() | {"ruri": "sip:+441134960123@example.com"}
+    alpha.post_cdrs([received, placed, translated])
+    alpha.wait_until_idle()
+
+    transit = alpha.request("GET", f"/v1/transit?period={DAY}")["routes"]
+    assert [(each["source"], each["target"], each["calls"]) for each in transit] == [("beta", "gamma", 1)]
+    groups = alpha.request("GET", f"/v1/traffic?first_day={DAY}&last_day={DAY}&by=customer,supplier")["groups"]
+    found = sorted((each["key"]["customer"], each["key"]["supplier"], each["attempts"]) for each in groups)
+    assert found == [("", "gamma", 1), ("beta", "", 1), ("beta", "gamma", 1)]
+
+
 @contextmanager
 def serving_release(alpha, folder):
     python = python_of(install_release("68334170", folder))
