@@ -100,19 +100,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     app[OVERVIEW] = OverviewKeeper(service, app[MONEY])
     app[ALARMS] = AlarmWatch(service, app[MONEY])
     add_routes(app, ROUTES)
-    app.router.add_routes(
-        [
-            web.get("/chains/{chain}", _add_slash),
-            web.get("/chains/{chain}/agent/{page:healthz|metrics}", get_agent_page),
-            web.post("/chains/{chain}/agent/v1/records/{query}", post_agent_query),
-            web.get("/chains/{chain}/v1/reconciliation", get_chain_reconciliation),
-            web.post("/chains/{chain}/v1/reconciliation/release", post_release),
-            web.post("/chains/{chain}/v1/reconciliation/routes", post_routes),
-            web.post("/chains/{chain}/v1/reconciliation/handover", post_handover),
-            web.route("*", "/chains/{chain}/{rest:.*}", forward_to_chain),
-            *api_routes(),
-        ]
-    )
+    app.router.add_routes([*CHAIN_ROUTES, *api_routes()])
     return app
 
 
@@ -261,6 +249,17 @@ async def get_openapi(_request: web.Request) -> web.Response:
     return raw_response(await asyncio.to_thread(service_document))
 
 
+CHAIN_ROUTES: Final = (
+    web.get("/chains/{chain}", _add_slash),
+    web.get("/chains/{chain}/agent/{page:healthz|metrics}", get_agent_page),
+    web.post("/chains/{chain}/agent/v1/records/{query}", post_agent_query),
+    web.get("/chains/{chain}/v1/reconciliation", get_chain_reconciliation),
+    web.post("/chains/{chain}/v1/reconciliation/release", post_release),
+    web.post("/chains/{chain}/v1/reconciliation/routes", post_routes),
+    web.post("/chains/{chain}/v1/reconciliation/handover", post_handover),
+    web.route("*", "/chains/{chain}/{rest:.*}", forward_to_chain),
+)
+"""The routes under ``/chains/NAME``, which are not in the service's OpenAPI document."""
 ROUTES: Final[tuple[Route, ...]] = (
     Route(
         "GET", "/v1/chains", get_chains, "getChains", "Get the state of the service and its chains", errors=[401, 503]

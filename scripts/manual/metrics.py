@@ -33,42 +33,42 @@ class Placeholder(MagicMock):
         self.__lt__ = self.__gt__ = lambda *_: False
 
 
-def node_metrics(page: Path) -> str:
-    return _metrics(_with_placeholders(node.Metrics).registry.collect(), page)
-
-
-def agent_metrics(page: Path) -> str:
-    return _metrics(_with_placeholders(agent.Metrics).collect(), page)
-
-
-def settlement_metrics(page: Path) -> str:
-    return _metrics(_with_placeholders(settlement.SettlementMetrics).collect(), page)
-
-
-def service_metrics(page: Path) -> str:
-    return _metrics(
-        [
+def collect_families() -> dict[str, list[Metric]]:
+    """Return the metrics of each program."""
+    return {
+        "node": list(_with_placeholders(node.Metrics).registry.collect()),
+        "agent": list(_with_placeholders(agent.Metrics).collect()),
+        "settlement": list(_with_placeholders(settlement.SettlementMetrics).collect()),
+        "service": [
             *status.service_metrics(Placeholder()),
             *status.reconciliation_metrics(Reconciliation([], [], [])),
             alarm_metric([]),
         ],
-        page,
-    )
+    }
+
+
+def name_of(family: Metric) -> str:
+    return family.name + SUFFIXES.get(family.type, "")
+
+
+def kind_of(family: Metric) -> str:
+    return "gauge" if family.type == "info" else family.type
+
+
+def labels_of(family: Metric) -> Iterable[str]:
+    declared = getattr(family, "_labelnames", ())
+    return declared or [label for sample in family.samples[:1] for label in sample.labels if label != "le"]
 
 
 def _with_placeholders(kind: type) -> Any:
     return kind(**{name: Placeholder() for name in inspect.signature(kind).parameters})
 
 
-def _metrics(families: Iterable[Metric], page: Path) -> str:
+def metrics_table(program: str, page: Path) -> str:
     rows = []
-    for family in families:
-        labels = getattr(family, "_labelnames", ()) or [
-            label for sample in family.samples[:1] for label in sample.labels if label != "le"
-        ]
+    for family in collect_families()[program]:
         text = f"{family.documentation.removesuffix('.')}."
-        if unnamed := [f"`{label}`" for label in labels if f"`{label}`" not in text]:
+        if unnamed := [f"`{label}`" for label in labels_of(family) if f"`{label}`" not in text]:
             text += f" Labels: {', '.join(unnamed)}."
-        kind = "gauge" if family.type == "info" else family.type
-        rows.append((f"`{family.name}{SUFFIXES.get(family.type, '')}`", kind, to_markdown(text, page)))
+        rows.append((f"`{name_of(family)}`", kind_of(family), to_markdown(text, page)))
     return table(("metric", "kind", "meaning"), rows)

@@ -9,7 +9,7 @@ from operator import getitem
 JSON_TYPES = {str: "string", int: "integer", bool: "boolean", type(None): "null"}
 
 
-def http_interface(document, *, follow_references):
+def http_interface(document, *, follow_references, prefix=""):
     """Yield the entries of a snapshot for each schema and route.
 
     A release is recorded without following references, because named schemas have entries of their own. The current
@@ -43,10 +43,11 @@ def http_interface(document, *, follow_references):
             yield from parts_of(option, path, seen)
 
     for name, schema in document["components"]["schemas"].items():
-        yield f"schema {name}", parts_of(schema)
+        yield f"{prefix}schema {name}", parts_of(schema)
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
-            route, parts, required = f"route {method.upper()} {path}", [f"id {operation['operationId']}"], []
+            route = f"{prefix}route {method.upper()} {path}"
+            parts, required = [f"id {operation['operationId']}"], []
             for parameter in operation.get("parameters", ()):
                 name = f"{parameter['in']} {parameter['name']}"
                 parts += [name, *parts_of(parameter["schema"], f"{name} ")]

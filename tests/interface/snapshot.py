@@ -3,7 +3,7 @@
 Each entry maps a name, such as ``command ledgerctl keygen``, to the set of its parts. A later release may add entries
 and parts, but keeps those that are listed. To add a release, run this in its working copy:
 
-    python -m tests.interface.snapshot tests/interface/released.json
+    PYTHONPATH=scripts python -m tests.interface.snapshot tests/interface/released.json
 """
 
 from __future__ import annotations
@@ -18,9 +18,13 @@ from collections import defaultdict
 from importlib import import_module
 from pathlib import Path
 
+import msgspec
 import typer
+from manual.metrics import collect_families, kind_of, labels_of, name_of
 
 from ledgerd.api.openapi import openapi_document
+from ledgerd.carrier_service import gateway
+from ledgerd.carrier_service.extensions import api_routes
 from tests.interface.http_interface import http_interface
 
 PROGRAMS = {
@@ -51,8 +55,10 @@ def take_snapshot(root, *, follow_references=True):
     sources = (
         commands(),
         configuration(),
+        carrier_configuration(),
         routes(root, follow_references=follow_references),
-        metrics(root),
+        service_routes(follow_references=follow_references),
+        metrics(),
         errors(root),
         documented_imports(root),
     )
@@ -121,6 +127,26 @@ def configuration():
     yield "configuration energy", energy_options.EnergyTable.__struct_fields__
 
 
+def carrier_configuration():
+    from ledgerd.carrier.directory import CarrierSettings, ChainSettings
+    from ledgerd.carrier.mail_server import MailSettings
+    from ledgerd.carrier_service.access.auth_proxy import AuthProxySettings
+    from ledgerd.carrier_service.chain_settings import OWN_NODE_OPTIONS, SettlementOptions
+    from ledgerd.config.options import OPTIONS
+
+    for name, kind in (
+        ("carrier.toml", CarrierSettings),
+        ("carrier.toml [mail]", MailSettings),
+        ("carrier.toml [auth_proxy]", AuthProxySettings),
+        ("carrier.toml [settlement]", SettlementOptions),
+        ("chain.toml", ChainSettings),
+    ):
+        fields = msgspec.structs.fields(kind)
+        yield f"configuration {name}", [field.encode_name for field in fields]
+        yield f"{REQUIRED}{name}", [field.encode_name for field in fields if field.required]
+    yield "configuration carrier.toml [node]", set(OPTIONS) - set(OWN_NODE_OPTIONS)
+
+
 # -- HTTP, metrics and errors ------------------------------------------------------------------------------------------
 
 
@@ -129,16 +155,20 @@ def routes(root, *, follow_references):
     yield "routes of the agent", re.findall(r'_PATH: Final = b?"(/v1/[^"]*)"', source_text(root, "agent", "programs"))
 
 
-def metrics(root):
-    """Yield the metrics in the tables of the manual, which other tests compare with what the services export."""
-    rows = re.findall(
-        r"^\| (`ledger[^|]*)\| (gauge|counter|histogram)",
-        (root / "docs/reference/metrics.md").read_text(),
-        re.MULTILINE,
-    )
-    for names, kind in rows:
-        for name in re.findall(r"`(\w+)", names):
-            yield f"metric {name}", [kind]
+def service_routes(*, follow_references):
+    """Yield the routes and schemas of ``ledgerd serve``. They get a prefix, because a node has some of their names."""
+    document = json.loads(gateway.service_document())
+    yield from http_interface(document, follow_references=follow_references, prefix="service ")
+    others = (*gateway.CHAIN_ROUTES, *api_routes())
+    yield "other routes of the service", [f"{route.method} {route.path}" for route in others]
+
+
+def metrics():
+    """Yield the metrics of all programs' collectors, with their kinds and labels."""
+    for families in collect_families().values():
+        for family in families:
+            if family.name.startswith("ledger"):
+                yield f"metric {name_of(family)}", [kind_of(family), *(f"label {name}" for name in labels_of(family))]
 
 
 def errors(root):
