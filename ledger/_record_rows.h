@@ -1,4 +1,4 @@
-/* Rows of a table of records as CSV: ledgerd.api.records.columns has the columns, and makes the same rows in Python. */
+/* Rows of a table of records as CSV: ledgerd.node.api.records.columns has the columns, and makes the same rows in Python. */
 
 #ifndef RECORD_ROWS_H
 #define RECORD_ROWS_H

@@ -1,4 +1,4 @@
-/* The Merkle trees of statements, for _native.c: ledgerd/billing/formats/sum_tree.py has the same in Python, and
+/* The Merkle trees of statements, for _native.c: ledgerd/carrier/billing/formats/sum_tree.py has the same in Python, and
  * says what each function does. A node is its digest, then calls, seconds and amount in 8 bytes each, big endian. */
 
 #define SUM_NODE 56

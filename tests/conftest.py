@@ -16,7 +16,7 @@ import structlog
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from ledgerd.runtime.python_process import GC_OBJECTS
+from ledgerd.base.runtime.python_process import GC_OBJECTS
 
 if TYPE_CHECKING:
     from xdist.scheduler import Scheduling

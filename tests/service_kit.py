@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from harness.warm_start import start_speaking
 
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from tests.waiting import WAIT_S, wait_until
 
 _DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))

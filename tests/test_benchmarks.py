@@ -17,7 +17,7 @@ import msgspec
 import pytest
 from rich.console import Console
 
-from tests.ledgerd.cdr.documents import split_documents
+from tests.ledgerd.intake.cdr.documents import split_documents
 
 ROOT = Path(__file__).parent.parent
 KEYS = {
@@ -142,8 +142,8 @@ from ledger.cdr import CallRecord, QualityMethod, record_key_of  # noqa: E402
 from ledger.codec import decode, encode  # noqa: E402
 from ledger.crypto import PrivateKey, is_valid_signature  # noqa: E402
 from ledger.transaction import Transaction, tx_id_of  # noqa: E402
-from ledgerd.cdr.platforms.parsed_calls import SourceCall  # noqa: E402
-from ledgerd.cdr.platforms.registry import Adapters  # noqa: E402
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall  # noqa: E402
+from ledgerd.intake.cdr.platforms.registry import Adapters  # noqa: E402
 
 
 def test_percentile_uses_the_nearest_rank() -> None:

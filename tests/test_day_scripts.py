@@ -11,8 +11,8 @@ import pytest
 
 from ledger.cdr import record_key_of
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
-from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
-from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.intake.cdr.builder import CarrierProfile, build_record, fresh_salts
+from ledgerd.intake.cdr.platforms.registry import Adapters
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "scripts"))
 

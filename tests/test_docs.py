@@ -23,8 +23,8 @@ from ledger.crypto import TAGS
 from ledger.state import agreements, decision, governance, governance_payloads, transition
 from ledger.state.state import EMPTY_STATE, state_changes
 from ledger.storage.store import FORMAT_VERSION, KeySpace
-from ledgerd.api.openapi import openapi_document
-from ledgerd.calls.messages import TYPE_BYTES as CALL_TYPES
+from ledgerd.node.api.openapi import openapi_document
+from ledgerd.node.calls.messages import TYPE_BYTES as CALL_TYPES
 from p2p import messages
 from tests.ledger import ledger_samples
 from tests.manual import DOCS, page_path

@@ -10,7 +10,7 @@ import typer.main
 
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.ledgerd import app as ledgerd
-from ledgerd.config.options import OPTIONS, TABLES
+from ledgerd.intake.config.options import OPTIONS, TABLES
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.manual import commands_of, read_page
 

@@ -157,7 +157,7 @@ def test_every_package_has_a_folder_of_tests() -> None:
         package: (f"tests/{package}", f"tests/integration/{package.removeprefix('ledgerd/')}") for package in packages
     }
     without = {package for package in packages if not any((ROOT / folder).is_dir() for folder in folders[package])}
-    assert without == {"ledgerd/simulator"}, "whose tests are in tests/simulation"
+    assert without == {"ledgerd/node/simulator"}, "whose tests are in tests/simulation"
 
 
 def test_the_main_jobs_of_the_release_check_exist() -> None:

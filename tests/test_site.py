@@ -16,7 +16,7 @@ from manual.markup import to_markdown
 from markdown_it import MarkdownIt
 
 import ledgerd
-from ledgerd.api.openapi import openapi_document
+from ledgerd.node.api.openapi import openapi_document
 from tests.interface.snapshot import all_commands
 from tests.manual import DOCS
 from tests.project_files import ROOT

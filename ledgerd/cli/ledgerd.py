@@ -10,12 +10,12 @@ from typing import Annotated, Any, Final, Literal
 import typer
 
 from ledger.errors import LedgerError, ProgramTooOld
+from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.common.command_groups import Command, CommandGroup, Version, accept_old_options
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
 from ledgerd.cli.common.option_spelling import command_line_spellings, options_as_given
-from ledgerd.config.options import NodeConfig, load_config, option_origins
-from ledgerd.config.renamed_options import RENAMED_NODE_OPTIONS
-from ledgerd.runtime.structlog_import import import_structlog
+from ledgerd.intake.config.options import NodeConfig, load_config, option_origins
+from ledgerd.intake.config.renamed_options import RENAMED_NODE_OPTIONS
 
 OPTION_SECTIONS: Final = {
     "Options": "config dev genesis data log_level log_format _version help",
@@ -96,9 +96,9 @@ def serve(
     Example: ledgerd serve --home /var/lib/ledgerd-serve
     """
     import_structlog()
-    from ledgerd.carrier.location import home_path
-    from ledgerd.carrier_service.main import run_service
-    from ledgerd.runtime.logs import set_up_logs
+    from ledgerd.base.runtime.logs import set_up_logs
+    from ledgerd.carrier.app.main import run_service
+    from ledgerd.carrier.installation.location import home_path
 
     set_up_logs(log_level, log_format)
     try:
@@ -116,15 +116,15 @@ def serve(
 )
 def simulate(context: typer.Context) -> None:
     """Simulate a whole cluster with a virtual clock, network and disks: ledgerd sim --seed N."""
-    from ledgerd.simulator.run import main as run_simulation
+    from ledgerd.node.simulator.run import main as run_simulation
 
     sys.exit(run_simulation(context.args))
 
 
 def _run(context: typer.Context, flags: dict[str, Any], config_file: Path | None) -> int:
     import_structlog()
-    from ledgerd.programs.ledgerd import run_node
-    from ledgerd.runtime.logs import set_up_logs
+    from ledgerd.base.runtime.logs import set_up_logs
+    from ledgerd.node.programs.ledgerd import run_node
 
     try:
         origins = option_origins(NodeConfig, flags, os.environ, config_file)

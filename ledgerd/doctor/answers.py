@@ -1,6 +1,6 @@
 """The answers of nodes and agents as typed objects, and functions that parse them.
 
-Most governance answers are decoded as ``ledgerd.schemas`` declares them. The types here are for answers that the API
+Most governance answers are decoded as ``base.schemas`` declares them. The types here are for answers that the API
 builds from other types, or that have grown between releases: they have only the fields that the doctor uses.
 
 Source: docs/develop/api.md, "Read the chain"; docs/connect/agent.md, "HTTP responses".
@@ -17,11 +17,9 @@ import msgspec
 
 from ledger.block import SealedHeader, bitmap_indexes
 from ledger.errors import EncodingError
-from ledgerd.node.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
-from ledgerd.node.monitoring.signing_monitor import SigningPermission
-from ledgerd.runtime.disk_usage import DiskUsage
-from ledgerd.runtime.spool_gap import SpoolGap
-from ledgerd.schemas.governance import (
+from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.runtime.spool_gap import SpoolGap
+from ledgerd.base.schemas.governance import (
     AllowanceUse,
     CurrentVotingSet,
     Decisions,
@@ -29,6 +27,8 @@ from ledgerd.schemas.governance import (
     Producers,
     RankedCandidate,
 )
+from ledgerd.node.core.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
+from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 
 T = TypeVar("T")
 

@@ -11,13 +11,13 @@ from typing import Final
 from consensus.engine import STALL_SLOTS
 from consensus.votes import faults_tolerated
 from ledger.util.time_units import DAY_MS
-from ledgerd.doctor.answers import Answers, NodeAnswers
-from ledgerd.doctor.findings import Finding, bad, duration_text, good, megabytes_text, warn
-from ledgerd.runtime.count_format import format_count
-from ledgerd.schemas.governance import (
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.schemas.governance import (
     Producers,
     SeenVoter,
 )
+from ledgerd.doctor.answers import Answers, NodeAnswers
+from ledgerd.doctor.findings import Finding, bad, duration_text, good, megabytes_text, warn
 
 IDLE_HEARTBEATS: Final = 3
 """An idle chain has one block in each heartbeat interval. Without a final block for this many, something is wrong."""

@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE
+from ledgerd.base.runtime.clock import format_time
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.spool_gap import SpoolGap
 from ledgerd.doctor.answers import AgentAnswers, Answers, SettlementAnswers
 from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.findings import Finding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
@@ -21,9 +23,7 @@ from ledgerd.doctor.time_left import (
     expiry_level,
     expiry_text,
 )
-from ledgerd.runtime.clock import format_time
-from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.spool_gap import SpoolGap
+from ledgerd.intake.cdr.redundant_figures import ADVICE, DISAGREE
 
 BACKLOG_AGE_WARN_MS: Final = 60_000
 BACKLOG_AGE_BAD_MS: Final = 300_000

@@ -13,24 +13,24 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledgerd.backup.books_gap import read_books_gap
-from ledgerd.billing.journal.logged_steps import check_no_account_is_lost
-from ledgerd.billing.journal.own_accounts import OwnAccounts
-from ledgerd.bookkeeping.books_file import BooksFile
-from ledgerd.carrier.books_log import open_books_log
-from ledgerd.carrier.contacts import read_contacts
-from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier.own_chains import account_names, keeps_own_accounts
-from ledgerd.carrier.trunks_file import read_declared_trunks, read_trunks
-from ledgerd.carrier_audit.completeness import find_incomplete_statements
-from ledgerd.config.options import load_agent_config
+from ledgerd.base.http.certificates import read_certificate
+from ledgerd.base.runtime.keyfile import read_key, read_secret, read_token, read_tokens
+from ledgerd.base.runtime.spool_files import FORMAT_LINE
+from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
+from ledgerd.carrier.audit.completeness import find_incomplete_statements
+from ledgerd.carrier.billing.journal.logged_steps import check_no_account_is_lost
+from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
+from ledgerd.carrier.books.books_file import BooksFile
+from ledgerd.carrier.installation.books_log import open_books_log
+from ledgerd.carrier.installation.contacts import read_contacts
+from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.installation.own_chains import account_names, keeps_own_accounts
+from ledgerd.carrier.settlement.messages.key_store import KeyStore
+from ledgerd.carrier.trunks.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.doctor.findings import Finding, bad, warn
-from ledgerd.http.certificates import read_certificate
-from ledgerd.runtime.keyfile import read_key, read_secret, read_token, read_tokens
-from ledgerd.runtime.spool_files import FORMAT_LINE
-from ledgerd.runtime.spool_gap import EXPIRED_SUFFIX
-from ledgerd.settlement.messages.key_store import KeyStore
-from ledgerd.vault.key_files import check_key_file_lengths
+from ledgerd.intake.config.options import load_agent_config
+from ledgerd.intake.vault.key_files import check_key_file_lengths
+from ledgerd.node.backup.books_gap import read_books_gap
 
 RESTORE: Final = (
     "Restore this file from your latest backup, and repeat any later changes to it. See "

@@ -19,6 +19,14 @@ from ledger.errors import EncodingError, InvalidProof, LedgerError
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id_of, genesis_from_json
 from ledgerd.audit.light.client import HEADERS_MAX, LightClient
 from ledgerd.audit.light.follow import Follower
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.schemas.governance import (
+    Decisions,
+    Key,
+    Producers,
+    RankedCandidate,
+)
 from ledgerd.doctor.answers import (
     AgentAnswers,
     Answers,
@@ -42,14 +50,6 @@ from ledgerd.doctor.answers import (
 from ledgerd.doctor.findings import duration_text
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.light_source import ApiSource
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.disk_usage import DiskUsage
-from ledgerd.schemas.governance import (
-    Decisions,
-    Key,
-    Producers,
-    RankedCandidate,
-)
 
 T = TypeVar("T")
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ledger.errors import LedgerError
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.mail_outbox import read_outbox
-from ledgerd.carrier.mail_server import read_mail_server
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.mail_outbox import read_outbox
+from ledgerd.carrier.installation.mail_server import read_mail_server
 from ledgerd.doctor.findings import Finding, bad, good
-from ledgerd.runtime.count_format import format_count
 
 
 def examine_mail(carrier: Carrier, timeout_s: float) -> Iterator[Finding]:

@@ -10,12 +10,12 @@ from statistics import median_low
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.calls.impairments import IMPAIRMENTS
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
 from ledgerd.doctor.time_left import check_disk
-from ledgerd.node.monitoring.clock_skew import SUSPEND_SLOT_DIVISOR, WARN_SLOT_DIVISOR
-from ledgerd.runtime.count_format import format_count
+from ledgerd.node.calls.impairments import IMPAIRMENTS
+from ledgerd.node.core.monitoring.clock_skew import SUSPEND_SLOT_DIVISOR, WARN_SLOT_DIVISOR
 
 NEAR_BLOCKS: Final = 3
 """The final blocks of healthy nodes may differ by this many heights, because some get a block later than others."""

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import msgspec
 
 from ledger.errors import LedgerError
-from ledgerd.carrier.reconciliation import Reconciliation
-from ledgerd.carrier.service_status import ServiceStatus
+from ledgerd.carrier.installation.reconciliation import Reconciliation
+from ledgerd.carrier.installation.service_status import ServiceStatus
 from ledgerd.doctor.findings import Finding, bad, good, warn
 from ledgerd.remote import Client
 

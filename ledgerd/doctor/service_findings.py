@@ -15,9 +15,12 @@ import msgspec
 
 from ledger.errors import LedgerError
 from ledger.storage.segments import FROM_PEERS
-from ledgerd.backup.installation import STANDBY_LINK_FILE
-from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, WaitingStatus
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStatus, WaitingStatus
+from ledgerd.carrier.service.sole_copy import RESTORE_EVERYTHING, is_sole_copy
+from ledgerd.carrier.standby.link import WAITING_ADVICE
 from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.doctor.chain_findings import NO_TOLERANCE
 from ledgerd.doctor.examine import examine
@@ -27,14 +30,11 @@ from ledgerd.doctor.gather import gather
 from ledgerd.doctor.mail_findings import examine_mail
 from ledgerd.doctor.node_findings import CONNECTION_ADVICE, STORE_DAMAGED
 from ledgerd.doctor.reconciliation_findings import examine_reconciliation
-from ledgerd.doctor.sole_copy import RESTORE_EVERYTHING, is_sole_copy
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, expiry_text
 from ledgerd.doctor.worker_findings import findings_of_workers
+from ledgerd.node.backup.installation import STANDBY_LINK_FILE
 from ledgerd.remote import ApiFault, Client
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.count_format import format_count
-from ledgerd.standby.link import WAITING_ADVICE
 
 CONCURRENT_CHAINS_MAX: Final = 8
 _WAITING_ADVICE: Final = {

@@ -11,9 +11,9 @@ from typing import Final
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
+from ledgerd.base.runtime.clock import format_time
+from ledgerd.carrier.standby.link import WAITING_ADVICE, read_primary_link, read_standby_link
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
-from ledgerd.runtime.clock import format_time
-from ledgerd.standby.link import WAITING_ADVICE, read_primary_link, read_standby_link
 
 LAG_WARN_MS: Final = 2 * MINUTE_MS
 LAG_BAD_MS: Final = HOUR_MS

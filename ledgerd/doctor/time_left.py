@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.doctor.findings import Finding, Level, bad, bytes_text, duration_text, good, warn
-from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.disk_usage import DiskUsage
 
 GROWTH_KNOWN_MS: Final = HOUR_MS
 """Disk usage must be measured for this long to tell its growth, or the database's compactions would matter more."""

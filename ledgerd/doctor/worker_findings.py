@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from ledger.errors import LedgerError
-from ledgerd.carrier.service_status import WorkerStatus
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.carrier.installation.service_status import WorkerStatus
 from ledgerd.doctor.findings import Finding, bad, good, warn
-from ledgerd.runtime.count_format import format_count
 
 
 def findings_of_workers(workers: Iterable[WorkerStatus]) -> Iterator[Finding]:
@@ -30,11 +30,11 @@ def findings_of_workers(workers: Iterable[WorkerStatus]) -> Iterator[Finding]:
 def examine_worker(home: Path, timeout_s: float) -> Iterator[Finding]:
     """Yield whether a worker's machine can use its service and its topics."""
     # These load the whole agent.
-    from ledgerd.agent.building.settings_copies import deserialize_settings
-    from ledgerd.kafka.clients import read_partition_states
-    from ledgerd.workers.connection import ask_service
-    from ledgerd.workers.enrolment import read_service_link
-    from ledgerd.workers.messages import Heartbeat, News
+    from ledgerd.carrier.workers.connection import ask_service
+    from ledgerd.carrier.workers.enrolment import read_service_link
+    from ledgerd.carrier.workers.messages import Heartbeat, News
+    from ledgerd.intake.agent.building.settings_copies import deserialize_settings
+    from ledgerd.intake.kafka.clients import read_partition_states
 
     try:
         link = read_service_link(home)

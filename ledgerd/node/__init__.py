@@ -1,1 +1,4 @@
-"""The parts of a running node that connect consensus and peering with clock, store and network, and keep its data."""
+"""``ledgerd --peers``: a node with its API, call verification and backups, and the programs that start it.
+
+Code belongs here if a chain needs it without billing. Commands pass in the rest: see ``programs.extensions``.
+"""

@@ -13,8 +13,8 @@ from __future__ import annotations
 from itertools import product
 from typing import TYPE_CHECKING, Final
 
+from ledgerd.base.tables.phone_numbers import LAST_DIGITS
 from ledgerd.rating.clock_offset import ClockOffset, measure_offset_of_unmatched_calls
-from ledgerd.tables.phone_numbers import LAST_DIGITS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

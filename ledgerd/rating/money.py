@@ -12,7 +12,7 @@ from typing import Final
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.tables.amounts import parse_cell
+from ledgerd.base.tables.amounts import parse_cell
 
 RATE_PLACES: Final = 8
 """Decimals of a price per minute in a price list."""

@@ -9,10 +9,10 @@ from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from typing import Any, NoReturn, TypeVar
 
+from ledgerd.base.http.local_api import LocalApi
 from ledgerd.client.connection_errors import no_answer_error
 from ledgerd.client.node_requests import Answer, Request, response_error
 from ledgerd.client.submission import TIMEOUT_S
-from ledgerd.http.local_api import LocalApi
 from ledgerd.remote.api_client import STREAM_SILENCE_S, Client
 
 T = TypeVar("T")

@@ -18,8 +18,8 @@ import tomlkit
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.genesis import Genesis, Parameters, genesis_to_json
-from ledgerd.config.options import Address
-from ledgerd.runtime.keyfile import new_secret, new_token, read_key, read_tokens, write_key, write_private
+from ledgerd.base.runtime.keyfile import new_secret, new_token, read_key, read_tokens, write_key, write_private
+from ledgerd.intake.config.options import Address
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports
 from p2p.addresses import is_loopback

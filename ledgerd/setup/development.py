@@ -15,8 +15,7 @@ from ledger.genesis import VERSION_SHARED, Role, genesis_to_json
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.state.decision import Decision, KeySignature, decision_id_of
 from ledger.state.state import State
-from ledgerd.config.options import NodeConfig
-from ledgerd.runtime.keyfile import (
+from ledgerd.base.runtime.keyfile import (
     DEVELOPMENT_MARK,
     DEVELOPMENT_NAME,
     make_private_directory,
@@ -27,6 +26,7 @@ from ledgerd.runtime.keyfile import (
     write_key,
     write_private,
 )
+from ledgerd.intake.config.options import NodeConfig
 from ledgerd.setup.cluster import ENERGY, GRID_ZONES
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from p2p.messages import DecisionConsents

@@ -21,7 +21,7 @@ from rich.console import Console
 from benchmarks.report import WIDTH_PIPED, Figure, print_comparison, print_table, write_json
 from benchmarks.scale import SIZE_VARIABLE, SMOKE_VARIABLE
 from benchmarks.turns import CURRENT, Checkout, run_in_turns
-from ledgerd.runtime.logs import set_up_logs
+from ledgerd.base.runtime.logs import set_up_logs
 
 PARTS = {
     "ceilings": {"ceilings": 300},

@@ -22,7 +22,7 @@ from benchmarks.scale import scaled
 from benchmarks.traffic import BATCH_RECORDS
 from ledger.errors import LedgerError
 from ledgerd.audit.archive.archive_file import HEIGHTS_PER_FILE
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode, stop_all
 

@@ -38,10 +38,10 @@ from ledger.state.validation import CheckedTransaction, KeyOf, check_transaction
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.api.records.table.record_table import RecordTable
-from ledgerd.api.records.table.upkeep import Upkeep
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.keyfile import read_secret
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.node.api.records.table.record_table import RecordTable
+from ledgerd.node.api.records.table.upkeep import Upkeep
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
@@ -56,7 +56,7 @@ AGE_MS: Final = HOUR_MS
 """All blocks are older."""
 OWN_FILES: Final = ("node.pem", "submit.pem", "govern.pem", "secret")
 """Copied with the chain. With a different member secret, the node would rebuild its records table."""
-SOURCES: Final = ("ledger", "consensus", "ledgerd/api/records")
+SOURCES: Final = ("ledger", "consensus", "ledgerd/node/api/records")
 """Folders whose change may make another chain, or table."""
 _COMMITMENT_AT: Final = 42
 _TIMES_AT: Final = _COMMITMENT_AT + 16

@@ -20,10 +20,10 @@ from benchmarks.processes import cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from benchmarks.vault_entries import make_entries
-from ledgerd.agent.spool.frames import HEADER_BYTES
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.keyfile import read_secret
-from ledgerd.vault.vault import Vault
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.intake.agent.spool.frames import HEADER_BYTES
+from ledgerd.intake.vault.vault import Vault
 
 NUMBERS: Final = scaled(10_000_000, 2_000)
 """Distinct numbers in the aged vault, two in each call. All are of the present month, which is the worst case."""

@@ -32,8 +32,8 @@ from ledger.genesis import Role, chain_id_of, rule_set_id_of
 from ledger.state.state import genesis_state
 from ledger.transaction import make_transaction, tx_id_of
 from ledger.util.time_units import HOUR_MS
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.keyfile import read_key
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 from p2p.messages import Announce, GetHeaders, GetTransactions, Message, PeerAddress, Peers, Transactions, Votes

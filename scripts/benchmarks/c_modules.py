@@ -109,7 +109,7 @@ JOBS: Final[dict[str, Callable[[], float]]] = {
 }
 """Whole jobs; each returns microseconds of CPU time for one record."""
 MODULES: Final = {
-    "ledgerd.cdr._usual_records": "CDRs",
+    "ledgerd.intake.cdr._usual_records": "CDRs",
     "ledger._native": "CDRs",
     "ledger._records": "transactions",
     "ledger._signatures": "single records",

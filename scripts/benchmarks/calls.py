@@ -27,8 +27,8 @@ from ledger.codec import Wire, encode
 from ledger.crypto import PrivateKey
 from ledger.state.numbering import AnnouncingChange, Grant
 from ledger.transaction import Kind
-from ledgerd.calls.announcements import TOTAL_MAX, Announcements
-from ledgerd.calls.messages import CallAnnouncement
+from ledgerd.node.calls.announcements import TOTAL_MAX, Announcements
+from ledgerd.node.calls.messages import CallAnnouncement
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.setup.cluster import Cluster, ClusterNode

@@ -16,7 +16,7 @@ from benchmarks.carrier_pair import Calls, Pair, body_of
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from ledger.util.time_units import HOUR_MS
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 
 EARLIER_RELEASE: Final = "1.1.0"
 SAMPLE_CALLS: Final = sized(20_000, 20)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.carrier.creation import create_carrier
-from ledgerd.carrier.directory import Carrier, CarrierSettings, ChainKeys, ChainSettings
-from ledgerd.carrier.trunks_file import write_trunks
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.creation import create_carrier
+from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, ChainKeys, ChainSettings
+from ledgerd.carrier.trunks.trunks_file import write_trunks
+from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.setup.founding import Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports
 

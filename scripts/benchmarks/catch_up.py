@@ -22,7 +22,7 @@ from benchmarks.scale import scaled
 from benchmarks.solo import SoloChain, fill_chain
 from benchmarks.traffic import prepare_records
 from ledger.crypto import PrivateKey
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all

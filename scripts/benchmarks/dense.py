@@ -40,8 +40,8 @@ from ledger.transaction import make_transaction
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.audit.chain.source import DirectorySource
 from ledgerd.audit.chain.verify import verify_chain
-from ledgerd.node_service.node import Node
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.node.service.node import Node
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 MEMBERS: Final = 21

@@ -21,9 +21,9 @@ from benchmarks.scale import scaled
 from benchmarks.solo import SoloChain, fill_chain
 from benchmarks.traffic import prepare_records
 from ledger.genesis import genesis_from_json
-from ledgerd.config.options import NodeConfig
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.keyfile import read_key
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.intake.config.options import NodeConfig
 from ledgerd.setup.development import make_development_chain
 from ledgerd.setup.free_ports import HOST, free_ports
 from ledgerd.setup.local_processes import STOP_SECONDS

@@ -24,7 +24,7 @@ from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.governance_payloads import DelegationPart, Delegations
 from ledger.transaction import Kind, make_transaction
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
 DELAY_MS = 50.0

@@ -15,7 +15,7 @@ from benchmarks.scale import sized_s
 from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records, read_batches, sign_batches
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 

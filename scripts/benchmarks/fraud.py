@@ -17,8 +17,8 @@ from benchmarks.fraud_month import LEARNING_DAYS, START_MS, Call, Month
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.calls.fraud.countries import country_code_of
-from ledgerd.calls.fraud.fraud_detector import FraudDetector
+from ledgerd.node.calls.fraud.countries import country_code_of
+from ledgerd.node.calls.fraud.fraud_detector import FraudDetector
 
 SEEDS = scaled((101, 102, 103), (101,))
 """Of months that nobody had seen when the watch was made."""

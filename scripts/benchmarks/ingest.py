@@ -25,10 +25,10 @@ from benchmarks.processes import cpu_s, end
 from benchmarks.report import Figure
 from benchmarks.rules import measure_rules, measure_streaming
 from benchmarks.scale import scaled
-from ledgerd.agent.spool.frames import HEADER_BYTES
-from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, Spool
-from ledgerd.cdr.platforms.base import DocumentKind
-from ledgerd.config.options import NodeConfig
+from ledgerd.intake.agent.spool.frames import HEADER_BYTES
+from ledgerd.intake.agent.spool.spool import GROUP_BYTES_MAX, Spool
+from ledgerd.intake.cdr.platforms.base import DocumentKind
+from ledgerd.intake.config.options import NodeConfig
 from ledgerd.setup.development import make_development_chain
 
 ROUNDS = scaled(5, 1)

@@ -7,9 +7,9 @@ import sys
 from collections.abc import Callable
 
 from ledger.errors import LedgerError
-from ledgerd.agent.http_api import problem_reply, success_body
-from ledgerd.http.http_server import HttpServer
-from ledgerd.http.messages import Head, Reply
+from ledgerd.base.http.http_server import HttpServer
+from ledgerd.base.http.messages import Head, Reply
+from ledgerd.intake.agent.http_api import problem_reply, success_body
 
 BODY_BYTES_MAX = 4 * 1024 * 1024
 

@@ -6,8 +6,8 @@ one load cannot be compared with that of the next.
 
 from __future__ import annotations
 
-from ledgerd.api.records import record_endpoints
 from ledgerd.cli.ledgerd import main
+from ledgerd.node.api.records import record_endpoints
 
 
 async def _no_updates(*_arguments: object) -> None:

@@ -26,10 +26,10 @@ from benchmarks.processes import end, rss_bytes, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.intake.file_feed import AgentConnection
-from ledgerd.carrier.directory import Carrier
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.remote import Client
-from ledgerd.runtime.clock import now_ms
 
 CALLS_PER_S: Final = 5
 REAL_TIME_S: Final = scaled(200, 1)

@@ -23,20 +23,20 @@ from benchmarks.processes import end, rss_bytes, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.intake.file_feed import AgentConnection
-from ledgerd.billing.terms.proposed_terms import ProposedTerms
-from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier_service.chain_settings import settlement_settings
-from ledgerd.carrier_service.main import THREADS_MAX, running_service
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.file_limit import raise_file_limit
+from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.base.runtime.python_process import run_main
+from ledgerd.carrier.app.main import THREADS_MAX, running_service
+from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
+from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.service.chain_settings import settlement_settings
+from ledgerd.carrier.settlement.agreements.proposal import draft_offer, send_offer
+from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.rating.periods import format_day
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.file_limit import raise_file_limit
-from ledgerd.runtime.keyfile import read_key
-from ledgerd.runtime.python_process import run_main
-from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 
 PARTNERS = scaled(20, 1)
 CALLS = scaled(40_000, 20)
@@ -140,7 +140,7 @@ def _until(api: Client, condition: Callable[[dict[str, Any]], bool]) -> None:
 def _waiting_patiently() -> Iterator[None]:
     """Let transactions take longer to become final, and poll less: all partners share this process."""
     with (
-        patch("ledgerd.settlement.messages.chain_account_log.TIMEOUT_S", WAIT_S),
+        patch("ledgerd.carrier.settlement.messages.chain_account_log.TIMEOUT_S", WAIT_S),
         patch("ledgerd.remote.governance.POLL_S", 2),
     ):
         yield

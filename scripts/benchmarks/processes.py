@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import ledger
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster, make_cluster
 from ledgerd.setup.local_processes import LEDGERD, LocalNode, stop_all
 

@@ -21,11 +21,11 @@ from benchmarks.processes import peak_bytes, rss_bytes, run_python, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.directory import Carrier
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.rating.decks.deck_database import DECK_ROWS_MAX
 from ledgerd.rating.periods import format_day
 from ledgerd.remote import ApiFault, Client
-from ledgerd.runtime.clock import now_ms
 
 WEEKS: Final = scaled(52, 2)
 PREFIXES: Final = sized(50_000, 50)

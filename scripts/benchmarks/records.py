@@ -19,7 +19,7 @@ from benchmarks.solo import SoloChain, fill_chain
 from benchmarks.traffic import prepare_records, yesterday_ms
 from ledger.crypto import PrivateKey
 from ledger.util.time_units import DAY_MS
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all

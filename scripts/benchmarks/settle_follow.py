@@ -30,13 +30,13 @@ from ledger.state.validation import record_keys
 from ledger.transaction import make_transaction
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
-from ledgerd.billing.formats.price_lists import PriceRow
-from ledgerd.billing.legs.call_database import FILE_NAME, CallDatabase
-from ledgerd.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch, short_token
-from ledgerd.billing.terms.partner_terms import PartnerTerms
-from ledgerd.cdr.day_keys import key_of_day
+from ledgerd.carrier.billing.formats.price_lists import PriceRow
+from ledgerd.carrier.billing.legs.call_database import FILE_NAME, CallDatabase
+from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch, short_token
+from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
+from ledgerd.carrier.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
 from ledgerd.commands import GC_OBJECTS
-from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
+from ledgerd.intake.cdr.day_keys import key_of_day
 from ledgerd.setup.cluster import make_cluster
 
 CALLS: Final = scaled(100_000, 2_000)

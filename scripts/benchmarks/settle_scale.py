@@ -33,19 +33,19 @@ from ledger.genesis import Genesis, chain_id_of
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens
 from ledger.state.validation import record_keys
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.account_pages.database_socket import open_database, serve_socket
 from ledgerd.audit.chain.raw_blocks import RawBlock
-from ledgerd.billing.accounts.books import Basis, Books
-from ledgerd.billing.accounts.posting import draft_statement
-from ledgerd.billing.formats.statement import new_period
-from ledgerd.billing.legs.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
-from ledgerd.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch, short_token
-from ledgerd.billing.sums.call_sums import Breakdown, close_day, make_call_groups, read_call_sums
-from ledgerd.billing.sums.day_trees import find_days_to_hash, hash_day, sum_calls
-from ledgerd.billing.terms.partner_terms import PartnerTerms
-from ledgerd.cdr.day_keys import key_of_day
+from ledgerd.carrier.account_pages.database_socket import open_database, serve_socket
+from ledgerd.carrier.billing.formats.statement import new_period
+from ledgerd.carrier.billing.legs.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
+from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch, short_token
+from ledgerd.carrier.billing.postings.books import Basis, Books
+from ledgerd.carrier.billing.postings.posting import draft_statement
+from ledgerd.carrier.billing.sums.call_sums import Breakdown, close_day, make_call_groups, read_call_sums
+from ledgerd.carrier.billing.sums.day_trees import find_days_to_hash, hash_day, sum_calls
+from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
+from ledgerd.carrier.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
 from ledgerd.commands import GC_OBJECTS
-from ledgerd.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
+from ledgerd.intake.cdr.day_keys import key_of_day
 from ledgerd.setup.cluster import make_cluster
 
 T = TypeVar("T")

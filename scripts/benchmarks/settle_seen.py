@@ -23,14 +23,14 @@ from benchmarks.scale import scaled
 from ledger.errors import LedgerError
 from ledger.state_entries import DisputeRules, OverdueOutcome
 from ledger.util.time_units import DAY_MS
-from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
-from ledgerd.billing.formats.price_lists import PriceRow, price_list_digest
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import new_token, read_key, read_secret, read_tokens
+from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+from ledgerd.carrier.billing.formats.price_lists import PriceRow, price_list_digest
+from ledgerd.carrier.settlement.messages.agreement_terms import Rounding, Terms
+from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.keyfile import new_token, read_key, read_secret, read_tokens
-from ledgerd.settlement.messages.agreement_terms import Rounding, Terms
-from ledgerd.settlement.messages.settlement_client import SettlementClient
 from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, make_cluster
 from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, LocalSettlement, stop_all
 

@@ -15,8 +15,8 @@ from ledger.crypto import PrivateKey
 from ledger.genesis import Candidate, Delegation, Genesis, GenesisMember, MemberKey, Role
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.storage.leveldb import LevelStore
-from ledgerd.node_service.node import Node, Overloaded
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.node.service.node import Node, Overloaded
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 SUBMITTERS = 4

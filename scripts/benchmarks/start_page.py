@@ -28,11 +28,11 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from ledger.genesis import chain_id_of
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.account_pages.database_socket import open_database
-from ledgerd.billing.legs.call_database import FILE_NAME, CallDatabase
-from ledgerd.carrier.directory import Carrier, Chain
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.account_pages.database_socket import open_database
+from ledgerd.carrier.billing.legs.call_database import FILE_NAME, CallDatabase
+from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.remote import Client
-from ledgerd.runtime.clock import now_ms
 
 CALLS: Final = sized(10_000_000, 2_000) // PARTNERS
 """With each partner."""

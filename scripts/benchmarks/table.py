@@ -27,15 +27,15 @@ from ledger.genesis import Genesis
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import MemoryStore
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS
-from ledgerd.api.records.figures import compute_figures
-from ledgerd.api.records.filters import read_filters
-from ledgerd.api.records.table.partitions import ROW_GROUP_ROWS, partition_name
-from ledgerd.api.records.table.record_table import RecordTable
-from ledgerd.api.records.table.snapshot import RecordFile
-from ledgerd.api.records.table.sums import UNSUMMED_RECORDS_MAX
-from ledgerd.api.records.table.updates import keep_table_updated
-from ledgerd.api.records.table.upkeep import Upkeep
+from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS
+from ledgerd.node.api.records.figures import compute_figures
+from ledgerd.node.api.records.filters import read_filters
+from ledgerd.node.api.records.table.partitions import ROW_GROUP_ROWS, partition_name
+from ledgerd.node.api.records.table.record_table import RecordTable
+from ledgerd.node.api.records.table.snapshot import RecordFile
+from ledgerd.node.api.records.table.sums import UNSUMMED_RECORDS_MAX
+from ledgerd.node.api.records.table.updates import keep_table_updated
+from ledgerd.node.api.records.table.upkeep import Upkeep
 
 SAMPLE_RECORDS: Final = scaled(50_000, 1_000)
 """Calls with quality and energy, which are repeated at other times. No row group has one of them twice."""

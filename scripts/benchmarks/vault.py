@@ -16,10 +16,10 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from benchmarks.vault_entries import make_entries
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.erasure.subject_records import SubjectRecords
-from ledgerd.vault.stored_spellings import calls_of_party
-from ledgerd.vault.vault import Vault
-from ledgerd.vault.vault_files import ALL_MONTHS
+from ledgerd.carrier.erasures.subject_records import SubjectRecords
+from ledgerd.intake.vault.stored_spellings import calls_of_party
+from ledgerd.intake.vault.vault import Vault
+from ledgerd.intake.vault.vault_files import ALL_MONTHS
 
 COMMIT_RECORDS: Final = scaled(5_000, 500)
 RECORDS: Final = sized(10_000_000, 5_000, step=COMMIT_RECORDS)

@@ -8,11 +8,11 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Final
 
-from ledgerd.vault.keyed_hashes import KeyedHashes
+from ledgerd.intake.vault.keyed_hashes import KeyedHashes
 
-HAS_SEGMENTS: Final = find_spec("ledgerd.vault.segments") is not None
+HAS_SEGMENTS: Final = find_spec("ledgerd.intake.vault.segments") is not None
 _encode: Callable[..., Any] = import_module(
-    "ledgerd.vault.entries" if HAS_SEGMENTS else "ledgerd.vault.record_rows"
+    "ledgerd.intake.vault.entries" if HAS_SEGMENTS else "ledgerd.intake.vault.record_rows"
 ).encode_new_entries
 
 

@@ -22,10 +22,10 @@ from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
-from ledgerd.node.driver import Driver
-from ledgerd.node_service import node as node_module
-from ledgerd.node_service.node import Node
-from ledgerd.runtime import clock as node_clock
+from ledgerd.base.runtime import clock as node_clock
+from ledgerd.node.core.driver import Driver
+from ledgerd.node.service import node as node_module
+from ledgerd.node.service.node import Node
 from p2p.handshake import AuthenticatedPeer
 from p2p.messages import Message, decode_message, encode_message
 

@@ -15,7 +15,7 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from benchmarks.wholesale_service import CALLS_PER_S, DAYS_WITH_ONE_DECK, SHAPE, WholesaleService, installed
 from ledger.util.time_units import HOUR_MS
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 
 YOUNG_CALLS: Final = sized(1_000_000, 20)
 OLD_CALLS: Final = scaled(10, 1) * YOUNG_CALLS

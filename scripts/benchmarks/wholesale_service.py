@@ -27,9 +27,9 @@ from benchmarks.partners import POST_CALLS, serving, serving_here
 from benchmarks.processes import tree_cpu_s
 from benchmarks.scale import scaled, sized
 from ledger.util.time_units import HOUR_MS
-from ledgerd.agent.intake.file_feed import AgentConnection
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.remote import Client
-from ledgerd.runtime.clock import now_ms
 
 CALLS: Final = sized(100_000, 30)
 CALLS_PER_S: Final = scaled(350, 10)
@@ -224,5 +224,5 @@ def _export_row(call: Call) -> str:
 
 def _deck_reader_module() -> str:
     """Return the module that decides which decks are read in the service. Release 1.3 has another."""
-    present = "ledgerd.runtime.limited_worker"
+    present = "ledgerd.base.runtime.limited_worker"
     return present if find_spec(present) else "ledgerd.rating.schedule.deck_worker"

@@ -13,11 +13,11 @@ import time
 from pathlib import Path
 from typing import Final
 
-from ledgerd.calls.messages import CallAnnouncement, CallMessage
-from ledgerd.calls.service import call_service
-from ledgerd.calls.service.call_messenger import CallMessenger
+from ledgerd.base.runtime.logs import run_in_background
 from ledgerd.cli.ledgerd import main
-from ledgerd.runtime.logs import run_in_background
+from ledgerd.node.calls.messages import CallAnnouncement, CallMessage
+from ledgerd.node.calls.service import call_service
+from ledgerd.node.calls.service.call_messenger import CallMessenger
 
 EVERY_S: Final = 0.01
 

@@ -18,8 +18,8 @@ from ledger.codec import encode
 from ledger.genesis import chain_id_of
 from ledger.transaction import make_transaction, tx_id_of
 from ledger.util.time_units import HOUR_MS
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.remote import ApiFault, Client
-from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
 
 RECORDS: Final = 5

@@ -41,14 +41,15 @@ GROUPS: Final = {
         "test_rounding.py test_rate_layers.py test_charges.py test_periods.py schedule/test_met_conditions.py",
     ),
     "accounts": Group(
-        "ledgerd/billing/accounts", "lines books rulings posting obstacles", "test_amounts.py test_obstacles.py"
+        "ledgerd/carrier/billing/postings", "lines books rulings posting obstacles", "test_amounts.py test_obstacles.py"
     ),
     "bookkeeping": Group(
-        "ledgerd/bookkeeping",
+        "ledgerd/carrier/books",
         "books balances payments adjustments monthly_fees requests movements account_statement journal double_entry "
-        "positions first_format",
+        "positions",
         ".",
     ),
+    "first_books": Group("ledgerd/upgrades/from_1_2", "books", "../../carrier/books"),
 }
 
 
@@ -62,7 +63,9 @@ def copy_tree(group: Group, folder: Path) -> None:
         "only_mutate": [f"{group.package}/{module}.py" for module in group.modules.split()],
         "disable_mutation_types": SKIPPED_MUTATIONS,
         "pytest_add_cli_args": ["-m", "not slow and not system", "--tb=no", "--assert=plain"],
-        "pytest_add_cli_args_test_selection": [f"tests/{group.package}/{path}" for path in group.tests.split()],
+        "pytest_add_cli_args_test_selection": [
+            os.path.normpath(f"tests/{group.package}/{path}") for path in group.tests.split()
+        ],
         "use_git_change_detection": False,
     }
     table = "".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items())

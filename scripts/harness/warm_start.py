@@ -43,9 +43,18 @@ PROGRAMS = (
     "ledgerd.cli.settle.settle",
 )
 IMPORTED_LATE = (
-    *("ledgerd.programs.ledgerd", "ledgerd.programs.ledger_agent", "ledgerd.programs.settlement_service"),
-    *("ledgerd.settlement.disputes.disputes", "ledgerd.cli.common.output", "duckdb", "encodings.idna"),
-    *("ledgerd.carrier_service.main", "ledgerd.carrier.invitations.storage", "phonenumbers", "rich._emoji_codes"),
+    *(
+        "ledgerd.node.programs.ledgerd",
+        "ledgerd.node.programs.ledger_agent",
+        "ledgerd.carrier.service.settlement_service",
+    ),
+    *("ledgerd.carrier.settlement.disputes.disputes", "ledgerd.cli.common.output", "duckdb", "encodings.idna"),
+    *(
+        "ledgerd.carrier.app.main",
+        "ledgerd.carrier.installation.invitations.storage",
+        "phonenumbers",
+        "rich._emoji_codes",
+    ),
 )
 """What the programs import only when they need it, and need nearly always."""
 

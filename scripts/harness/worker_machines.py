@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from harness.stage import NotHeld
-from ledgerd.carrier.directory import Carrier
-from ledgerd.workers.enrolment import Enrolment
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.workers.enrolment import Enrolment
 
 TOPIC: Final = "cdrs"
 PARTITIONS: Final = 6

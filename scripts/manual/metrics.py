@@ -14,12 +14,12 @@ from unittest.mock import MagicMock
 
 from prometheus_client.core import Metric
 
-from ledgerd.agent import http_api as agent
-from ledgerd.api import metrics as node
-from ledgerd.billing.service import metrics as settlement
-from ledgerd.carrier.reconciliation import Reconciliation
-from ledgerd.carrier_service import status
-from ledgerd.carrier_service.alarms.views import alarm_metric
+from ledgerd.carrier.accounts import metrics as settlement
+from ledgerd.carrier.alarms.service.views import alarm_metric
+from ledgerd.carrier.app import status
+from ledgerd.carrier.installation.reconciliation import Reconciliation
+from ledgerd.intake.agent import http_api as agent
+from ledgerd.node.api import metrics as node
 from manual.markup import table, to_markdown
 
 SUFFIXES = {"counter": "_total", "info": "_info"}

@@ -16,8 +16,8 @@ from mkdocs.utils import get_relative_url
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import ledgerd
-from ledgerd.api.openapi import openapi_document
-from ledgerd.carrier_service.gateway import service_document
+from ledgerd.carrier.app.gateway import service_document
+from ledgerd.node.api.openapi import openapi_document
 from manual.commands import PROGRAMS, program_page
 from manual.commonmark import adapt
 from manual.http_api import http_api_page

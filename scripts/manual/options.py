@@ -10,7 +10,13 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from ledgerd.config.options import AGENT_ENVIRONMENT_PREFIX, ENVIRONMENT_PREFIX, AgentConfig, NodeConfig, option_name
+from ledgerd.intake.config.options import (
+    AGENT_ENVIRONMENT_PREFIX,
+    ENVIRONMENT_PREFIX,
+    AgentConfig,
+    NodeConfig,
+    option_name,
+)
 from manual.markup import table, to_markdown
 
 CHOICES = re.compile(r"^[\w-]+(?: \| [\w-]+)+")

@@ -9,7 +9,7 @@ import typer
 from typer.testing import CliRunner
 
 import ledgerd
-from ledgerd.runtime.logs import get_log, set_up_logs
+from ledgerd.base.runtime.logs import get_log, set_up_logs
 
 PROGRAMS = ("ledgerd", "ledgerctl", "agent.agent", "settle.settle", "verify.verify")
 CALLS = "start,caller,callee,duration\n2026-12-01 10:00:00,+442071838750,+442071838751,{}\n"

@@ -18,9 +18,9 @@ from ledger.genesis import chain_id_of
 from ledger.readable_json import to_readable
 from ledger.transaction import make_transaction, tx_id_of
 from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_fields
-from ledgerd.calls.registrations import make_certificate
 from ledgerd.client.joint_call import JointCall, Measured, Side, joint_call_text, sign_joint_call
 from ledgerd.client.own_number_keys import NumberCertificate, UserKey
+from ledgerd.node.calls.registrations import make_certificate
 from tests.browser.kit import HOUR_MS, MEMBER, DevNode
 from tests.waiting import wait_until
 

@@ -21,9 +21,9 @@ from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, chain_id_of, genesis_from_json
 from ledger.transaction import make_transaction, tx_id_of
-from ledgerd.api.explorer.page import CONTENT_SECURITY_POLICY
+from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.node.api.explorer.page import CONTENT_SECURITY_POLICY
 from ledgerd.remote import Client
-from ledgerd.runtime.keyfile import read_key
 from tests.waiting import wait_until
 
 ROOT = Path(__file__).parent.parent.parent

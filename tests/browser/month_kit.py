@@ -17,13 +17,13 @@ from pathlib import Path
 import msgspec
 from playwright.async_api import Locator, Page, expect
 
-from ledgerd.runtime.keyfile import new_token, read_tokens
+from ledgerd.base.runtime.keyfile import new_token, read_tokens
 from ledgerd.setup.cluster import add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
+from tests.integration.carrier.settlement.carrier_commands import Carrier
+from tests.integration.carrier.settlement.settle_run_kit import Settling
 from tests.integration.cluster_kit import WarmAgent, WarmNode, wall_ms
-from tests.integration.settlement.carrier_commands import Carrier
-from tests.integration.settlement.settle_run_kit import Settling
 
 ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2", "gamma": "192.0.2.3"}
 DESTINATIONS = {"4477": "UK mobile", "331": "France fixed", "4930": "Germany Berlin", "234": "Nigeria"}

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from ledger.codec import encode
 from ledger.crypto import hash_of
-from ledgerd.api.explorer.page import CONTENT_SECURITY_POLICY, HEADERS, page_files
+from ledgerd.node.api.explorer.page import CONTENT_SECURITY_POLICY, HEADERS, page_files
 from tests.browser.kit import vectors
 
 DAY_MS = 86_400_000

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from playwright.async_api import expect
 
-from ledgerd.runtime.keyfile import new_token, read_tokens
+from ledgerd.base.runtime.keyfile import new_token, read_tokens
 from ledgerd.setup.cluster import add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
@@ -26,10 +26,10 @@ from tests.browser.month_kit import (
     start_all,
     write_deck,
 )
+from tests.integration.carrier.settlement.carrier_commands import Carrier
+from tests.integration.carrier.settlement.settle_run_kit import Settling
 from tests.integration.cluster_kit import WarmAgent, WarmNode, get, wall_ms
 from tests.integration.openapi_check import check_answer
-from tests.integration.settlement.carrier_commands import Carrier
-from tests.integration.settlement.settle_run_kit import Settling
 from tests.waiting import wait_until
 
 pytestmark = [*BROWSER, pytest.mark.timeout(600)]

@@ -12,8 +12,8 @@ from playwright.async_api import Page, expect
 from ledger.cdr import Leg
 from ledger.crypto import PrivateKey
 from ledgerd.audit.receipts.receipt import verify_receipt
+from ledgerd.base.runtime.keyfile import write_key
 from ledgerd.cli.verify.verify_joint_call import describe_signatures
-from ledgerd.runtime.keyfile import write_key
 from tests.browser.kit import BROWSER, DevNode, running_node
 
 pytestmark = BROWSER

@@ -11,8 +11,8 @@ from playwright.async_api import Page, expect
 
 from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, DevNode
-from tests.integration.api.api_kit import with_private
 from tests.integration.api_node import NOW_MS
+from tests.integration.node.api.api_kit import with_private
 from tests.waiting import wait_until
 
 pytestmark = BROWSER

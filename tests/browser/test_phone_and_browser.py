@@ -12,7 +12,7 @@ import pytest
 from playwright.async_api import Browser, Page
 
 from ledger.cdr import Leg, Observer, ReleasedBy
-from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
 from tests.browser.kit import BROWSER, ROOT
 from tests.integration.proxy_kit import ANSWERS, CALLER, DROP_EVERY, Proxy, sdp_port
 from tests.integration.sip.test_phone_proxy import ANNA, BEN, credentials, phone_proxy

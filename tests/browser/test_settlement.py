@@ -15,16 +15,16 @@ import msgspec
 import pytest
 from playwright.async_api import Page, Route, expect
 
-from ledgerd.account_pages.database_socket import serve_socket
+from ledgerd.carrier.account_pages.database_socket import serve_socket
 from ledgerd.file_checks.calls.report import PAGE_ROWS, ComparisonReport
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.report import render_report_html
 from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, HIDDEN_CELLS, DevNode, running_node, serve_modules
-from tests.integration.api.settlement.kit import OPENED
+from tests.integration.node.api.messages.kit import OPENED
 from tests.integration.settle_pages_kit import pages_of
+from tests.ledgerd.carrier.settlement.live_days import Carrier, follow
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
-from tests.ledgerd.settlement.live_days import Carrier, follow
 
 pytestmark = BROWSER
 MARKUP = "<img src=x onerror=alert(1)>"

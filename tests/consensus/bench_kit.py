@@ -13,7 +13,7 @@ from ledger.errors import UnknownParent
 from ledger.state.governance_payloads import Payload
 from ledger.storage.store import KeySpace, MemoryStore, Store, WriteBatch
 from ledger.transaction import Kind
-from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS, SimChain, is_stand_in_signature, producer_key
+from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS, SimChain, is_stand_in_signature, producer_key
 
 ZERO = Checkpoint(0, bytes(32))
 

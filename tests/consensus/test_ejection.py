@@ -13,9 +13,9 @@ from ledger.genesis import Candidate
 from ledger.state.governance_payloads import Approval, CandidateChange, DelegationPart, Delegations
 from ledger.state_entries import Proposal, ProposalAction
 from ledger.transaction import Kind
-from ledgerd.node.evidence import due_accusations
-from ledgerd.node.governance_turns import TURN_SLOTS, is_turn_to_submit
-from ledgerd.simulator.sim_chain import EPOCH_SLOTS, member_name, producer_key
+from ledgerd.node.core.evidence import due_accusations
+from ledgerd.node.core.governance_turns import TURN_SLOTS, is_turn_to_submit
+from ledgerd.node.simulator.sim_chain import EPOCH_SLOTS, member_name, producer_key
 from tests.consensus.bench_kit import Bench, make_vote, point, time_of
 
 

@@ -9,7 +9,7 @@ import msgspec
 
 from consensus.election import elect
 from ledger.state.state import State, genesis_state
-from ledgerd.simulator.sim_chain import make_genesis, producer_key
+from ledgerd.node.simulator.sim_chain import make_genesis, producer_key
 
 
 def state(delegations: dict[tuple[str, str], int], seats: int = 2) -> State:

@@ -11,7 +11,7 @@ from consensus.votes import TARGET_AHEAD_MAX, Checkpoint, Link, VoteGuard
 from ledger.block import Block, BodyItem, SealedHeader, Vote, block_id_of
 from ledger.codec import decode
 from ledger.errors import InvalidBlock, InvalidVote, LedgerError, UnknownParent, WrongProducer
-from ledgerd.simulator.sim_chain import HEARTBEAT_SLOTS, MAX_UNFINAL, producer_key
+from ledgerd.node.simulator.sim_chain import HEARTBEAT_SLOTS, MAX_UNFINAL, producer_key
 from tests.consensus.bench_kit import Bench, make_certificate, make_vote, point, resign, time_of
 
 

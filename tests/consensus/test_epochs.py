@@ -30,7 +30,7 @@ from ledger.state_entries import (
     ProducerSlotCountsEntry,
     VotingEntry,
 )
-from ledgerd.simulator.sim_chain import EPOCH_SLOTS, make_genesis, member_name, producer_key
+from ledgerd.node.simulator.sim_chain import EPOCH_SLOTS, make_genesis, member_name, producer_key
 
 
 def producer(number: int) -> Producer:

@@ -25,7 +25,7 @@ from ledger.errors import InvalidBlock, InvalidVote, UnknownParent
 from ledger.state.governance_payloads import Evidence, SignedHeader, is_vote_fault, read_payload
 from ledger.state_entries import EjectionEntry, KeyStatus
 from ledger.transaction import Kind
-from ledgerd.simulator.sim_chain import member_name, producer_key
+from ledgerd.node.simulator.sim_chain import member_name, producer_key
 from tests.consensus.bench_kit import Bench, make_vote, point, resign, time_of
 
 CHAIN = bytes(32)

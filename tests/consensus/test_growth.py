@@ -12,7 +12,7 @@ from ledger.genesis import Candidate, MemberKey, Role
 from ledger.state.governance_payloads import Approval, CandidateChange, DelegationPart, Delegations
 from ledger.state_entries import Proposal, ProposalAction
 from ledger.transaction import Kind
-from ledgerd.simulator.sim_chain import EPOCH_SLOTS, govern_key, member_name, producer_key, submit_key
+from ledgerd.node.simulator.sim_chain import EPOCH_SLOTS, govern_key, member_name, producer_key, submit_key
 from tests.consensus.bench_kit import Bench, time_of
 
 FOUNDERS = 4

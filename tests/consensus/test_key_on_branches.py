@@ -13,7 +13,7 @@ from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction, KeyOf, check_transaction
 from ledger.storage.store import KeySpace, MemoryStore, Store, WriteBatch
 from ledger.transaction import Kind, make_transaction
-from ledgerd.simulator.sim_chain import SimRules, is_stand_in_signature, make_record, member_name
+from ledgerd.node.simulator.sim_chain import SimRules, is_stand_in_signature, make_record, member_name
 from tests.consensus.bench_kit import Bench, time_of
 
 SHARED = PrivateKey.from_seed(b"added by two members")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.signing_permissions import LatestSignaturesByKey
 from consensus.votes import Link, VotingSet
 from ledger.block import SealedHeader
-from ledgerd.simulator.sim_chain import producer_key
+from ledgerd.node.simulator.sim_chain import producer_key
 from tests.consensus.bench_kit import Bench, make_certificate, make_vote, point
 
 CHAIN_ID = bytes(32)

@@ -12,8 +12,8 @@ from ledger.state.governance_payloads import Approval
 from ledger.state.transition import BodyBuilder
 from ledger.state_entries import ALLOWANCE_MB_MIN, Proposal, ProposalAction
 from ledger.transaction import Kind
-from ledgerd.simulator.rule_change import make_decision_payload
-from ledgerd.simulator.sim_chain import LIFETIME_MS, SimChain, member_name, producer_key
+from ledgerd.node.simulator.rule_change import make_decision_payload
+from ledgerd.node.simulator.sim_chain import LIFETIME_MS, SimChain, member_name, producer_key
 from tests.consensus.bench_kit import Bench, time_of
 
 

@@ -17,7 +17,7 @@ from consensus.votes import VoteGuard
 from ledger.block import Vote
 from ledger.errors import StoreDamaged
 from ledger.storage.store import KeySpace, MemoryStore, WriteBatch
-from ledgerd.simulator.sim_chain import SimChain, is_stand_in_signature, producer_key
+from ledgerd.node.simulator.sim_chain import SimChain, is_stand_in_signature, producer_key
 from tests.consensus.bench_kit import Bench, time_of
 
 

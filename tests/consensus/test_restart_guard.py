@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from consensus.election import Producer
 from consensus.restart_guard import ChainStatus, PeerReport, RestartGuard, SigningStatus, SigningWait
 from consensus.votes import VotingSet
-from ledgerd.simulator.sim_chain import producer_key
+from ledgerd.node.simulator.sim_chain import producer_key
 
 EPOCH_SLOTS = 10
 OWN = producer_key(0).key_id

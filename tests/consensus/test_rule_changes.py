@@ -13,14 +13,14 @@ from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction
 from ledger.storage.store import KeySpace, WriteBatch
 from ledger.transaction import Kind
-from ledgerd.simulator.rule_change import (
+from ledgerd.node.simulator.rule_change import (
     NEW_VERSION,
     SimProgram,
     add_codecs,
     make_decision_payload,
     make_strict_rules_decision,
 )
-from ledgerd.simulator.sim_chain import STRICT_RULES_ID, is_stand_in_signature, producer_key
+from ledgerd.node.simulator.sim_chain import STRICT_RULES_ID, is_stand_in_signature, producer_key
 from tests.consensus.bench_kit import Bench, time_of
 
 OLD = 3

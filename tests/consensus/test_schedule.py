@@ -10,7 +10,7 @@ from consensus.election import elect
 from consensus.epochs import compute_schedule, producer_at
 from ledger.errors import LedgerError
 from ledger.state.state import genesis_state
-from ledgerd.simulator.sim_chain import make_genesis
+from ledgerd.node.simulator.sim_chain import make_genesis
 
 PRODUCERS = tuple(elect(genesis_state(make_genesis(7))))
 

@@ -17,7 +17,7 @@ from ledger.state.governance_payloads import (
 )
 from ledger.state.state import state_changes
 from ledger.transaction import Kind
-from ledgerd.simulator.sim_chain import EPOCH_SLOTS, is_stand_in_signature, member_name, producer_key
+from ledgerd.node.simulator.sim_chain import EPOCH_SLOTS, is_stand_in_signature, member_name, producer_key
 from tests.consensus.bench_kit import Bench, time_of
 
 

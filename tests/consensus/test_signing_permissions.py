@@ -16,7 +16,7 @@ from consensus.votes import Checkpoint, Link, VoteGuard
 from ledger.block import Block, Header, SealedHeader, Vote, block_id_of
 from ledger.errors import InvalidBlock, InvalidVote
 from ledger.storage.store import KeySpace, MemoryStore, Store, WriteBatch
-from ledgerd.simulator.sim_chain import EPOCH_SLOTS, is_stand_in_signature, producer_key
+from ledgerd.node.simulator.sim_chain import EPOCH_SLOTS, is_stand_in_signature, producer_key
 from tests.consensus.bench_kit import Bench, make_vote, point, time_of
 
 SEEDS = range(30)

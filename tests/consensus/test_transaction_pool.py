@@ -21,8 +21,8 @@ from ledger.state.validation import CheckedTransaction
 from ledger.state_entries import KeyEntry, KeyStatus
 from ledger.storage.store import KeySpace, MemoryStore, WriteBatch
 from ledger.transaction import Kind
-from ledgerd.simulator.rule_change import make_decision_payload, make_strict_rules_decision
-from ledgerd.simulator.sim_chain import STRICT_RULES, SimChain, govern_key, make_record, producer_key, submit_key
+from ledgerd.node.simulator.rule_change import make_decision_payload, make_strict_rules_decision
+from ledgerd.node.simulator.sim_chain import STRICT_RULES, SimChain, govern_key, make_record, producer_key, submit_key
 from tests.consensus.bench_kit import time_of
 
 

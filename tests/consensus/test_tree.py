@@ -10,7 +10,7 @@ from consensus.votes import Link
 from ledger.block import Block, BlockId, Height, SealedHeader, Slot
 from ledger.state.record_index import Overlay
 from ledger.state.transition import ChainState
-from ledgerd.simulator.sim_chain import make_genesis
+from ledgerd.node.simulator.sim_chain import make_genesis
 from tests.consensus.bench_kit import Bench
 
 

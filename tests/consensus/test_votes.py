@@ -22,7 +22,7 @@ from ledger.block import Certificate, CertificatePart, void_bitmap
 from ledger.codec import INT_MAX, decode, encode
 from ledger.errors import InvalidVote
 from ledger.state_entries import Producer
-from ledgerd.simulator.sim_chain import is_stand_in_signature, member_name, producer_key
+from ledgerd.node.simulator.sim_chain import is_stand_in_signature, member_name, producer_key
 from tests.consensus.bench_kit import make_certificate, make_vote, point
 
 CHAIN = bytes(range(32))

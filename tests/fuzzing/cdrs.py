@@ -14,26 +14,26 @@ import pytest
 from pyrad.packet import AcctPacket
 
 from ledger.errors import EncodingError
-from ledgerd.agent.building.record_builder import RecordBuilder
-from ledgerd.agent.intake.document_reader import gunzip_body, read_documents
-from ledgerd.agent.intake.intake import check_post_without_cdrs, validate_document
-from ledgerd.agent.intake.kafka_messages import MessageReader
-from ledgerd.agent.intake.radius_packets import parse_request, read_dictionary
-from ledgerd.calls.prefixes import parse_digits
-from ledgerd.cdr.builder import CarrierProfile, build_record
-from ledgerd.cdr.numbers import normalize_party
-from ledgerd.cdr.platforms.base import Adapter
-from ledgerd.cdr.platforms.hep_cdrs import make_hep
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.agent.building.record_builder import RecordBuilder
+from ledgerd.intake.agent.inputs.document_reader import gunzip_body, read_documents
+from ledgerd.intake.agent.inputs.intake import check_post_without_cdrs, validate_document
+from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
+from ledgerd.intake.agent.inputs.radius_packets import parse_request, read_dictionary
+from ledgerd.intake.cdr.builder import CarrierProfile, build_record
+from ledgerd.intake.cdr.numbers import normalize_party
+from ledgerd.intake.cdr.platforms.base import Adapter
+from ledgerd.intake.cdr.platforms.hep_cdrs import make_hep
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.node.calls.prefixes import parse_digits
 from tests.fuzzing.target import Target
-from tests.ledgerd.agent.building.builder_kit import PROFILES, made, makers
-from tests.ledgerd.agent.building.kit import same_salts
-from tests.ledgerd.agent.intake.kit import FORMS, PLACE
-from tests.ledgerd.cdr.builder_kit import KEY, SALTS, energy_profile
-from tests.ledgerd.cdr.captures.capture_kit import call_with_audio, capture_of, over_tcp, over_udp, write_capture
-from tests.ledgerd.cdr.documents import split_documents
-from tests.ledgerd.cdr.platforms.fuzzing import outcome
-from tests.ledgerd.cdr.validity_kit import CASES, KAMAILIO, bodies_of, holds
+from tests.ledgerd.intake.agent.building.builder_kit import PROFILES, made, makers
+from tests.ledgerd.intake.agent.building.kit import same_salts
+from tests.ledgerd.intake.agent.inputs.kit import FORMS, PLACE
+from tests.ledgerd.intake.cdr.builder_kit import KEY, SALTS, energy_profile
+from tests.ledgerd.intake.cdr.captures.capture_kit import call_with_audio, capture_of, over_tcp, over_udp, write_capture
+from tests.ledgerd.intake.cdr.documents import split_documents
+from tests.ledgerd.intake.cdr.platforms.fuzzing import outcome
+from tests.ledgerd.intake.cdr.validity_kit import CASES, KAMAILIO, bodies_of, holds
 
 PROFILE: Final = CarrierProfile(KEY, energy=energy_profile(), region="GB")
 NOW_MS: Final = 1_798_000_000_000
@@ -100,7 +100,7 @@ def check_usual_record(data: bytes) -> None:
     quick, careful = both_makers()
     with pytest.MonkeyPatch.context() as patch:
         # Salts are the same each time.
-        patch.setattr("ledgerd.vault.entries.new_salts", same_salts)
+        patch.setattr("ledgerd.intake.vault.entries.new_salts", same_salts)
         assert made(quick, [data], NOW_MS) == made(careful, [data], NOW_MS)
 
 

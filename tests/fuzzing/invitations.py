@@ -8,11 +8,11 @@ from functools import cache
 from ledger.codec import decode, encode
 from ledger.crypto import PrivateKey
 from ledger.errors import BadSignature, ConfigError, EncodingError, PeerError
-from ledgerd.carrier.invitations.code import Code, parse_code
-from ledgerd.carrier.invitations.guest import check_offer
-from ledgerd.carrier.invitations.messages import Identity, Offer, Reply, Request
+from ledgerd.carrier.installation.invitations.code import Code, parse_code
+from ledgerd.carrier.installation.invitations.guest import check_offer
+from ledgerd.carrier.installation.invitations.messages import Identity, Offer, Reply, Request
+from ledgerd.carrier.standby.changes import Block, Commit, Remove, Write, encode_frame, read_changes
 from ledgerd.setup.founding import make_genesis
-from ledgerd.standby.changes import Block, Commit, Remove, Write, encode_frame, read_changes
 from tests.fuzzing.target import Target
 
 CODE = Code("wss://alpha.example:9090", bytes(16), bytes(range(16)))

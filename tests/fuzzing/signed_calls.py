@@ -11,8 +11,8 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from ledgerd.calls.passports import find_proof, parse_passports
-from ledgerd.calls.stir_certificates import (
+from ledgerd.node.calls.passports import find_proof, parse_passports
+from ledgerd.node.calls.stir_certificates import (
     TrustedAuthorities,
     UntrustedCertificate,
     carrier_code,
@@ -21,9 +21,9 @@ from ledgerd.calls.stir_certificates import (
     revoked_certificates,
     signer_certificate_url,
 )
-from ledgerd.calls.x509_documents import FAULTS, load_certificate, load_revocation_list
+from ledgerd.node.calls.x509_documents import FAULTS, load_certificate, load_revocation_list
 from tests.fuzzing.target import Target
-from tests.ledgerd.calls.kit import CALLEE, CALLER, CLAIMS, HEAD, encoded
+from tests.ledgerd.node.calls.kit import CALLEE, CALLER, CLAIMS, HEAD, encoded
 
 MADE: Final = json.loads((Path(__file__).parents[1] / "ledgerd" / "fixtures" / "stir_identity.json").read_text())
 NOW_S: Final = MADE["now_s"]

@@ -15,23 +15,23 @@ from ledger.codec import encode
 from ledger.commitment import PRIVATE_FIELDS
 from ledger.errors import ConfigError, EncodingError, FieldError, InputError
 from ledger.readable_json import parse_json, to_readable
-from ledgerd.api.ingest.record_parsing import _parts_of_json
-from ledgerd.api.records.filters import read_filters
-from ledgerd.api.records.search_pages import PageToken, _read_token, _write_token
+from ledgerd.base.http.errors import ApiError
+from ledgerd.base.http.form_fields import parse_form
+from ledgerd.base.http.messages import TokenCheck, check_query
 from ledgerd.client.errors import LedgerdError
 from ledgerd.client.live_events import EventReader
 from ledgerd.client.node_requests import Answer, is_temporary, json_of_success
 from ledgerd.file_checks.calls.switch_records import RecordConverter
 from ledgerd.file_checks.verdict.choices import SWITCHES
 from ledgerd.file_checks.verdict.profiles import Profile, format_profile, parse_profile, switch_profile
-from ledgerd.http.errors import ApiError
-from ledgerd.http.form_fields import parse_form
-from ledgerd.http.messages import TokenCheck, check_query
+from ledgerd.node.api.ingest.record_parsing import _parts_of_json
+from ledgerd.node.api.records.filters import read_filters
+from ledgerd.node.api.records.search_pages import PageToken, _read_token, _write_token
 from tests.fuzzing.files import folder_with
 from tests.fuzzing.target import Target
 from tests.ledger.record_samples import good_record
+from tests.ledgerd.base.http.http_peer import Peer, post
 from tests.ledgerd.file_checks.exports.switch_kit import WRITERS, model
-from tests.ledgerd.http.http_peer import Peer, post
 
 CHUNKED: Final = b"POST /c HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\nT: x\r\n\r\n"
 GET: Final = b"GET /two?uuid=1 HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer lt_1\r\n\r\n"

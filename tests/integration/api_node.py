@@ -12,11 +12,11 @@ from ledger.genesis import Candidate, Genesis, GenesisMember, MemberKey, Paramet
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.storage.store import MemoryStore
 from ledger.transaction import make_transaction
-from ledgerd.calls.messages import CallMessage, NumberQuestion
-from ledgerd.calls.question_batches import OnAnswer
-from ledgerd.calls.service.call_verification import CallVerification
-from ledgerd.node.record_packer import RecordRef
-from ledgerd.node_service.node import Node
+from ledgerd.node.calls.messages import CallMessage, NumberQuestion
+from ledgerd.node.calls.question_batches import OnAnswer
+from ledgerd.node.calls.service.call_verification import CallVerification
+from ledgerd.node.core.record_packer import RecordRef
+from ledgerd.node.service.node import Node
 from p2p.handshake import AuthenticatedPeer
 from p2p.traffic import Traffic
 

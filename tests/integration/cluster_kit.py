@@ -18,7 +18,7 @@ from harness.warm_start import start_program
 from ledger.codec import encode
 from ledger.genesis import chain_id_of
 from ledger.transaction import make_transaction, tx_id_of
-from ledgerd.runtime.keyfile import read_key
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, stop_all

@@ -22,7 +22,7 @@ import pytest
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, Role, chain_id_of
 from ledger.state.state import genesis_state
-from ledgerd.config.options import Address
+from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.local_processes import LocalNode
 from p2p.messages import Message

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from ledgerd.api.openapi import openapi_document
+from ledgerd.node.api.openapi import openapi_document
 
 DOCUMENT: dict[str, Any] = msgspec.json.decode(openapi_document())
 KNOWN_WORDS = {

@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 import tomlkit
 
 from ledger.crypto import PrivateKey
-from ledgerd.runtime.keyfile import write_key
+from ledgerd.base.runtime.keyfile import write_key
 from tests.integration.cluster_kit import Feeder, metric
 from tests.integration.documented_commands import ROOT
 from tests.integration.typing_desk import CALLER, Desk, cdr_of

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "scripts"))
 

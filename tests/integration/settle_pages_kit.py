@@ -6,11 +6,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
-from ledgerd.account_pages.page_service import PageService
-from ledgerd.billing.legs.agent_queries import AgentQueries
-from ledgerd.settlement.messages.chain_account_log import ChainAccountLog
-from ledgerd.settlement.messages.settlement_client import SettlementClient
-from tests.ledgerd.settlement.live_days import Carrier
+from ledgerd.carrier.account_pages.page_service import PageService
+from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
+from ledgerd.carrier.settlement.messages.chain_account_log import ChainAccountLog
+from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from tests.ledgerd.carrier.settlement.live_days import Carrier
 
 
 class Alone:

@@ -22,9 +22,9 @@ import msgspec
 import typer
 from manual.metrics import collect_families, kind_of, labels_of, name_of
 
-from ledgerd.api.openapi import openapi_document
-from ledgerd.carrier_service import gateway
-from ledgerd.carrier_service.extensions import api_routes
+from ledgerd.carrier.app import gateway
+from ledgerd.carrier.app.extensions import api_routes
+from ledgerd.node.api.openapi import openapi_document
 from tests.interface.http_interface import http_interface
 
 PROGRAMS = {
@@ -116,8 +116,8 @@ def commands():
 
 
 def configuration():
-    from ledgerd.config import energy_options, renamed_options
-    from ledgerd.config import options as config
+    from ledgerd.intake.config import energy_options, renamed_options
+    from ledgerd.intake.config import options as config
 
     for name, kind, renamed in (
         ("node", config.NodeConfig, renamed_options.RENAMED_NODE_OPTIONS),
@@ -128,11 +128,11 @@ def configuration():
 
 
 def carrier_configuration():
-    from ledgerd.carrier.directory import CarrierSettings, ChainSettings
-    from ledgerd.carrier.mail_server import MailSettings
-    from ledgerd.carrier_service.access.auth_proxy import AuthProxySettings
-    from ledgerd.carrier_service.chain_settings import OWN_NODE_OPTIONS, SettlementOptions
-    from ledgerd.config.options import OPTIONS
+    from ledgerd.carrier.app.access.auth_proxy import AuthProxySettings
+    from ledgerd.carrier.installation.directory import CarrierSettings, ChainSettings
+    from ledgerd.carrier.installation.mail_server import MailSettings
+    from ledgerd.carrier.service.chain_settings import OWN_NODE_OPTIONS, SettlementOptions
+    from ledgerd.intake.config.options import OPTIONS
 
     for name, kind in (
         ("carrier.toml", CarrierSettings),
@@ -152,7 +152,10 @@ def carrier_configuration():
 
 def routes(root, *, follow_references):
     yield from http_interface(json.loads(openapi_document()), follow_references=follow_references)
-    yield "routes of the agent", re.findall(r'_PATH: Final = b?"(/v1/[^"]*)"', source_text(root, "agent", "programs"))
+    yield (
+        "routes of the agent",
+        re.findall(r'_PATH: Final = b?"(/v1/[^"]*)"', source_text(root, "intake/agent", "node/programs")),
+    )
 
 
 def service_routes(*, follow_references):

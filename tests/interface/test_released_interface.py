@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.carrier_service import gateway
+from ledgerd.carrier.app import gateway
 from tests.interface.snapshot import breaks, take_snapshot
 
 RELEASED = json.loads((Path(__file__).parent / "released.json").read_text())

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from ledger.cdr import CallRecord, Conference, ConferenceRecord, ConferenceTopology, LinkedRecord, Service
 from ledger.codec import encode
 from ledger.emergency_priority import URGENT_RECORDS_MAX, are_all_emergency, is_urgent_record, may_be_urgent
-from ledgerd.simulator.sim_chain import GENESIS_MS, SimChain, make_record
+from ledgerd.node.simulator.sim_chain import GENESIS_MS, SimChain, make_record
 
 CALL = make_record(1, GENESIS_MS + 1000)
 HELP = replace(CALL, service=Service.EMERGENCY)

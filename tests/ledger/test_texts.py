@@ -12,19 +12,26 @@ from ledger.texts import Command, Setting, Text
 
 ROOT = Path(__file__).parents[2]
 SHOWN_ON_PAGES = (
-    "ledgerd/account_pages",
-    "ledgerd/billing",
-    "ledgerd/settlement",
+    "ledgerd/carrier/account_pages",
+    "ledgerd/carrier/billing",
+    "ledgerd/carrier/settlement",
     "ledgerd/file_checks",
     "ledgerd/rating",
-    "ledgerd/tables",
+    "ledgerd/base/tables",
 )
 """Packages of which a page may show any message."""
-HINTS_SHOWN_ON_PAGES = ("ledger", "ledgerd/api", "ledgerd/calls", "ledgerd/http", "ledgerd/node", "ledgerd/remote")
+HINTS_SHOWN_ON_PAGES = (
+    "ledger",
+    "ledgerd/node/api",
+    "ledgerd/node/calls",
+    "ledgerd/base/http",
+    "ledgerd/node/core",
+    "ledgerd/remote",
+)
 """Packages whose hints reach the explorer in problem documents."""
 ONLY_IN_TERMINALS = {
-    "ledgerd/api/phone_proxy.py",
-    "ledgerd/node/node_keys.py",
+    "ledgerd/node/api/phone_proxy.py",
+    "ledgerd/node/core/node_keys.py",
     "ledgerd/remote/decisions.py",
     "ledgerd/remote/witness.py",
 }

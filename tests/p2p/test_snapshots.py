@@ -12,7 +12,7 @@ from consensus.rows import JOINING, read_final_id, read_final_point, read_header
 from consensus.snapshot_reader import Section
 from ledger.state.record_pages import PAGES_HEIGHT, PagedMinute, split_keys
 from ledger.storage.store import KeySpace, MemoryStore, Store, WriteBatch, space_range
-from ledgerd.simulator.disk import Crashed, SimStore, WriteOutcome
+from ledgerd.node.simulator.disk import Crashed, SimStore, WriteOutcome
 from p2p import limits
 from p2p.messages import GetPart, GetSnapshot, Message, NoSnapshot, Row, Snapshot, SnapshotPart, SnapshotRefusal
 from tests.ledgerd.audit.chains import Cluster, govern, make_raw

@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from ledgerd.runtime.keyfile import SECRET_BYTES
+from ledgerd.base.runtime.keyfile import SECRET_BYTES
 
 
 @pytest.hookimpl(wrapper=True)
@@ -19,5 +19,5 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     # With several workers, a test's group is appended to its name.
     seeded = random.Random(item.nodeid.partition("@")[0])
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("ledgerd.carrier.creation.new_secret", partial(seeded.randbytes, SECRET_BYTES))
+        patch.setattr("ledgerd.carrier.installation.creation.new_secret", partial(seeded.randbytes, SECRET_BYTES))
         return (yield)

@@ -24,21 +24,21 @@ JOURNEYS = (
     # A wholesale carrier's customer and supplier without ledgerd, from trunks and decks to verified statements.
     "tests/integration/service/test_reference_carrier.py::test_partners_without_ledgerd_get_statements_that_equal_the_model",
     # An agent is killed and restarted.
-    "tests/integration/agent/test_agent.py::test_killed_under_load_it_loses_nothing_that_it_acknowledged",
+    "tests/integration/intake/agent/test_agent.py::test_killed_under_load_it_loses_nothing_that_it_acknowledged",
     # Backup and restore.
     "tests/integration/carrier/test_losing_and_leaving.py::test_a_destroyed_machine_is_restored_and_reaches_the_same_balance",
     # The manual's settlement commands: an invoice check, an agreement, a dispute and a balance.
-    "tests/integration/settlement/test_settlement_docs.py::test_the_page_leads_from_two_files_to_a_signed_balance",
+    "tests/integration/carrier/settlement/test_settlement_docs.py::test_the_page_leads_from_two_files_to_a_signed_balance",
     # An upgrade from the latest release, and back.
     f"{UPGRADE}[{LATEST_RELEASE}]",
     # A dispute that an arbiter decides.
-    "tests/integration/settlement/test_disputes.py::test_an_arbiter_decides_and_learns_nothing_else",
+    "tests/integration/carrier/settlement/test_disputes.py::test_an_arbiter_decides_and_learns_nothing_else",
 )
 """What users do, through real processes. These need no program other than Python and git."""
 NODE_TESTS = (
-    "tests/integration/api/test_api.py::test_a_record_goes_from_stored_to_final",
-    "tests/integration/api/test_api.py::test_cdrs_of_a_kamailio_are_taken_once",
-    "tests/integration/api/test_api.py::test_a_receipt_is_there_once_the_record_is_final",
+    "tests/integration/node/api/test_api.py::test_a_record_goes_from_stored_to_final",
+    "tests/integration/node/api/test_api.py::test_cdrs_of_a_kamailio_are_taken_once",
+    "tests/integration/node/api/test_api.py::test_a_receipt_is_there_once_the_record_is_final",
 )
 """A node takes records and CDRs over HTTP, and makes them final."""
 ADDED_TESTS = {"quick": NODE_TESTS, "default": (*NODE_TESTS, *JOURNEYS)}
@@ -47,10 +47,12 @@ SAMPLED_WHEN_QUICK = (
     "tests/ledgerd/file_checks/",
     "tests/ledgerd/rating/decks/",
     "tests/ledgerd/audit/",
-    "tests/ledgerd/billing/",
-    "tests/ledgerd/settlement/",
+    "tests/ledgerd/carrier/accounts/",
+    "tests/ledgerd/carrier/billing/",
+    "tests/ledgerd/carrier/statements/",
+    "tests/ledgerd/carrier/settlement/",
     "tests/ledgerd/cli/",
-    "tests/ledgerd/calls/service/",
+    "tests/ledgerd/node/calls/service/",
     "tests/model/",
 )
 """The directories that take the most time. The quick tier runs one test of each file there."""

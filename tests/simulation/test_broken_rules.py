@@ -23,15 +23,15 @@ from ledger.state_entries import EjectionEntry
 from ledger.storage.store import WriteBatch
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.audit.archive.storage import ArchiveStorage
-from ledgerd.node.block_archiver import BlockArchiver
-from ledgerd.node.peer_fetcher import PeerFetcher
-from ledgerd.node.segment_repair import SegmentRepair
-from ledgerd.simulator.archiving_node import ArchivingNode
-from ledgerd.simulator.cluster import ALL_FAULTS, Fault, run_plan
-from ledgerd.simulator.disk import SegmentedStore, SimStore
-from ledgerd.simulator.node import SimNode
-from ledgerd.simulator.plan import SLOTS, draw_plan
-from ledgerd.simulator.schedules import LONG_SLOTS
+from ledgerd.node.core.block_archiver import BlockArchiver
+from ledgerd.node.core.peer_fetcher import PeerFetcher
+from ledgerd.node.core.segment_repair import SegmentRepair
+from ledgerd.node.simulator.archiving_node import ArchivingNode
+from ledgerd.node.simulator.cluster import ALL_FAULTS, Fault, run_plan
+from ledgerd.node.simulator.disk import SegmentedStore, SimStore
+from ledgerd.node.simulator.node import SimNode
+from ledgerd.node.simulator.plan import SLOTS, draw_plan
+from ledgerd.node.simulator.schedules import LONG_SLOTS
 
 SEEDS = range(200)
 """A broken rule is found long before the last of them; whatever else changes, there is room."""

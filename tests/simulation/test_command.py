@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from consensus.votes import VoteGuard
-from ledgerd.simulator import schedules, shrink
-from ledgerd.simulator.run import main
-from ledgerd.simulator.schedules import ScheduleSelection, run_many, run_seeds
+from ledgerd.node.simulator import schedules, shrink
+from ledgerd.node.simulator.run import main
+from ledgerd.node.simulator.schedules import ScheduleSelection, run_many, run_seeds
 
 
 def test_single_seed_prints_a_reproducible_transcript(capsys: pytest.CaptureFixture[str]) -> None:

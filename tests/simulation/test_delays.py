@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from consensus.engine_output import BlockFinal, Event
-from ledgerd.simulator.cluster import Simulation
-from ledgerd.simulator.network import NetworkFaults
-from ledgerd.simulator.node import SimNode
-from ledgerd.simulator.plan_events import SubmitRecords
-from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS
+from ledgerd.node.simulator.cluster import Simulation
+from ledgerd.node.simulator.network import NetworkFaults
+from ledgerd.node.simulator.node import SimNode
+from ledgerd.node.simulator.plan_events import SubmitRecords
+from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS
 
 DOCUMENT = Path(__file__).parent.parent.parent / "docs" / "spec" / "consensus.md"
 SLOTS = 24

@@ -9,15 +9,15 @@ from hypothesis import strategies as st
 
 from consensus.votes import VoteGuard, faults_tolerated
 from ledger.storage.store import KeySpace, WriteBatch
-from ledgerd.simulator.clock import DRIFT_UNIT, NodeClock, SimClock, TooManySteps
-from ledgerd.simulator.cluster import ALL_FAULTS, Fault, Simulation, run_plan
-from ledgerd.simulator.coverage import CHANGES, SIZES, STATES, Coverage
-from ledgerd.simulator.disk import Crashed, SimStore, WriteOutcome
-from ledgerd.simulator.plan import Plan, draw_plan
-from ledgerd.simulator.plan_events import Delay, Partition, SubmitRecords
-from ledgerd.simulator.schedules import MIX, SHARES, ScheduleSelection, ScheduleType
-from ledgerd.simulator.shrink import Shrinker, violation_kind
-from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS
+from ledgerd.node.simulator.clock import DRIFT_UNIT, NodeClock, SimClock, TooManySteps
+from ledgerd.node.simulator.cluster import ALL_FAULTS, Fault, Simulation, run_plan
+from ledgerd.node.simulator.coverage import CHANGES, SIZES, STATES, Coverage
+from ledgerd.node.simulator.disk import Crashed, SimStore, WriteOutcome
+from ledgerd.node.simulator.plan import Plan, draw_plan
+from ledgerd.node.simulator.plan_events import Delay, Partition, SubmitRecords
+from ledgerd.node.simulator.schedules import MIX, SHARES, ScheduleSelection, ScheduleType
+from ledgerd.node.simulator.shrink import Shrinker, violation_kind
+from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS
 
 SEEDS = st.integers(0, 10**9)
 ROW = KeySpace.META.value + b"row"

@@ -8,11 +8,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ledgerd.simulator.cluster import ALL_FAULTS, Fault, Simulation, run_plan
-from ledgerd.simulator.node import SimNode
-from ledgerd.simulator.plan import Plan, draw_plan
-from ledgerd.simulator.schedules import ScheduleSelection
-from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS
+from ledgerd.node.simulator.cluster import ALL_FAULTS, Fault, Simulation, run_plan
+from ledgerd.node.simulator.node import SimNode
+from ledgerd.node.simulator.plan import Plan, draw_plan
+from ledgerd.node.simulator.schedules import ScheduleSelection
+from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS
 
 PLANS = Path(__file__).parent / "plans"
 FRESH = int(os.environ.get("SIMULATION_SEED") or 1_000_000)

@@ -16,8 +16,8 @@ from ledger.state.disputes import DisputeOpening, DisputeStep, Step, award_diges
 from ledger.state.governance_payloads import Approval, KeyChange, KeyChanges, KeyOperation
 from ledger.state.statements import StatementDigest
 from ledger.state_entries import DisputeReason, DisputeRules, OverdueOutcome, ProposalAction
-from ledgerd.billing.formats.price_lists import PriceRow, price_list_digest
-from ledgerd.settlement.messages.encrypted_messages import (
+from ledgerd.carrier.billing.formats.price_lists import PriceRow, price_list_digest
+from ledgerd.carrier.settlement.messages.encrypted_messages import (
     MessageContents,
     PriceListPart,
     derive_message_key,

@@ -28,9 +28,9 @@ def virtual_machine():
         machine.clock.install(patch)
         machine.network.install(patch)
         # A child process would protect the service's memory from a deck, and take a second to start.
-        patch.setattr("ledgerd.runtime.limited_worker.SMALL_TEXT_BYTES", DECK_BYTES_MAX)
+        patch.setattr("ledgerd.base.runtime.limited_worker.SMALL_TEXT_BYTES", DECK_BYTES_MAX)
         # The review for a statement is limited in CPU time, which is not virtual.
-        patch.setattr("ledgerd.agent.routing.overlaps.review._WAIT_S", WAIT_S)
+        patch.setattr("ledgerd.carrier.duplicates.overlaps.review._WAIT_S", WAIT_S)
         try:
             yield machine
         finally:

@@ -6,7 +6,7 @@ Source: docs/connect/agent.md.
 from __future__ import annotations
 
 from ledgerd.cli.common.command_groups import Program, make_program, run_program
-from ledgerd.config.renamed_options import RENAMED_AGENT_OPTIONS
+from ledgerd.intake.config.renamed_options import RENAMED_AGENT_OPTIONS
 
 
 class LedgerAgentCommands(Program):

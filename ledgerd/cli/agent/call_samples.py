@@ -18,20 +18,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError, EncodingError
-from ledgerd.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS
-from ledgerd.agent.discovery.source import CallSource
-from ledgerd.agent.intake.database_cdrs import preview_database
-from ledgerd.agent.intake.document_reader import GZIP_MAGIC, check_supports_growing_files, gunzip_reader, read_beginning
-from ledgerd.agent.intake.hep_options import parse_hep_settings
-from ledgerd.agent.intake.hep_receiver import sample_calls
-from ledgerd.agent.intake.kafka_messages import MessageReader
-from ledgerd.agent.intake.radius_server import parse_radius_settings, sample_requests
-from ledgerd.cdr.captures.capture_file import is_capture
-from ledgerd.cdr.databases.address import parse_database_address
-from ledgerd.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
-from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.cli.agent.cdr_trial import (
     RefusedCdr,
     TrialResult,
@@ -42,10 +29,28 @@ from ledgerd.cli.agent.cdr_trial import (
 )
 from ledgerd.cli.agent.check import UnknownPlatform, choose_adapter
 from ledgerd.cli.common.reading_progress import reading_progress
-from ledgerd.config.options import AgentConfig
-from ledgerd.kafka.clients import read_newest_messages
-from ledgerd.kafka.topic_address import parse_topic_address
-from ledgerd.runtime.clock import now_ms
+from ledgerd.intake.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS
+from ledgerd.intake.agent.discovery.source import CallSource
+from ledgerd.intake.agent.inputs.database_cdrs import preview_database
+from ledgerd.intake.agent.inputs.document_reader import (
+    GZIP_MAGIC,
+    check_supports_growing_files,
+    gunzip_reader,
+    read_beginning,
+)
+from ledgerd.intake.agent.inputs.hep_options import parse_hep_settings
+from ledgerd.intake.agent.inputs.hep_receiver import sample_calls
+from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
+from ledgerd.intake.agent.inputs.radius_server import parse_radius_settings, sample_requests
+from ledgerd.intake.cdr.captures.capture_file import is_capture
+from ledgerd.intake.cdr.databases.address import parse_database_address
+from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter
+from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.intake.config.options import AgentConfig
+from ledgerd.intake.kafka.clients import read_newest_messages
+from ledgerd.intake.kafka.topic_address import parse_topic_address
 
 CALLS_MAX: Final = 10
 SAMPLE_DOCUMENTS_MAX: Final = 200

@@ -20,16 +20,6 @@ from ledger.cdr import Leg, Service
 from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, genesis_from_json
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
-from ledgerd.agent.discovery.platform_guess import guess_platforms
-from ledgerd.agent.intake.document_reader import Read, gunzip_reader, read_beginning
-from ledgerd.cdr.builder import CarrierProfile
-from ledgerd.cdr.captures.capture_file import is_capture
-from ledgerd.cdr.platforms.base import Adapter
-from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
-from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.cdr.platforms.registry import Adapters
-from ledgerd.cdr.platforms.table_header import find_column_names
-from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.cli.agent.cdr_trial import (
     ConvertedCall,
     FileNote,
@@ -40,7 +30,17 @@ from ledgerd.cli.agent.cdr_trial import (
 from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
 from ledgerd.cli.common.output import print_line, read_file
 from ledgerd.cli.common.reading_progress import reading_progress
-from ledgerd.config.options import AgentConfig, load_agent_config
+from ledgerd.intake.agent.discovery.platform_guess import guess_platforms
+from ledgerd.intake.agent.inputs.document_reader import Read, gunzip_reader, read_beginning
+from ledgerd.intake.cdr.builder import CarrierProfile
+from ledgerd.intake.cdr.captures.capture_file import is_capture
+from ledgerd.intake.cdr.platforms.base import Adapter
+from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
+from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.intake.cdr.platforms.table_header import find_column_names
+from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
+from ledgerd.intake.config.options import AgentConfig, load_agent_config
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 ROWS_SHOWN: Final = 10

@@ -16,23 +16,12 @@ from typing import Annotated, Any, Final
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.agent.discovery.freeswitch_config import notes_on_cdrs
-from ledgerd.agent.discovery.platform_guess import LOCAL_TIME_PLATFORMS
-from ledgerd.agent.discovery.source import CallSource
-from ledgerd.agent.discovery.source_finder import (
-    LISTENING_SCHEMES,
-    find_call_source,
-    find_platform_configs,
-    local_timezone,
-)
-from ledgerd.agent.routing.table import HISTORY_MS
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.location import is_in_use
-from ledgerd.carrier.site_energy import check_on_chains
-from ledgerd.cdr.numbers import is_national_number
-from ledgerd.cdr.platforms.local_times import parse_zone
-from ledgerd.cdr.platforms.mapping.adapter import EXPORT
-from ledgerd.cdr.platforms.registry import CAPTURES
+from ledgerd.base.runtime.clock import format_time
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.location import is_in_use
+from ledgerd.carrier.installation.site_energy import check_on_chains
+from ledgerd.carrier.routed_calls.table import HISTORY_MS
 from ledgerd.cli.agent.call_samples import (
     CALLS_MAX,
     SAMPLE_DOCUMENTS_MAX,
@@ -56,10 +45,21 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.energy_assumptions import SITE_COUNTRY_HELP, print_assumptions
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_line
-from ledgerd.config.energy_options import energy_in_country
-from ledgerd.config.options import AgentConfig, load_agent_config, parse_address, read_toml
-from ledgerd.runtime.clock import format_time
-from ledgerd.runtime.file_owner import keep_owner
+from ledgerd.intake.agent.discovery.freeswitch_config import notes_on_cdrs
+from ledgerd.intake.agent.discovery.platform_guess import LOCAL_TIME_PLATFORMS
+from ledgerd.intake.agent.discovery.source import CallSource
+from ledgerd.intake.agent.discovery.source_finder import (
+    LISTENING_SCHEMES,
+    find_call_source,
+    find_platform_configs,
+    local_timezone,
+)
+from ledgerd.intake.cdr.numbers import is_national_number
+from ledgerd.intake.cdr.platforms.local_times import parse_zone
+from ledgerd.intake.cdr.platforms.mapping.adapter import EXPORT
+from ledgerd.intake.cdr.platforms.registry import CAPTURES
+from ledgerd.intake.config.energy_options import energy_in_country
+from ledgerd.intake.config.options import AgentConfig, load_agent_config, parse_address, read_toml
 
 WAIT_S: Final = 60
 

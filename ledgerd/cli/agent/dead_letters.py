@@ -15,20 +15,25 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, corrected_document_event, letter_to_json
-from ledgerd.agent.intake.intake import find_fault
-from ledgerd.carrier.location import is_in_use
-from ledgerd.cdr.identity.same_call import DOUBT
-from ledgerd.cdr.platforms.base import DocumentKind
-from ledgerd.cdr.platforms.mapping.adapter import decode_document
-from ledgerd.cdr.platforms.registry import Adapters
-from ledgerd.cdr.platforms.row_documents import read_row
+from ledgerd.base.runtime.clock import format_time, now_ms
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.carrier.duplicates.rules.same_call import DOUBT
+from ledgerd.carrier.installation.location import is_in_use
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_line, read_file
-from ledgerd.runtime.clock import format_time, now_ms
-from ledgerd.runtime.file_owner import keep_owner
+from ledgerd.intake.agent.dead_letters.queue import (
+    DeadLetterQueue,
+    QueueEvent,
+    corrected_document_event,
+    letter_to_json,
+)
+from ledgerd.intake.agent.inputs.intake import find_fault
+from ledgerd.intake.cdr.platforms.base import DocumentKind
+from ledgerd.intake.cdr.platforms.mapping.adapter import decode_document
+from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.intake.cdr.platforms.row_documents import read_row
 
 dead_app = command_group("Inspect, correct, retry or drop undeliverable CDRs.")
 SpoolOption = Annotated[
@@ -174,7 +179,7 @@ def drop(spool: SpoolOption = None, ids: Ids = None, is_all: All = False, home: 
 
 def _open_queues(spool: Path | None, home: Path | None) -> list[_Queue]:
     """Return the queue of ``spool``, or else all queues of the carrier. Raises ConfigError, StoreError."""
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.installation.directory import Carrier
 
     if spool is not None:
         if not (spool / "FORMAT").exists():

@@ -15,25 +15,25 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ledger.errors import ConfigError, LedgerError
-from ledgerd.carrier.location import is_in_use
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.keyfile import read_token
+from ledgerd.base.runtime.structlog_import import import_structlog
+from ledgerd.carrier.installation.location import is_in_use
 from ledgerd.cli.common.ca_file import set_trusted_ca
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
 from ledgerd.cli.common.option_spelling import options_as_given
 from ledgerd.cli.common.options import warn_unused_options
 from ledgerd.cli.common.output import escape_unprintable, print_line
-from ledgerd.config.options import AgentConfig, load_agent_config, option_origins
+from ledgerd.intake.config.options import AgentConfig, load_agent_config, option_origins
 from ledgerd.remote.certificate_errors import explain_certificate_error
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.file_owner import keep_owner
-from ledgerd.runtime.keyfile import read_token
-from ledgerd.runtime.structlog_import import import_structlog
 
 if TYPE_CHECKING:
-    from ledgerd.agent.dead_letters.queue import DeadLetterQueue
-    from ledgerd.agent.intake.file_feed import FeedResult
-    from ledgerd.agent.spool.spool import Spool
-    from ledgerd.cdr.platforms.base import Adapter
+    from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
+    from ledgerd.intake.agent.inputs.file_feed import FeedResult
+    from ledgerd.intake.agent.spool.spool import Spool
+    from ledgerd.intake.cdr.platforms.base import Adapter
 
 
 @add_config_options(AgentConfig)
@@ -48,8 +48,8 @@ def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
     # Before the imports: aiohttp reads the trusted certificates when it is imported.
     set_trusted_ca(str(options.ca_file or ""))
     import_structlog()
-    from ledgerd.programs.ledger_agent import run_agent
-    from ledgerd.runtime.logs import set_up_logs
+    from ledgerd.base.runtime.logs import set_up_logs
+    from ledgerd.node.programs.ledger_agent import run_agent
 
     set_up_logs(options.log_level, options.log_format)
     origins = option_origins(AgentConfig, flags, os.environ, config)
@@ -81,14 +81,14 @@ def feed(
 
     The exit status is 0 if the agent stored every CDR. Otherwise the error reports how many were not stored.
     """
-    from ledgerd.agent.intake.file_feed import AgentConnection, HttpSink
-    from ledgerd.agent.intake.file_feed import feed as feed_all
-    from ledgerd.cdr.platforms.registry import Adapters
+    from ledgerd.intake.agent.inputs.file_feed import AgentConnection, HttpSink
+    from ledgerd.intake.agent.inputs.file_feed import feed as feed_all
+    from ledgerd.intake.cdr.platforms.registry import Adapters
 
     if url and spool:
         raise ConfigError("--url and --spool are mutually exclusive", where="--url")
     if not (url or spool or config or "LEDGER_AGENT_SPOOL" in os.environ) and is_in_use(home):
-        from ledgerd.carrier.directory import Carrier
+        from ledgerd.carrier.installation.directory import Carrier
 
         carrier = Carrier.open(home)
         url, token_file = carrier.agent_url, token_file or carrier.admin_token
@@ -115,10 +115,10 @@ def feed(
 
 def _feed_spool(adapter: Adapter, read: Callable[[int], bytes], options: AgentConfig) -> FeedResult:
     """Write CDRs to the spool of a stopped agent. Raises ConfigError if no spool was specified or found."""
-    from ledgerd.agent.intake.file_feed import SpoolSink
-    from ledgerd.agent.intake.file_feed import feed as feed_all
-    from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
-    from ledgerd.cdr.sensitive_calls import parse_sensitive
+    from ledgerd.intake.agent.inputs.file_feed import SpoolSink
+    from ledgerd.intake.agent.inputs.file_feed import feed as feed_all
+    from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
+    from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
 
     if options.spool == AgentConfig().spool and not options.spool.exists():
         # A spool created here would keep the records for an agent that nobody starts.
@@ -138,7 +138,7 @@ def _feed_spool(adapter: Adapter, read: Callable[[int], bytes], options: AgentCo
 
 def _report_feed(outcome: FeedResult, url: str) -> None:
     """Print the result of feeding. Raises LedgerError if some CDRs were not stored."""
-    from ledgerd.agent.intake.file_feed import feed_error
+    from ledgerd.intake.agent.inputs.file_feed import feed_error
 
     for fault in outcome.faults:
         print(escape_unprintable(f"refused: {fault}"), file=sys.stderr)  # noqa: T201 - for the person who has the file
@@ -157,8 +157,8 @@ def _report_feed(outcome: FeedResult, url: str) -> None:
 @contextmanager
 def _open_spool(options: AgentConfig) -> Iterator[tuple[Spool, DeadLetterQueue]]:
     """Open the spool of a stopped agent, and its dead letters. Raises StoreLocked if the agent runs, or StoreError."""
-    from ledgerd.agent.dead_letters.queue import DeadLetterQueue
-    from ledgerd.agent.spool.spool import Spool
+    from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
+    from ledgerd.intake.agent.spool.spool import Spool
 
     with ExitStack() as stack:
         stack.enter_context(keep_owner(options.spool))

@@ -17,12 +17,12 @@ import typer
 from ledger.cdr import record_key_of
 from ledger.commitment import PRIVATE_FIELDS, PrivateField, check_field
 from ledger.errors import ConfigError
-from ledgerd.agent.dead_letters.erasure import ErasureTarget, MonthTarget, PartyTarget, RetentionTarget
-from ledgerd.agent.erasure.stored_cdrs import StoredCdrs, UnfinishedCalls
-from ledgerd.agent.erasure.subject_records import SubjectRecords
-from ledgerd.agent.routing.held_calls import HeldCalls
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_fields, parse_private_fields
+from ledgerd.base.runtime.clock import format_time, now_ms
+from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs, UnfinishedCalls
+from ledgerd.carrier.erasures.subject_records import SubjectRecords
+from ledgerd.carrier.routed_calls.held_calls import HeldCalls
 from ledgerd.cli.agent.vault_dead_letters import (
     describe_dead_letters,
     describe_vault_erasure,
@@ -43,13 +43,13 @@ from ledgerd.cli.common.output import (
     write_private_file,
 )
 from ledgerd.client.receipt_file import RECEIPT_BYTES_MAX
-from ledgerd.runtime.clock import format_time, now_ms
-from ledgerd.vault.dispute_holds import DisputeHold
-from ledgerd.vault.key_files import end_of_month_ms, month_of
-from ledgerd.vault.private_parts import LoggedErasure, PrivateView
-from ledgerd.vault.retention import parse_retention
-from ledgerd.vault.stored_spellings import stored_spellings
-from ledgerd.vault.vault import Vault, VaultRow
+from ledgerd.intake.agent.dead_letters.erasure import ErasureTarget, MonthTarget, PartyTarget, RetentionTarget
+from ledgerd.intake.vault.dispute_holds import DisputeHold
+from ledgerd.intake.vault.key_files import end_of_month_ms, month_of
+from ledgerd.intake.vault.private_parts import LoggedErasure, PrivateView
+from ledgerd.intake.vault.retention import parse_retention
+from ledgerd.intake.vault.stored_spellings import stored_spellings
+from ledgerd.intake.vault.vault import Vault, VaultRow
 
 app = command_group("Show, disclose or delete private fields, or place them on hold. Stop the agent first.")
 

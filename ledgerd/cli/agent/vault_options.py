@@ -13,11 +13,11 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.cdr.numbers import check_region, normalize_party
-from ledgerd.config.options import AgentConfig, load_agent_config
-from ledgerd.runtime.file_owner import keep_owner
-from ledgerd.runtime.keyfile import read_secret
-from ledgerd.vault.vault import Vault
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.intake.cdr.numbers import check_region, normalize_party
+from ledgerd.intake.config.options import AgentConfig, load_agent_config
+from ledgerd.intake.vault.vault import Vault
 
 
 @dataclass(frozen=True)

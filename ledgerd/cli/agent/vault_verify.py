@@ -16,18 +16,18 @@ from ledger.codec import decode
 from ledger.readable_json import to_readable
 from ledger.state.erasures import ErasureNotes
 from ledger.transaction import Transaction
-from ledgerd.agent.dead_letters.erasure import ErasedDataTarget
-from ledgerd.agent.erasure.stored_cdrs import StoredCdrs
-from ledgerd.agent.erasure.subject_records import SubjectRecords
-from ledgerd.agent.erasure.verification import VerificationResult, check_backup, verify_erasures
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs
+from ledgerd.carrier.erasures.subject_records import SubjectRecords
+from ledgerd.carrier.erasures.verification import VerificationResult, check_backup, verify_erasures
 from ledgerd.cli.agent.vault_dead_letters import open_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_party
 from ledgerd.cli.common.options import Json, expand_option_classes
 from ledgerd.cli.common.output import print_json, print_line
+from ledgerd.intake.agent.dead_letters.erasure import ErasedDataTarget
+from ledgerd.intake.vault.erasure_reports import ErasureTransaction
+from ledgerd.intake.vault.vault import Vault
 from ledgerd.remote import ApiFault, Client
-from ledgerd.runtime.count_format import format_count
-from ledgerd.vault.erasure_reports import ErasureTransaction
-from ledgerd.vault.vault import Vault
 
 COMMITMENTS_MAX = 1_000
 """Maximum number of records that are compared with the chain."""

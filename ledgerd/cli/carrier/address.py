@@ -10,10 +10,10 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier.endpoint import parse_endpoint
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.installation.endpoint import parse_endpoint
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.runtime.file_owner import keep_owner
 
 
 def address(

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.location import HOME_VARIABLE, home_path
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.structlog_import import import_structlog
+from ledgerd.carrier.installation.location import HOME_VARIABLE, home_path
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.runtime.file_owner import keep_owner
-from ledgerd.runtime.structlog_import import import_structlog
 
 if TYPE_CHECKING:
-    from ledgerd.adoption.adopt import Adoption
-    from ledgerd.adoption.old_installation import OldInstallation
+    from ledgerd.upgrades.adoption.adopt import Adoption
+    from ledgerd.upgrades.adoption.old_installation import OldInstallation
 
 
 def adopt(
@@ -53,9 +53,9 @@ def adopt(
     Stop the three services first. Their data is copied, and they cannot start again once the copy is complete.
     """
     import_structlog()
-    from ledgerd.adoption.adopt import adopt as move_installation
-    from ledgerd.adoption.old_installation import read_installation
-    from ledgerd.runtime.logs import set_up_logs
+    from ledgerd.base.runtime.logs import set_up_logs
+    from ledgerd.upgrades.adoption.adopt import adopt as move_installation
+    from ledgerd.upgrades.adoption.old_installation import read_installation
 
     if agent_config and len(agent_config) > 1:
         hint = "Keep the services separate; each agent has the phone numbers of its own calls"
@@ -129,6 +129,6 @@ def _tasks(old: OldInstallation, result: Adoption) -> Iterator[str]:
 
 
 def _differ(first: Path, second: Path) -> bool:
-    from ledgerd.runtime.keyfile import read_key
+    from ledgerd.base.runtime.keyfile import read_key
 
     return first.exists() and read_key(first, is_dev=True).key_id != read_key(second, is_dev=True).key_id

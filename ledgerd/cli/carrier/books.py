@@ -22,7 +22,7 @@ from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
 
 if TYPE_CHECKING:
     from ledger.crypto import PrivateKey
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.installation.directory import Carrier
 
 books_app = typer.Typer(
     cls=CommandGroup,
@@ -391,9 +391,9 @@ def confirm(
 
     Example: ledgerctl books confirm
     """
-    from ledgerd.backup.books_gap import JOURNAL_ADVICE, read_books_gap
-    from ledgerd.carrier.books_confirmation import confirm_books
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.installation.books_confirmation import confirm_books
+    from ledgerd.carrier.installation.directory import Carrier
+    from ledgerd.node.backup.books_gap import JOURNAL_ADVICE, read_books_gap
 
     carrier = Carrier.open(home)
     if account:
@@ -430,9 +430,9 @@ def anchor(
 
     Example: ledgerctl books anchor --governance-key /media/keys/govern.pem
     """
-    from ledgerd.carrier.checkpoints import adopt_anchors
-    from ledgerd.carrier.directory import Carrier
-    from ledgerd.runtime.keyfile import read_key
+    from ledgerd.base.runtime.keyfile import read_key
+    from ledgerd.carrier.installation.checkpoints import adopt_anchors
+    from ledgerd.carrier.installation.directory import Carrier
 
     carrier = Carrier.open(home)
     if not carrier.own_chain.path.exists():
@@ -452,11 +452,11 @@ def anchor(
 
 
 def _confirm_loss(carrier: Carrier, partner: str, *, is_confirmed: bool) -> None:
-    from ledgerd.billing.journal.logged_steps import LoggedStep, confirm_loss
-    from ledgerd.billing.journal.own_journal import OwnJournal
-    from ledgerd.carrier.books_log import open_books_log
-    from ledgerd.carrier.own_chains import ACCOUNTS_DIRECTORY
-    from ledgerd.runtime.keyfile import read_secret
+    from ledgerd.base.runtime.keyfile import read_secret
+    from ledgerd.carrier.billing.journal.logged_steps import LoggedStep, confirm_loss
+    from ledgerd.carrier.billing.journal.own_journal import OwnJournal
+    from ledgerd.carrier.installation.books_log import open_books_log
+    from ledgerd.carrier.installation.own_chains import ACCOUNTS_DIRECTORY
 
     if partner not in open_books_log(carrier.path).read().steps:
         raise ConfigError("the books have no such account", where="--account", actual=partner)

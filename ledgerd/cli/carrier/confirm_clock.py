@@ -12,11 +12,11 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.last_run import note_run
+from ledgerd.base.runtime.clock import format_time, now_ms
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.last_run import note_run
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.runtime.clock import format_time, now_ms
-from ledgerd.runtime.file_owner import keep_owner
 
 
 def confirm_clock(

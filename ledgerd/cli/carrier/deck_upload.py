@@ -13,11 +13,11 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.directory import Carrier
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.output import print_line
 from ledgerd.cli.settle.file_options import DeckOptions
-from ledgerd.runtime.file_owner import keep_owner
 
 Prices = Annotated[Path | None, typer.Option(metavar="FILE", help="The rate deck by which you charge the partner.")]
 TheirPrices = Annotated[
@@ -54,9 +54,9 @@ class UploadOptions:
 
 def upload_decks(home: Path | None, name: str, first_day: str, options: UploadOptions, deck: DeckOptions) -> None:
     """Print a preview of the decks, and store them unless only the preview is wanted. Raises LedgerError."""
-    from ledgerd.carrier_service.own_rates import OwnRates
-    from ledgerd.carrier_service.rate_drafts import RateRequest, check_answered
-    from ledgerd.carrier_service.rate_review.preview import refuse_implausible
+    from ledgerd.carrier.partners.own_rates import OwnRates
+    from ledgerd.carrier.partners.rate_drafts import RateRequest, check_answered
+    from ledgerd.carrier.partners.service.rate_review.preview import refuse_implausible
     from ledgerd.cli.carrier.rate_output import show_previews
     from ledgerd.rating.decks.deck_choices import DeckChoices
 

@@ -14,19 +14,19 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError, StoreLocked
-from ledgerd.billing.legs.trunk_erasure import erase_trunks
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.erasure import CarrierErasure, ErasureReport, ErasureRequest, places_of
-from ledgerd.carrier_service.chain_settings import read_platform
-from ledgerd.carrier_service.erasure.prices import keep_prices
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.spool_files import lock_spool
+from ledgerd.carrier.billing.legs.trunk_erasure import erase_trunks
+from ledgerd.carrier.erasures.service.prices import keep_prices
+from ledgerd.carrier.erasures.whole_carrier import CarrierErasure, ErasureReport, ErasureRequest, places_of
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.service.chain_settings import read_platform
+from ledgerd.carrier.traffic.table import delete_database
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 from ledgerd.remote import Client
-from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.file_owner import keep_owner
-from ledgerd.runtime.spool_files import lock_spool
-from ledgerd.traffic.table import delete_database
 
 TIMEOUT_S = 60.0
 _COLUMNS = {

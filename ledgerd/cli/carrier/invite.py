@@ -15,11 +15,12 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.state_entries import Proposal, ProposalAction
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier.invitations.inviter import Invitation, Inviter
-from ledgerd.carrier.invitations.messages import FOUNDER_WEIGHT
-from ledgerd.carrier.invitations.storage import private_chain_with
-from ledgerd.carrier.trunks_file import parse_trunk
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.installation.invitations.inviter import Invitation, Inviter
+from ledgerd.carrier.installation.invitations.messages import FOUNDER_WEIGHT
+from ledgerd.carrier.installation.invitations.storage import private_chain_with
+from ledgerd.carrier.trunks.trunks_file import parse_trunk
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.common.carrier_defaults import Home, governance_key_of
 from ledgerd.cli.common.formatting import format_time
@@ -27,7 +28,6 @@ from ledgerd.cli.common.options import refuse_unused_options
 from ledgerd.cli.ctl.govern import proposal_status_lines
 from ledgerd.cli.ctl.signing import Change, SigningOptions, open_signer, sign_and_submit
 from ledgerd.remote import ApiFault, Client
-from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, member_keys
 
 PROPOSAL_DAYS: Final = 7

@@ -10,10 +10,10 @@ from typing import Annotated, Final
 import typer
 
 from ledger.errors import LedgerError, PeerError
-from ledgerd.carrier.invitations.code import parse_code
-from ledgerd.carrier.invitations.connection import InviterUnreachable
-from ledgerd.carrier.invitations.guest import Joiner
-from ledgerd.carrier.trunks_file import parse_trunk
+from ledgerd.carrier.installation.invitations.code import parse_code
+from ledgerd.carrier.installation.invitations.connection import InviterUnreachable
+from ledgerd.carrier.installation.invitations.guest import Joiner
+from ledgerd.carrier.trunks.trunks_file import parse_trunk
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import warn_unused_options

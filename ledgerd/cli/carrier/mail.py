@@ -10,12 +10,12 @@ import secrets
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.mail_server import Mail, read_mail_server
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.mail_server import Mail, read_mail_server
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.output import print_line
-from ledgerd.runtime.clock import now_ms
 
 mail_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Test e-mail notifications.")
 

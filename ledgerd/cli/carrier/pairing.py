@@ -14,14 +14,14 @@ import typer
 from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import chain_id_of
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.carrier.directory import Carrier, Chain
-from ledgerd.carrier.invitations.messages import Offer
-from ledgerd.carrier.trunks_file import direction_warnings, write_trunks
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.installation.invitations.messages import Offer
+from ledgerd.carrier.trunks.trunks_file import direction_warnings, write_trunks
 from ledgerd.cli.common.output import escape_unprintable, print_facts
+from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.remote import ApiFault, Client
-from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.keyfile import read_key
 
 POLL_INTERVAL_S: Final = 0.5
 START_TIMEOUT_S: Final = 30.0

@@ -12,8 +12,9 @@ from typing import Annotated, Any, cast
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.trunks_file import direction_warnings, parse_trunk
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.trunks.trunks_file import direction_warnings, parse_trunk
 from ledgerd.cli.carrier.deck_upload import Preview, Prices, Product, TheirPrices, UploadOptions, upload_decks
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.carrier_defaults import Home
@@ -22,7 +23,6 @@ from ledgerd.cli.common.day_names import resolve_days, today_in
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_line
 from ledgerd.cli.settle.file_options import DeckOptions
-from ledgerd.runtime.file_owner import keep_owner
 
 partner_app = command_group("Add a partner that does not run ledgerd, or resume its account.")
 CYCLES = ("month", "half-month", "week", "day")
@@ -66,9 +66,9 @@ def add(
 
     Example: ledgerctl partner add beta --trunk 203.0.113.0/24 --prices rates.csv
     """
-    from ledgerd.billing.terms.proposed_terms import ProposedTerms
-    from ledgerd.carrier_service.own_partners import add_partner, draft_first_rates
-    from ledgerd.carrier_service.rate_drafts import RateRequest
+    from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
+    from ledgerd.carrier.partners.own_partners import add_partner, draft_first_rates
+    from ledgerd.carrier.partners.rate_drafts import RateRequest
     from ledgerd.cli.carrier.rate_output import show_previews
     from ledgerd.rating.decks.deck_choices import DeckChoices
 
@@ -132,7 +132,7 @@ def lookup(
     """
     import msgspec
 
-    from ledgerd.carrier_service.rate_review.number_rates import NumberRates
+    from ledgerd.carrier.partners.service.rate_review.number_rates import NumberRates
     from ledgerd.cli.carrier.rate_output import print_number_rates
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
@@ -157,7 +157,7 @@ def uploads(
     """
     import msgspec
 
-    from ledgerd.carrier_service.own_rates import OwnRates
+    from ledgerd.carrier.partners.own_rates import OwnRates
     from ledgerd.cli.common.output import print_json, print_rows
 
     carrier = Carrier.open(home)
@@ -192,7 +192,7 @@ def undo(
 
     Example: ledgerctl rates undo beta 2
     """
-    from ledgerd.carrier_service.own_rates import OwnRates
+    from ledgerd.carrier.partners.own_rates import OwnRates
 
     carrier = Carrier.open(home)
     with keep_owner(carrier.path):
@@ -216,7 +216,7 @@ def rate_by(
 
     Example: ledgerctl rates rate-by beta lrn --direction outgoing
     """
-    from ledgerd.carrier_service.own_rates import OwnRates
+    from ledgerd.carrier.partners.own_rates import OwnRates
 
     if number not in {"lrn", "number"}:
         raise ConfigError("invalid value", expected="lrn or number", actual=number)
@@ -243,7 +243,7 @@ def statement(
 
     Example: ledgerctl statement export beta 2027-01 statement.zip
     """
-    from ledgerd.carrier_service.own_partners import require_own_chain
+    from ledgerd.carrier.partners.own_partners import require_own_chain
     from ledgerd.cli.common.output import write_new_file
     from ledgerd.rating.periods import format_period, parse_period_days
     from ledgerd.remote import Client
@@ -261,7 +261,7 @@ def resume(name: Name, home: Home = None) -> None:
 
     Example: ledgerctl partner resume beta
     """
-    from ledgerd.carrier_service.own_partners import require_own_chain
+    from ledgerd.carrier.partners.own_partners import require_own_chain
     from ledgerd.remote import Client
 
     carrier = Carrier.open(home)

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.own_chains import keeps_own_accounts
+from ledgerd.carrier.installation.own_chains import keeps_own_accounts
 from ledgerd.cli.carrier import partner as own_account
 from ledgerd.cli.carrier.deck_upload import UploadOptions, upload_decks
 from ledgerd.cli.common.command_groups import command_group

@@ -15,13 +15,13 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.clock import format_time
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.books_client import connect, post
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_json, print_line, print_rows
-from ledgerd.runtime.clock import format_time
-from ledgerd.runtime.count_format import format_count
 
 POLL_S: Final = 0.5
 _COUNTS: Final = ("read", "recorded", "repeated", "rejected", "held", "skipped", "other")

@@ -11,18 +11,18 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of
-from ledgerd.backup.books_gap import REMEDY, read_books_gap
-from ledgerd.backup.installation import STANDBY_LINK_FILE
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.endpoint import parse_endpoint
-from ledgerd.carrier.location import home_path
-from ledgerd.carrier.machine_links import check_owner
+from ledgerd.base.runtime.clock import format_time, now_ms
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.endpoint import parse_endpoint
+from ledgerd.carrier.installation.location import home_path
+from ledgerd.carrier.installation.machine_links import check_owner
+from ledgerd.carrier.standby import promotion
+from ledgerd.carrier.standby.follower import create_standby, locked_standby, update_copy
+from ledgerd.carrier.standby.link import invite_standby, parse_standby_code, remove_standby
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
-from ledgerd.runtime.clock import format_time, now_ms
-from ledgerd.standby import promotion
-from ledgerd.standby.follower import create_standby, locked_standby, update_copy
-from ledgerd.standby.link import invite_standby, parse_standby_code, remove_standby
+from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.node.backup.installation import STANDBY_LINK_FILE
 
 standby_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Set up a standby machine, or promote it.")
 

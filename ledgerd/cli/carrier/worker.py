@@ -12,22 +12,22 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.endpoint import parse_endpoint
-from ledgerd.carrier.location import home_path
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.endpoint import parse_endpoint
+from ledgerd.carrier.installation.location import home_path
+from ledgerd.carrier.workers.connection import TIMEOUT_S, ask_service
+from ledgerd.carrier.workers.enrolment import invite_worker, new_service_link, remove_worker, write_service_link
+from ledgerd.carrier.workers.messages import Heartbeat, News
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_rows
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.worker_findings import examine_worker
-from ledgerd.kafka.client_properties import read_client_properties
-from ledgerd.kafka.clients import import_aiokafka
+from ledgerd.intake.kafka.client_properties import read_client_properties
+from ledgerd.intake.kafka.clients import import_aiokafka
 from ledgerd.remote import Client
-from ledgerd.runtime.clock import now_ms
-from ledgerd.workers.connection import TIMEOUT_S, ask_service
-from ledgerd.workers.enrolment import invite_worker, new_service_link, remove_worker, write_service_link
-from ledgerd.workers.messages import Heartbeat, News
 
 worker_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Add or remove workers on other machines.")
 Name = Annotated[str, typer.Argument(help="The worker's name, such as its host name.")]
@@ -48,8 +48,8 @@ def invite(
 
     Example: ledgerctl worker invite worker-1 --address 10.0.0.5:9090
     """
-    from ledgerd.carrier_service.chain_settings import read_platform
-    from ledgerd.programs.agent_sources import cdr_source_settings
+    from ledgerd.carrier.service.chain_settings import read_platform
+    from ledgerd.node.programs.agent_sources import cdr_source_settings
 
     carrier = Carrier.open(home)
     if not (address := address or carrier.settings.endpoint):

@@ -14,7 +14,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import store_error_of
-from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.output import escape_unprintable, print_line
 from ledgerd.rating.periods import parse_period

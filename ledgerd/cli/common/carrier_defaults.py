@@ -18,11 +18,18 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.location import CHAIN_VARIABLE, DEFAULT_HOME, HOME_VARIABLE, home_path, is_in_use, is_initialised
+from ledgerd.carrier.installation.location import (
+    CHAIN_VARIABLE,
+    DEFAULT_HOME,
+    HOME_VARIABLE,
+    home_path,
+    is_in_use,
+    is_initialised,
+)
 from ledgerd.cli.common.options import TokenFile, read_token, set_parameters, typer_parameters
 
 if TYPE_CHECKING:
-    from ledgerd.carrier.directory import Carrier, Chain
+    from ledgerd.carrier.installation.directory import Carrier, Chain
 
 Home = Annotated[
     Path | None,
@@ -161,8 +168,8 @@ def _variable_of(parameter: inspect.Parameter) -> str:
 
 def choose_chain(home: Path | None, name: str, partner: str) -> Chain:
     """Return the named chain, else the one with the partner, else the only one."""
-    from ledgerd.carrier.directory import Carrier, find_own_chain
-    from ledgerd.carrier.invitations.storage import private_chain_with
+    from ledgerd.carrier.installation.directory import Carrier, find_own_chain
+    from ledgerd.carrier.installation.invitations.storage import private_chain_with
 
     carrier = Carrier.open(home)
     if name or not partner:
@@ -191,7 +198,7 @@ def _tokens_for(urls: list[str], home: Path | None, given_token: str) -> dict[st
     if token := os.environ.get("LEDGERCTL_TOKEN"):
         tokens = dict.fromkeys(os.environ.get("LEDGERCTL_URL", "").split(), token)
     if any("/chains/" in url for url in urls) and is_initialised(home_path(home)):
-        from ledgerd.carrier.directory import Carrier
+        from ledgerd.carrier.installation.directory import Carrier
 
         carrier = Carrier.open(home)
         tokens[f"{carrier.api_url}/chains"] = carrier.read_admin_token()

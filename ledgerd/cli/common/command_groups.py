@@ -148,7 +148,7 @@ def accept_old_options(renamed: Mapping[str, str]) -> dict[str, Any]:
 def _print_version(context: typer.Context, is_asked: bool) -> None:
     if not is_asked:
         return
-    from ledgerd.runtime.program_version import program_version
+    from ledgerd.base.runtime.program_version import program_version
 
     typer.echo(f"{context.find_root().info_name} {program_version()}")
     raise typer.Exit

@@ -8,18 +8,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.texts import Setting
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.rating.periods import EPOCH, Calendar, format_day
-from ledgerd.runtime.clock import now_ms
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.messages.settlement_client import SettlementClient
+    from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 
 DAYS_AGO: Final = {"today": 0, "yesterday": 1}
 
 
 def today_in(zone: str = "", setting: str = "timezone") -> int:
     """Return the present day in a time zone, by default UTC. Raises ConfigError, which names ``setting``."""
-    from ledgerd.cdr.platforms.local_times import parse_zone
+    from ledgerd.intake.cdr.platforms.local_times import parse_zone
 
     return (datetime.fromtimestamp(now_ms() // 1000, parse_zone(zone or "UTC", Setting(setting))).date() - EPOCH).days
 
@@ -38,7 +38,7 @@ def resolve_days(text: str, find_today: Callable[[], int] = today_in) -> str:
 
 def billing_today(settlement: SettlementClient, partner: str) -> int:
     """Return the present billing day with a partner, in the time zone of the agreement. Raises LedgerError."""
-    from ledgerd.settlement.agreements.rates import read_agreements
+    from ledgerd.carrier.settlement.agreements.rates import read_agreements
 
     agreements = read_agreements(settlement, partner)
     zones = tuple((each.first_day, "UTC" if each.billing is None else each.billing.zone) for each in agreements)
@@ -47,8 +47,8 @@ def billing_today(settlement: SettlementClient, partner: str) -> int:
 
 def stored_billing_today(folder: Path, partner: str) -> int:
     """Like ``billing_today``, for a command that has only the settlement database."""
-    from ledgerd.account_pages.database_socket import open_database
-    from ledgerd.billing.sums.account_calls import read_calendar
+    from ledgerd.carrier.account_pages.database_socket import open_database
+    from ledgerd.carrier.billing.sums.account_calls import read_calendar
 
     with open_database(folder, 0) as tables:
         return read_calendar(tables, partner).day_of(now_ms())

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from ledgerd.cdr.energy_defaults import SITE_BASIS, describe_assumptions
 from ledgerd.cli.common.output import print_line
-from ledgerd.config.energy_options import parse_energy_profile
+from ledgerd.intake.cdr.energy_defaults import SITE_BASIS, describe_assumptions
+from ledgerd.intake.config.energy_options import parse_energy_profile
 
 SITE_COUNTRY_HELP: Final = "Country of your servers, e.g. DE or US-CA. Without it, calls have no energy or CO2e."
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 from ledger.cdr import MosKind, QualityMethod
 from ledger.models.quality_rating import method_name as spelled
 from ledger.readable_json import to_readable
-from ledgerd.runtime.count_format import format_count
+from ledgerd.base.runtime.count_format import format_count
 
 TOTALS_FIELDS = ("records", "void", "talk_ms", "octets", "device_mj", "network_mj", "server_mj", "co2_ug")
 TIME_FIELDS: Final = frozenset(

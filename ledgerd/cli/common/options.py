@@ -154,7 +154,7 @@ def read_token(token: str, token_file: str) -> str:
     """Return the access token from the option ``--token``, else from the file, else from the environment."""
     if not token_file or (token and token != os.environ.get("LEDGERCTL_TOKEN")):
         return token
-    from ledgerd.runtime.keyfile import read_token as read_token_file
+    from ledgerd.base.runtime.keyfile import read_token as read_token_file
 
     return read_token_file(Path(token_file))
 

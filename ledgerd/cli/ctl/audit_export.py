@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from ledger.storage.durable_files import store_error_of
-from ledgerd.carrier.location import home_path
+from ledgerd.carrier.installation.location import home_path
 from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
 
@@ -33,7 +33,7 @@ def audit_export(
 
     Example: ledgerctl audit-export for-auditor --backup carrier.backup
     """
-    from ledgerd.carrier_audit.export import write_export
+    from ledgerd.carrier.audit.export import write_export
 
     try:
         with audit_progress() as show:

@@ -14,20 +14,20 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.storage.durable_files import store_error_of, sync_directory
-from ledgerd.backup.backup import check_backup, restore_single_backup, write_backup
-from ledgerd.backup.backup_file import BackupReader
-from ledgerd.backup.books_gap import REMEDY, read_books_gap
-from ledgerd.backup.files_to_copy import CLOSED_FILE
-from ledgerd.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
-from ledgerd.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
-from ledgerd.carrier.location import home_path, is_in_use, is_initialised, is_standby
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
+from ledgerd.carrier.installation.location import home_path, is_in_use, is_initialised, is_standby
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
+from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
+from ledgerd.node.backup.backup_file import BackupReader
+from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.node.backup.files_to_copy import CLOSED_FILE
+from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
+from ledgerd.node.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
 
 if TYPE_CHECKING:
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.installation.directory import Carrier
 
 
 def backup(
@@ -77,7 +77,7 @@ def backup(
 
 def _check_statements(directories: list[Path]) -> None:
     """Raise StoreDamaged if a statement lacks a file. The backup is kept, because it has everything else."""
-    from ledgerd.carrier_audit.completeness import find_incomplete_statements
+    from ledgerd.carrier.audit.completeness import find_incomplete_statements
 
     for home in filter(is_initialised, directories):
         for damage in find_incomplete_statements(home):
@@ -105,7 +105,7 @@ def _plan_backup(
     """Return a description of the backup, and a function that writes it. Raises ConfigError, OSError."""
     first = directories[0]
     if any(map(is_standby, directories)):
-        from ledgerd.standby.follower import write_backup_of_copy
+        from ledgerd.carrier.standby.follower import write_backup_of_copy
 
         if len(directories) > 1 or not with_chain:
             raise ConfigError("--include and --no-chain cannot be used on a standby")
@@ -127,7 +127,7 @@ def _plan_backup(
 
 def _copy_database(folder: Path) -> Path:
     # Imported late: it loads the whole settlement service.
-    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 
     return folder / request_database(folder, DatabaseRequest(copy=True, allows_open_moves=True)).copy
 
@@ -205,9 +205,9 @@ def resent(
 
     Example: ledgerctl resent
     """
-    from ledgerd.carrier.activity import record_activity
-    from ledgerd.carrier.books_log import RESENT_ACTIVITY
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.installation.activity import record_activity
+    from ledgerd.carrier.installation.books_log import RESENT_ACTIVITY
+    from ledgerd.carrier.installation.directory import Carrier
 
     carrier = None
     if spool is None:
@@ -235,7 +235,7 @@ def _warn_of_unrecognised(carrier: Carrier) -> None:
     """List the erased calls that may be billed again. Source: docs/operate/troubleshooting.md, "A file is damaged"."""
     import msgspec
 
-    from ledgerd.carrier.reconciliation import Reconciliation
+    from ledgerd.carrier.installation.reconciliation import Reconciliation
     from ledgerd.remote import Client
 
     try:

@@ -15,16 +15,16 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import billing_today, resolve_days
 from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.file_owner import keep_owner
 
 if TYPE_CHECKING:
-    from ledgerd.carrier.directory import Carrier, Chain
-    from ledgerd.closing.close import ClosingResult
-    from ledgerd.closing.closed_chain import ChainFiles
+    from ledgerd.carrier.installation.directory import Carrier, Chain
+    from ledgerd.carrier.leaving.close import ClosingResult
+    from ledgerd.carrier.leaving.closed_chain import ChainFiles
 
 RELEASE_S: Final = 60.0
 """Time in which a carrier's service stops a chain that is marked as closed."""
@@ -61,7 +61,7 @@ class ChainOptions:
 
     def find_files(self, *, is_closed: bool) -> ChainFiles:
         """Return the chain's files. is_closed: which chain to choose if none is named. Raises ConfigError."""
-        from ledgerd.carrier.directory import Carrier
+        from ledgerd.carrier.installation.directory import Carrier
 
         if self.config is not None:
             refuse_unused_options("--config already specifies the chain", {"--chain": self.chain})
@@ -75,9 +75,9 @@ class ChainOptions:
         return _files_of(carrier.chain(self.chain or "".join(closed)))
 
     def _separate_files(self, path: Path) -> ChainFiles:
-        from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
-        from ledgerd.closing.closed_chain import AgentFiles, ChainFiles
-        from ledgerd.config.options import load_agent_config, load_config
+        from ledgerd.carrier.leaving.closed_chain import AgentFiles, ChainFiles
+        from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
+        from ledgerd.intake.config.options import load_agent_config, load_config
 
         node = load_config({}, {}, path)
         agents = [load_agent_config({}, {}, file) for file in self.agent_config or ()]
@@ -101,9 +101,9 @@ class ChainOptions:
 
 
 def _files_of(chain: Chain) -> ChainFiles:
-    from ledgerd.agent.routing.table import ChainReferences
-    from ledgerd.carrier_service.chain_settings import node_config, read_platform, read_routing
-    from ledgerd.closing.closed_chain import AgentFiles, ChainFiles
+    from ledgerd.carrier.leaving.closed_chain import AgentFiles, ChainFiles
+    from ledgerd.carrier.routed_calls.table import ChainReferences
+    from ledgerd.carrier.service.chain_settings import node_config, read_platform, read_routing
 
     everyone = read_routing(chain.carrier, read_platform(chain.carrier)).references
     agent = AgentFiles(chain.spool, chain.data / "vault", ChainReferences(everyone.partners, (), everyone=everyone))
@@ -123,10 +123,10 @@ def close(
 
     Your node will never sign on this chain again, so no more blocks can become final.
     """
-    from ledgerd.backup.files_to_copy import CLOSED_FILE
-    from ledgerd.closing.close import close_chain
-    from ledgerd.config.options import NO_ENDPOINT
-    from ledgerd.runtime.logs import set_up_logs
+    from ledgerd.base.runtime.logs import set_up_logs
+    from ledgerd.carrier.leaving.close import close_chain
+    from ledgerd.intake.config.options import NO_ENDPOINT
+    from ledgerd.node.backup.files_to_copy import CLOSED_FILE
 
     files = at.find_files(is_closed=False)
     if not yes and not (files.node.data / CLOSED_FILE).exists():
@@ -187,14 +187,14 @@ def carry_over(
     The successor must be running and have an agreement that covers these calls. It is safe to repeat this command.
     """
     import ledgerd
-    from ledgerd.backup.files_to_copy import CLOSED_FILE
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.base.runtime.logs import set_up_logs
+    from ledgerd.carrier.installation.directory import Carrier
+    from ledgerd.carrier.leaving.carry_over import AccountTransfer
+    from ledgerd.carrier.leaving.closed_chain import open_closed_chain
+    from ledgerd.carrier.leaving.final_account import open_final_account
     from ledgerd.cli.settle.agreement import SettlementOptions
-    from ledgerd.closing.carry_over import AccountTransfer
-    from ledgerd.closing.closed_chain import open_closed_chain
-    from ledgerd.closing.final_account import open_final_account
+    from ledgerd.node.backup.files_to_copy import CLOSED_FILE
     from ledgerd.rating.periods import parse_period_days
-    from ledgerd.runtime.logs import set_up_logs
 
     files, carrier = at.find_files(is_closed=True), Carrier.open(at.home)
     if not (files.node.data / CLOSED_FILE).exists():

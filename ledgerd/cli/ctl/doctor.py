@@ -14,7 +14,8 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError, LedgerError
-from ledgerd.carrier.location import SETTINGS_FILE, home_path, is_in_use, is_standby, is_worker
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.location import SETTINGS_FILE, home_path, is_in_use, is_standby, is_worker
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import Json, Urls, choose_urls, read_token
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
@@ -24,7 +25,6 @@ from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import EXIT_STATUS, Finding, Level, worst_level
 from ledgerd.doctor.gather import gather
 from ledgerd.remote.certificate_errors import explain_certificate_error
-from ledgerd.runtime.clock import now_ms
 
 TIMEOUT_S = 5.0
 CHECK_COLUMNS = 11
@@ -79,7 +79,7 @@ def doctor(
 
 
 def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[Finding]:
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.installation.directory import Carrier
     from ledgerd.doctor.file_findings import damaged_file
     from ledgerd.doctor.service_findings import examine_service
     from ledgerd.doctor.standby_findings import examine_standby

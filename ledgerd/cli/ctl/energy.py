@@ -14,7 +14,11 @@ from ledger.cdr import Conference, ConferenceTopology, DeviceClass
 from ledger.errors import ConfigError
 from ledger.models.carbon import carbon_basis_of
 from ledger.models.tables import BASES, INTENSITY_MG_PER_KWH
-from ledgerd.cdr.carbon_routing import (
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.options import Json, warn_unused_options
+from ledgerd.cli.common.output import print_json, print_line, print_rows
+from ledgerd.cli.ctl.site_energy import country, metered, report
+from ledgerd.intake.cdr.carbon_routing import (
     CODEC_DEFAULT,
     DURATION_S_MAX,
     SERVER_MW_MAX,
@@ -24,12 +28,8 @@ from ledgerd.cdr.carbon_routing import (
     payload_octets,
     rank_pops,
 )
-from ledgerd.cdr.energy_defaults import DEVICES, PHONE_FEATURES, phone_power_mw
-from ledgerd.cdr.energy_of_conferences import conference_energy
-from ledgerd.cli.common.command_groups import command_group
-from ledgerd.cli.common.options import Json, warn_unused_options
-from ledgerd.cli.common.output import print_json, print_line, print_rows
-from ledgerd.cli.ctl.site_energy import country, metered, report
+from ledgerd.intake.cdr.energy_defaults import DEVICES, PHONE_FEATURES, phone_power_mw
+from ledgerd.intake.cdr.energy_of_conferences import conference_energy
 
 energy_app = command_group("Set your country, report energy by customer, and compare locations by carbon emissions.")
 for _command in (country, report, metered):

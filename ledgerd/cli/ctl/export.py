@@ -11,12 +11,12 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.audit.archive.uploads import create_folder, upload
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.export_files import FORMATS, ExportFolder, ExportPart, convert_disk_errors
 from ledgerd.cli.common.options import LOCAL_URL, Url, expand_option_classes, warn_unused_options
 from ledgerd.cli.common.output import warn_if_incomplete
 from ledgerd.cli.ctl.records import Filters
 from ledgerd.remote import Client
-from ledgerd.runtime.count_format import format_count
 
 
 @expand_option_classes

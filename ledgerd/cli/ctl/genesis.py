@@ -22,11 +22,11 @@ from ledger.genesis import (
     rule_set_id_of,
 )
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import now_ms, parse_time_ms
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_facts, print_json, print_line, print_rows, read_file, write_new_file
-from ledgerd.runtime.clock import now_ms, parse_time_ms
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis, parse_public_key
 

@@ -22,6 +22,7 @@ from ledger.state.governance_payloads import Approval, CandidateChange, Delegati
 from ledger.state_entries import Proposal, ProposalAction
 from ledger.transaction import TRANSACTION_BYTES_MAX, Kind, Transaction
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, make_clients
@@ -29,7 +30,6 @@ from ledgerd.cli.common.output import print_json, read_file
 from ledgerd.cli.ctl.signing import Change, EffectOnElection, Timeout, Wait, signing_command, wait_and_explain
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error, submit_to_any
 from ledgerd.remote.quorum import member_weights, missing_approval_lines
-from ledgerd.runtime.count_format import format_count
 from ledgerd.setup.founding import member_keys, parse_public_key
 
 candidate_app = command_group("Stand for election as a block producer, or withdraw.")

@@ -14,6 +14,7 @@ from ledger.state.governance_payloads import KeyChange, KeyChanges, KeyOperation
 from ledger.transaction import Kind
 from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import LogKey
+from ledgerd.base.runtime.keyfile import new_secret, write_key, write_private
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import Json, warn_unused_options
 from ledgerd.cli.common.output import print_facts, write_new_file
@@ -22,7 +23,6 @@ from ledgerd.cli.ctl.members import list_keys
 from ledgerd.cli.ctl.signing import Change, EffectOnElection, signing_command
 from ledgerd.cli.verify.auditor_files import read_genesis
 from ledgerd.remote.governance import TransactionSubmitter
-from ledgerd.runtime.keyfile import new_secret, write_key, write_private
 from ledgerd.setup.founding import parse_public_key
 
 key_app = command_group("Show, add, rotate or revoke member keys.")

@@ -10,11 +10,11 @@ from typing import Annotated, Any
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import NodeQueryOptions, escape_path_part, expand_option_classes
 from ledgerd.cli.common.output import print_facts, print_rows
 from ledgerd.remote.quorum import describe_missing_approvals, member_weights
-from ledgerd.runtime.count_format import format_count
 
 SILENT_BLOCKS = 3
 """If a producer's last vote is more than this many blocks behind the newest vote of all, it is shown as silent."""

@@ -23,14 +23,14 @@ from ledger.errors import BadSignature, ConfigError
 from ledger.number_entries import PREFIX_DIGITS_MAX
 from ledger.readable_json import to_readable
 from ledger.util.time_units import DAY_MS
-from ledgerd.calls.numbers import digits_of
-from ledgerd.calls.registrations import NumberCertificate, make_certificate
-from ledgerd.calls.revoked_certificates import FILE_BYTES_MAX, Revocation, read_revocations
+from ledgerd.base.http.access import LOOPBACK_HOSTS
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Nodes
 from ledgerd.cli.common.output import print_json, print_line
 from ledgerd.cli.ctl.signing import GenesisFile, MemberName, SubmitKeyFile, SubmitKeyOptions, open_signer
-from ledgerd.http.access import LOOPBACK_HOSTS
+from ledgerd.node.calls.numbers import digits_of
+from ledgerd.node.calls.registrations import NumberCertificate, make_certificate
+from ledgerd.node.calls.revoked_certificates import FILE_BYTES_MAX, Revocation, read_revocations
 
 CERTIFICATE_DAYS_MAX: Final = 366
 LINK_PATH: Final = "#/phone/take/"

@@ -110,7 +110,7 @@ def _search_node(client: Client, search: dict[str, str]) -> dict[str, Any]:
 
 def _search_agent(client: Client, agent: Client, search: dict[str, str]) -> dict[str, Any]:
     """Search an agent's calls, and fetch their records from the node. Raises ApiFault."""
-    from ledgerd.api.records.filters import read_time_ms
+    from ledgerd.node.api.records.filters import read_time_ms
 
     from_ms, until_ms = (read_time_ms(name, search[name]) if name in search else None for name in ("from", "until"))
     records: list[dict[str, Any]] = []

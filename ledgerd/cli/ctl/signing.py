@@ -19,6 +19,8 @@ from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, chain_id_of, genes
 from ledger.readable_json import to_readable
 from ledger.state.protocol_versions import read_payload
 from ledger.transaction import Kind, Transaction, tx_id_of
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.cli.common.carrier_defaults import SUBMIT_KEY
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import (
@@ -41,8 +43,6 @@ from ledgerd.remote.governance import (
     not_final_error,
     wait_until_final,
 )
-from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.keyfile import read_key
 
 VALID_MINUTES: Final = 10
 VALID_MINUTES_MAX: Final = 24 * 60

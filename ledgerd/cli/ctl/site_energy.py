@@ -12,14 +12,14 @@ from urllib.parse import urlencode
 import msgspec
 import typer
 
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.site_energy import set_country
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.site_energy import set_country
 from ledgerd.cli.common.books_client import connect, save_export
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.energy_assumptions import print_assumptions
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
-from ledgerd.runtime.file_owner import keep_owner
 
 _PARTS: Final = {
     "own_servers_metered": "Own servers, metered and allocated by minutes",

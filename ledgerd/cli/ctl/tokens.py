@@ -14,15 +14,15 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.location import is_in_use
+from ledgerd.base.runtime.clock import now_ms, parse_time_ms
+from ledgerd.base.runtime.keyfile import EDITED_BYTES_MAX, ROLES, Token, edit_tokens, new_token, read_tokens
+from ledgerd.base.runtime.spelling import suggest_name
+from ledgerd.carrier.installation.location import is_in_use
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_json, print_line, print_rows
-from ledgerd.runtime.clock import now_ms, parse_time_ms
-from ledgerd.runtime.keyfile import EDITED_BYTES_MAX, ROLES, Token, edit_tokens, new_token, read_tokens
-from ledgerd.runtime.spelling import suggest_name
 
 token_app = command_group("Manage the access tokens of a node or agent.")
 File = Annotated[
@@ -132,7 +132,7 @@ def _tokens_file(file: Path | None, home: Path | None) -> Path:
         return file
     if not is_in_use(home):
         raise typer.BadParameter("this option is required unless you use a carrier's directory", param_hint="'--file'")
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.installation.directory import Carrier
 
     return Carrier.open(home).tokens
 

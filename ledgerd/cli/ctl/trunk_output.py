@@ -7,9 +7,9 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from ledgerd.carrier.trunk_views import PricedNumber, TrunkPreview, TrunkProposals
-from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.carrier.trunks.trunk_views import PricedNumber, TrunkPreview, TrunkProposals
 from ledgerd.cli.common.output import escape_unprintable, print_line, print_rows
+from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 
 
 def print_declared(trunks: Mapping[str, TrunkDeclaration]) -> None:

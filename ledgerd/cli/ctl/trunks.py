@@ -13,10 +13,11 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.carrier.directory import Carrier, find_own_chain
-from ledgerd.carrier.trunk_views import TrunkPreview, TrunkProposals
-from ledgerd.carrier.trunks_file import (
+from ledgerd.base.runtime.clock import now_ms, parse_time_ms
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.carrier.installation.directory import Carrier, find_own_chain
+from ledgerd.carrier.trunks.trunk_views import TrunkPreview, TrunkProposals
+from ledgerd.carrier.trunks.trunks_file import (
     check_declaration,
     declare_trunk,
     delete_trunks,
@@ -29,16 +30,15 @@ from ledgerd.carrier.trunks_file import (
     write_one_sided_calls,
     write_trunks,
 )
-from ledgerd.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.cdr.trunks.transfers import Transfer
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 from ledgerd.cli.ctl.trunk_output import print_declared, print_preview, print_proposals
+from ledgerd.intake.cdr.trunks.assigned import Trunk
+from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.intake.cdr.trunks.transfers import Transfer
 from ledgerd.remote import Client
-from ledgerd.runtime.clock import now_ms, parse_time_ms
-from ledgerd.runtime.file_owner import keep_owner
 
 trunks_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Show and assign the trunks of your partners.")
 

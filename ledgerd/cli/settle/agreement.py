@@ -12,24 +12,24 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
+from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.day_names import billing_today, resolve_days, today_in
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes
 from ledgerd.cli.settle.billing_options import BillingOptions, describe_billing
 from ledgerd.cli.settle.product_options import ProductOptions
 from ledgerd.rating.periods import format_day
-from ledgerd.runtime.file_owner import keep_owner
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from ledger.partner_references import ReferenceSecret
     from ledger.state_entries import AgreementEntry
-    from ledgerd.billing.terms.proposed_terms import ProposedTerms
-    from ledgerd.settlement.agreements.proposal import DraftOffer
-    from ledgerd.settlement.messages.correspondence import Correspondence, ReceivedOffer
-    from ledgerd.settlement.messages.settlement_client import SettlementClient
-    from ledgerd.settlement.statements.shared_accounts import SharedAccounts
+    from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
+    from ledgerd.carrier.settlement.agreements.proposal import DraftOffer
+    from ledgerd.carrier.settlement.messages.correspondence import Correspondence, ReceivedOffer
+    from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+    from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on rates and terms.")
 
@@ -72,10 +72,10 @@ class SettlementOptions:
     def open(self, *, signs: bool = False) -> SharedAccounts:
         """Return a client for this member. signs: whether it needs the govern key. Raises ConfigError."""
         from ledger.errors import ConfigError
-        from ledgerd.account_pages.own_accounts_view import open_accounts
+        from ledgerd.base.runtime.keyfile import read_key, read_secret
+        from ledgerd.carrier.account_pages.own_accounts_view import open_accounts
         from ledgerd.cli.common.options import make_clients
         from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
-        from ledgerd.runtime.keyfile import read_key, read_secret
 
         if signs and self.key is None:
             raise ConfigError(
@@ -97,7 +97,7 @@ class SettlementOptions:
     def find_home(self) -> Path:
         """Return the carrier's directory, in which the folder is ``chains/NAME/settlement``. Raises ConfigError."""
         from ledger.errors import ConfigError
-        from ledgerd.carrier.location import is_initialised
+        from ledgerd.carrier.installation.location import is_initialised
 
         home = self.folder.absolute().parent.parent.parent
         if not is_initialised(home):
@@ -192,7 +192,7 @@ def propose(
     """
     from dataclasses import asdict
 
-    from ledgerd.billing.terms.proposed_terms import ProposedTerms
+    from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
     from ledgerd.setup.founding import parse_public_key
 
     terms = ProposedTerms(
@@ -214,8 +214,8 @@ def propose(
 
 
 def _draft_offer(settlement: SettlementClient, member: str, terms: ProposedTerms, decks: ProductOptions) -> DraftOffer:
-    from ledgerd.settlement.agreements.proposal import draft_offer
-    from ledgerd.settlement.messages.held_calls import oldest_held_ms
+    from ledgerd.carrier.settlement.agreements.proposal import draft_offer
+    from ledgerd.carrier.settlement.messages.held_calls import oldest_held_ms
 
     held_since_ms = None if terms.first_day else oldest_held_ms(settlement, member)
     return draft_offer(
@@ -232,8 +232,8 @@ def _draft_offer(settlement: SettlementClient, member: str, terms: ProposedTerms
 
 def _send_offer(at: SettlementOptionsWithJson, settlement: SettlementClient, draft: DraftOffer) -> None:
     from ledger.readable_json import to_readable
-    from ledgerd.settlement.agreements.proposal import send_offer
-    from ledgerd.settlement.agreements.views import describe_charges, describe_draft
+    from ledgerd.carrier.settlement.agreements.proposal import send_offer
+    from ledgerd.carrier.settlement.agreements.views import describe_charges, describe_draft
 
     for note in draft.notes:
         typer.echo(f"Note: {note}.", err=True)
@@ -259,7 +259,7 @@ def accept(
 
     Example: ledgerctl agreement accept beta 5d01c2a7
     """
-    from ledgerd.settlement.agreements.views import describe_charges, describe_offer
+    from ledgerd.carrier.settlement.agreements.views import describe_charges, describe_offer
 
     settlement = at.open(signs=True)
     entry = settlement.accept_offer(member, terms)
@@ -284,7 +284,7 @@ def decline(
 
     Example: ledgerctl agreement decline beta 5d01c2a7 --comment "The mobile rates are too high"
     """
-    from ledgerd.settlement.agreements.offers import decline_offer
+    from ledgerd.carrier.settlement.agreements.offers import decline_offer
 
     settlement = at.open()
     digest = decline_offer(settlement, member, terms, comment=words, actor="").hex()
@@ -319,8 +319,8 @@ def show(
 
     Example: ledgerctl agreement show beta
     """
+    from ledgerd.base.runtime.count_format import format_count
     from ledgerd.cli.common.output import print_json
-    from ledgerd.runtime.count_format import format_count
 
     settlement = at.open()
     entry = settlement.update_reference_keys_with(member)
@@ -369,10 +369,10 @@ def forget(
     """
     import sys
 
-    from ledgerd.billing.terms.entered_terms import parse_day
-    from ledgerd.runtime.keyfile import read_secret
-    from ledgerd.settlement.agreements.reference_key_deletion import delete_reference_keys
-    from ledgerd.settlement.messages.key_store import KeyStore
+    from ledgerd.base.runtime.keyfile import read_secret
+    from ledgerd.carrier.billing.terms.entered_terms import parse_day
+    from ledgerd.carrier.settlement.agreements.reference_key_deletion import delete_reference_keys
+    from ledgerd.carrier.settlement.messages.key_store import KeyStore
 
     key_store = KeyStore(at.folder, read_secret(at.member_secret))
     day = parse_day(resolve_days(before), "--before")
@@ -410,8 +410,8 @@ def export_keys(
 
     Example: ledgerctl agreement export-keys beta beta.keys
     """
-    from ledgerd.runtime.keyfile import write_private
-    from ledgerd.settlement.agreements.key_transfer import export_link_keys
+    from ledgerd.base.runtime.keyfile import write_private
+    from ledgerd.carrier.settlement.agreements.key_transfer import export_link_keys
 
     data, numbers = export_link_keys(at.open(), member)
     write_private(file, data)
@@ -428,8 +428,8 @@ def import_keys(
 
     Example: ledgerctl agreement import-keys beta alpha.keys
     """
-    from ledgerd.runtime.keyfile import read_small_file
-    from ledgerd.settlement.agreements.key_transfer import import_link_keys
+    from ledgerd.base.runtime.keyfile import read_small_file
+    from ledgerd.carrier.settlement.agreements.key_transfer import import_link_keys
 
     numbers = import_link_keys(at.open(), member, read_small_file(file, "link key file"), where=str(file))
     recovered = f"Recovered the link keys of agreement {', '.join(map(str, numbers))}."
@@ -455,9 +455,9 @@ def _check_keys_are_unused(links: list[ReferenceSecret], day: int, before: str) 
 def _describe_deletion_consequences(at: SettlementOptionsWithJson, partners: list[str], day: int) -> list[str]:
     """Return sentences on the consequences of deleting the partner-reference keys of days before ``day``."""
     from ledger.errors import LedgerError
-    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
-    from ledgerd.billing.sums.billing_totals import DestinationLine
-    from ledgerd.settlement.agreements.reference_key_deletion import find_unsettled_calls
+    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.billing.sums.billing_totals import DestinationLine
+    from ledgerd.carrier.settlement.agreements.reference_key_deletion import find_unsettled_calls
 
     def read(partner: str, first: int, last: int) -> list[DestinationLine]:
         return request_database(at.folder, DatabaseRequest(partner=partner, days=(first, last))).statement_lines()
@@ -489,8 +489,8 @@ def _request_reference_key_deletion(
     Returns the partners that were asked, and the error for each partner that could not be asked.
     """
     from ledger.errors import LedgerError
-    from ledgerd.settlement.agreements.reference_key_deletion import request_reference_key_deletion
-    from ledgerd.settlement.messages.steps import Step
+    from ledgerd.carrier.settlement.agreements.reference_key_deletion import request_reference_key_deletion
+    from ledgerd.carrier.settlement.messages.steps import Step
 
     asked, problems = list[str](), dict[str, str]()
     for partner in partners:
@@ -509,8 +509,8 @@ def _request_reference_key_deletion(
 
 def _save_prices(folder: Path, own: str, other: str, mail: Correspondence) -> None:
     """Write the rate decks of all offers as CSV."""
+    from ledgerd.carrier.settlement.agreements.views import deck_files
     from ledgerd.cli.common.output import write_new_file
-    from ledgerd.settlement.agreements.views import deck_files
 
     folder.mkdir(parents=True, exist_ok=True)
     for received in mail.offers:
@@ -552,11 +552,11 @@ def _describe_agreement(member: str, entry: AgreementEntry | None) -> str:
 def _print_offer(
     own: str, member: str, received: ReceivedOffer, mail: Correspondence, entry: AgreementEntry | None
 ) -> None:
-    from ledgerd.billing.formats.comments import comment_text
+    from ledgerd.carrier.billing.formats.comments import comment_text
+    from ledgerd.carrier.settlement.agreements.offered_decks import offered_decks
+    from ledgerd.carrier.settlement.agreements.offers import offer_state
     from ledgerd.cli.common.formatting import format_time
     from ledgerd.cli.common.output import print_facts
-    from ledgerd.settlement.agreements.offered_decks import offered_decks
-    from ledgerd.settlement.agreements.offers import offer_state
 
     offer, terms = received.offered.offer, received.offered.terms
     rules, billing, currencies = offer.disputes, mail.billing_of(terms), mail.currencies_of(terms)
@@ -618,7 +618,7 @@ def _reference_key_deletion_days(own: str, member: str, mail: Correspondence) ->
 
     ``asked_before``: we have deleted the keys of all days before this one. ``confirmed_before``: the partner has.
     """
-    from ledgerd.settlement.agreements.reference_key_deletion import reference_keys_deleted_before
+    from ledgerd.carrier.settlement.agreements.reference_key_deletion import reference_keys_deleted_before
 
     asked, confirmed = (reference_keys_deleted_before(mail, name) for name in (own, member))
     shown = [format_day(day) if day else None for day in (asked, confirmed)]

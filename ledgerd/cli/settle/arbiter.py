@@ -15,8 +15,8 @@ import typer
 
 if TYPE_CHECKING:
     from ledgerd.audit.receipts.receipt import ReceiptFacts
-    from ledgerd.settlement.disputes.arbitration import ProvedCall, VerifiedEvidence
-    from ledgerd.settlement.messages.claims import CallSide
+    from ledgerd.carrier.settlement.disputes.arbitration import ProvedCall, VerifiedEvidence
+    from ledgerd.carrier.settlement.messages.claims import CallSide
 
 SHOWN_MAX: Final = 50
 
@@ -51,14 +51,19 @@ def arbiter(
     Example: ledgerctl arbiter evidence.json --award 0.80 --arbiter-key arbiter.pem --comment "Half each"
     """
     from ledger.errors import ConfigError
-    from ledgerd.billing.formats.comments import normalize_comment
+    from ledgerd.base.runtime.keyfile import read_key
+    from ledgerd.carrier.billing.formats.comments import normalize_comment
+    from ledgerd.carrier.settlement.disputes.arbitration import (
+        decode_evidence,
+        encode_award,
+        sign_award,
+        verify_evidence,
+    )
+    from ledgerd.carrier.settlement.disputes.evidence import EVIDENCE_BYTES_MAX
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import escape_unprintable, print_line, read_file, write_new_file
     from ledgerd.cli.verify.auditor_files import trusted_genesis
     from ledgerd.rating.money import parse_amount
-    from ledgerd.runtime.keyfile import read_key
-    from ledgerd.settlement.disputes.arbitration import decode_evidence, encode_award, sign_award, verify_evidence
-    from ledgerd.settlement.disputes.evidence import EVIDENCE_BYTES_MAX
 
     if not award:
         warn_unused_options("it only applies with --award", {"--comment": words, "--out": out})
@@ -81,11 +86,11 @@ def arbiter(
 
 def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
     """Yield the dispute as lines of text."""
+    from ledgerd.base.runtime.count_format import format_count
+    from ledgerd.carrier.settlement.disputes.disputes import REASONS, reason_name
     from ledgerd.cli.settle.dispute import STEP_WORDS
     from ledgerd.rating.money import format_amount
     from ledgerd.rating.periods import format_day
-    from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.disputes.disputes import REASONS, reason_name
 
     dispute, claim = verified.dispute, verified.claim
     opener, other = verified.pair[dispute.opened_by], verified.pair[1 - dispute.opened_by]

@@ -18,9 +18,9 @@ from ledgerd.cli.settle.traffic import traffic
 from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
-    from ledgerd.billing.accounts.views import Line, Obstacle, StatementReview
-    from ledgerd.billing.legs.call_database import DatabaseReader
-    from ledgerd.settlement.statements.shared_accounts import SharedAccounts
+    from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+    from ledgerd.carrier.billing.postings.views import Line, Obstacle, StatementReview
+    from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Review, send and agree to the statement for a period.")
 
@@ -71,9 +71,9 @@ def account(
 def _print_account(partner: str, at: SettlementOptionsWithJson) -> None:
     import msgspec
 
-    from ledgerd.billing.accounts.lines import describe_payments
-    from ledgerd.billing.statements.account_views import read_account
-    from ledgerd.billing.statements.period_totals import with_period_totals
+    from ledgerd.carrier.billing.postings.lines import describe_payments
+    from ledgerd.carrier.statements.account_views import read_account
+    from ledgerd.carrier.statements.period_totals import with_period_totals
     from ledgerd.cli.common.output import print_json, print_rows
 
     settlement = at.open()
@@ -105,7 +105,7 @@ def _print_account(partner: str, at: SettlementOptionsWithJson) -> None:
 
 
 def _state_name(settlement: SharedAccounts, state: str) -> str:
-    from ledgerd.settlement.messages.steps import Step
+    from ledgerd.carrier.settlement.messages.steps import Step
 
     return "closed" if state == "agreed" and not settlement.allows(Step.APPROVE) else state
 
@@ -130,8 +130,8 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     """
     import msgspec
 
-    from ledgerd.billing.accounts.lines import describe_payments
-    from ledgerd.billing.statements.account_views import review_statement
+    from ledgerd.carrier.billing.postings.lines import describe_payments
+    from ledgerd.carrier.statements.account_views import review_statement
     from ledgerd.cli.common.output import print_json
 
     settlement = at.open()
@@ -150,7 +150,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
 
 
 def _print_differences(review: StatementReview) -> None:
-    from ledgerd.billing.accounts.lines import describe_payments
+    from ledgerd.carrier.billing.postings.lines import describe_payments
 
     if review.our_payments:
         typer.echo(f"According to your records: {describe_payments(review.our_payments)}")
@@ -177,13 +177,13 @@ def send(
 
     Example: ledgerctl statement send beta 2027-01
     """
-    from ledgerd.billing.accounts.views import DOUBT_KINDS, Approval
-    from ledgerd.billing.formats.balance import describe_balance, statement_gaps, statement_lines
-    from ledgerd.billing.statements.account_log import read_notices
-    from ledgerd.billing.statements.account_views import review_statement
-    from ledgerd.billing.statements.statements import send_statement
-    from ledgerd.billing.sums.account_calls import read_left_out
-    from ledgerd.settlement.messages.steps import Step
+    from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Approval
+    from ledgerd.carrier.billing.sums.account_calls import read_left_out
+    from ledgerd.carrier.settlement.messages.steps import Step
+    from ledgerd.carrier.statements.account_log import read_notices
+    from ledgerd.carrier.statements.account_views import review_statement
+    from ledgerd.carrier.statements.statements import send_statement
 
     approval = Approval(
         current_user(), "", accept_difference, accept_unpriced, accept_unexplained, missing=accept_missing
@@ -228,10 +228,10 @@ def agree(
 
     Example: ledgerctl statement agree beta 2027-01
     """
-    from ledgerd.billing.accounts.views import Approval
-    from ledgerd.billing.formats.balance import describe_balance, statement_gaps, statement_lines
-    from ledgerd.billing.sums.account_calls import read_left_out
-    from ledgerd.settlement.statements.approval import agree_to_statement
+    from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.carrier.billing.postings.views import Approval
+    from ledgerd.carrier.billing.sums.account_calls import read_left_out
+    from ledgerd.carrier.settlement.statements.approval import agree_to_statement
 
     approval = Approval(
         current_user(), digest, accept_difference, accept_unpriced, accept_unexplained, force, missing=accept_missing
@@ -272,10 +272,10 @@ def show(
     import msgspec
 
     from ledger.errors import ConfigError
-    from ledgerd.billing.accounts.lines import describe_payments
-    from ledgerd.billing.formats.balance import balance_document
-    from ledgerd.billing.legs.call_database import FILE_NAME
-    from ledgerd.billing.statements.account_views import find_agreed
+    from ledgerd.carrier.billing.formats.balance import balance_document
+    from ledgerd.carrier.billing.legs.call_database import FILE_NAME
+    from ledgerd.carrier.billing.postings.lines import describe_payments
+    from ledgerd.carrier.statements.account_views import find_agreed
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import print_json, write_private_file
 
@@ -294,8 +294,8 @@ def show(
             hint=f"To see the statement so far, run: ledgerctl statement review {partner} {period}",
         )
     if pdf is not None:
-        from ledgerd.billing.service.statement_files import render_statement_pdf
-        from ledgerd.settlement.disputes.signed_steps import read_signatures
+        from ledgerd.carrier.settlement.disputes.signed_steps import read_signatures
+        from ledgerd.carrier.statements.files.statement_files import render_statement_pdf
 
         names = _parse_names(name or [], sorted((settlement.member_id, partner)))
         signatures = read_signatures(settlement, found)
@@ -354,7 +354,7 @@ def _hint_for(obstacle: Obstacle) -> str:
 @contextmanager
 def _naming_options() -> Iterator[None]:
     """Add to a refusal the options that accept what it is about."""
-    from ledgerd.billing.statements.refusals import Obstructed, StatementMismatch
+    from ledgerd.carrier.statements.refusals import Obstructed, StatementMismatch
 
     try:
         yield
@@ -366,7 +366,7 @@ def _naming_options() -> Iterator[None]:
 def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
     """Return the names for members from options such as ``alpha=Alpha Telecom``. Raises ConfigError."""
     from ledger.errors import ConfigError
-    from ledgerd.billing.statements.balance_pdf import normalize_name_and_address
+    from ledgerd.carrier.statements.files.balance_pdf import normalize_name_and_address
 
     found = {}
     for text in texts:
@@ -398,7 +398,7 @@ def open_tables(folder: Path, settlement: SharedAccounts | None = None) -> Itera
 
     settlement: wait until the service has read the blocks that are final now.
     """
-    from ledgerd.account_pages.database_socket import open_database
+    from ledgerd.carrier.account_pages.database_socket import open_database
 
     height = 0 if settlement is None else settlement.signer.get("/v1/head")["final"]["height"]
     with open_database(folder, height) as tables:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 if TYPE_CHECKING:
-    from ledgerd.billing.formats.account_parts import BillingTerms
+    from ledgerd.carrier.billing.formats.account_parts import BillingTerms
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from ledgerd.rating.periods import parse_period_days
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from ledgerd.billing.accounts.views import CorrectionView
+    from ledgerd.carrier.billing.postings.views import CorrectionView
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Change how your own records are settled.")
 
@@ -81,7 +81,7 @@ def shift(
 
     Example: ledgerctl correction shift beta 2027-01 --by -1h --reason "Wrong time zone"
     """
-    from ledgerd.billing.corrections.time_shifts import ShiftRequest, send_shift
+    from ledgerd.carrier.accounts.corrections.time_shifts import ShiftRequest, send_shift
 
     days, request, settlement = (
         parse_period_days(period),
@@ -109,7 +109,7 @@ def reroute(
     import msgspec
 
     from ledger.errors import ConfigError
-    from ledgerd.billing.corrections.rerouting import find_rerouting, preview_rerouting, send_rerouting
+    from ledgerd.carrier.accounts.corrections.rerouting import find_rerouting, preview_rerouting, send_rerouting
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
@@ -166,9 +166,9 @@ def reassign(
     Example: ledgerctl correction reassign beta 2027-01 --reason "New trunk" --dry-run
     """
     from ledger.errors import ConfigError
-    from ledgerd.billing.corrections.corrections import check_size, read_changes
-    from ledgerd.billing.corrections.reassignment import find_reassignable, send_reassignment
-    from ledgerd.billing.legs.agent_queries import AgentQueries
+    from ledgerd.carrier.accounts.corrections.corrections import check_size, read_changes
+    from ledgerd.carrier.accounts.corrections.reassignment import find_reassignable, send_reassignment
+    from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
@@ -214,7 +214,7 @@ def _send(
     kind: Literal["withdraw", "correct"],
     reason: str,
 ) -> None:
-    from ledgerd.billing.corrections.corrections import read_changes, send_corrections
+    from ledgerd.carrier.accounts.corrections.corrections import read_changes, send_corrections
 
     days, changes, settlement = parse_period_days(period), read_changes(file, kind), at.open()
     with open_tables(at.folder, settlement) as tables:

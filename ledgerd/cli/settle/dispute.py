@@ -18,8 +18,8 @@ from ledgerd.rating.periods import format_day
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from ledgerd.settlement.disputes.claim_check import ComparedCall
-    from ledgerd.settlement.disputes.disputes import Dispute
+    from ledgerd.carrier.settlement.disputes.claim_check import ComparedCall
+    from ledgerd.carrier.settlement.disputes.disputes import Dispute
 
 app = typer.Typer(
     cls=CommandGroup, no_args_is_help=True, help="Claim an amount from a partner, and respond to the partner's claims."
@@ -67,10 +67,10 @@ def open_(
 
     Example: ledgerctl dispute open beta 2027-01 --reason duration --comment "Late BYE"
     """  # noqa: D301 - the backspace keeps Click from rewrapping the list
+    from ledgerd.base.runtime.count_format import format_count
+    from ledgerd.carrier.settlement.calls.disputed_calls import CallFilter
+    from ledgerd.carrier.settlement.disputes.disputes import UNKNOWN_PRICES_HINT, open_dispute, select_claimable_calls
     from ledgerd.rating.periods import parse_period_days
-    from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.calls.disputed_calls import CallFilter
-    from ledgerd.settlement.disputes.disputes import UNKNOWN_PRICES_HINT, open_dispute, select_claimable_calls
 
     days, choice, settlement = parse_period_days(period), CallFilter(outcome, destination, direction), at.open()
     with open_tables(at.folder, settlement) as tables:
@@ -93,8 +93,8 @@ def list_(
     """
     import msgspec
 
+    from ledgerd.carrier.settlement.disputes.disputes import disputes_with, list_all_disputes
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.disputes.disputes import disputes_with, list_all_disputes
 
     settlement = at.open()
     if partner:
@@ -119,10 +119,10 @@ def show(
     """
     import msgspec
 
+    from ledgerd.carrier.settlement.disputes.claim_check import compare_claimed_calls
+    from ledgerd.carrier.settlement.disputes.disputes import summarize_dispute
+    from ledgerd.carrier.settlement.history.dispute_history import find_dispute
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.disputes.claim_check import compare_claimed_calls
-    from ledgerd.settlement.disputes.disputes import summarize_dispute
-    from ledgerd.settlement.history.dispute_history import find_dispute
 
     settlement = at.open()
     found = summarize_dispute(settlement.member_id, find_dispute(settlement, dispute_id))
@@ -204,10 +204,10 @@ def evidence(
 
     Example: ledgerctl dispute evidence dcf5228d --out evidence.json
     """
+    from ledgerd.base.runtime.count_format import format_count
+    from ledgerd.carrier.settlement.disputes.evidence import encode_evidence, make_evidence
+    from ledgerd.carrier.settlement.history.dispute_history import find_dispute
     from ledgerd.cli.common.output import print_json, write_new_file
-    from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.disputes.evidence import encode_evidence, make_evidence
-    from ledgerd.settlement.history.dispute_history import find_dispute
 
     settlement = at.open()
     with open_tables(at.folder) as tables:
@@ -232,9 +232,9 @@ def submit_award(
 
     Example: ledgerctl dispute submit-award dcf5228d award.json
     """
+    from ledgerd.carrier.settlement.disputes.arbitration import decode_award
+    from ledgerd.carrier.settlement.disputes.disputes import submit_award as submit
     from ledgerd.cli.common.output import read_file
-    from ledgerd.settlement.disputes.arbitration import decode_award
-    from ledgerd.settlement.disputes.disputes import submit_award as submit
 
     _print_dispute(
         submit(
@@ -245,7 +245,7 @@ def submit_award(
 
 
 def _answer(dispute_id: str, at: SettlementOptionsWithJson, step: str, comment: str, amount: str = "") -> None:
-    from ledgerd.settlement.disputes.disputes import answer_dispute
+    from ledgerd.carrier.settlement.disputes.disputes import answer_dispute
 
     _print_dispute(
         answer_dispute(at.open(), dispute_id, step, amount=amount, comment=comment, actor=current_user()), at
@@ -269,9 +269,9 @@ def _print_dispute(dispute: Dispute, at: SettlementOptionsWithJson) -> None:
 
 def describe_dispute(dispute: Dispute) -> Sequence[str]:
     """Return a dispute as lines of text: its subject, all steps, and what happens next."""
+    from ledgerd.base.runtime.count_format import format_count
+    from ledgerd.carrier.settlement.disputes.disputes import REASONS, parse_reason
     from ledgerd.cli.common.formatting import format_time
-    from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.disputes.disputes import REASONS, parse_reason
 
     period = (
         dispute.first_day if dispute.first_day == dispute.last_day else f"{dispute.first_day} to {dispute.last_day}"

@@ -12,17 +12,17 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.day_names import billing_today, resolve_days
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user
 from ledgerd.rating.periods import format_day, parse_period_days
-from ledgerd.runtime.clock import now_ms
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from ledgerd.billing.accounts.views import NoteView
+    from ledgerd.carrier.billing.postings.views import NoteView
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Issue, enter and answer credit and debit notes.")
 
@@ -109,9 +109,9 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     """
     import msgspec
 
+    from ledgerd.carrier.settlement.history.note_history import read_notes
+    from ledgerd.carrier.settlement.messages.steps import Step
     from ledgerd.cli.common.output import print_json
-    from ledgerd.settlement.history.note_history import read_notes
-    from ledgerd.settlement.messages.steps import Step
 
     settlement = at.open()
     settlement.check_member(partner)
@@ -133,8 +133,8 @@ def _issue(
     period: str,
     amount: str,
 ) -> None:
-    from ledgerd.settlement.disputes.notes import propose_note
-    from ledgerd.settlement.messages.steps import Step
+    from ledgerd.carrier.settlement.disputes.notes import propose_note
+    from ledgerd.carrier.settlement.messages.steps import Step
 
     days = None if period == NO_PERIOD else parse_period_days(period)
     entry = {"kind": f"{kind}_note", "partner": partner, "period": "" if days is None else period, "amount": amount}
@@ -187,7 +187,7 @@ def _enter_in_books(at: SettlementOptionsWithJson, note: NoteOptions, fields: di
 def _answer(
     at: SettlementOptionsWithJson, partner: str, note_id: str, step: Literal["accept", "reject", "withdraw"]
 ) -> None:
-    from ledgerd.settlement.disputes.notes import answer_note
+    from ledgerd.carrier.settlement.disputes.notes import answer_note
 
     _print_note(answer_note(at.open(), partner, note_id, step, actor=current_user()), at)
 
@@ -204,7 +204,7 @@ def _print_note(note: NoteView, at: SettlementOptionsWithJson) -> None:
 
 
 def _print_notes(notes: Sequence[NoteView]) -> None:
-    from ledgerd.billing.accounts.lines import describe_payments
+    from ledgerd.carrier.billing.postings.lines import describe_payments
     from ledgerd.cli.common.output import escape_unprintable, print_line
 
     for note in notes:

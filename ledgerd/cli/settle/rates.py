@@ -17,8 +17,8 @@ from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add
 from ledgerd.cli.settle.balance import current_user, open_tables
 
 if TYPE_CHECKING:
-    from ledgerd.billing.terms.rate_views import RateView
-    from ledgerd.settlement.agreements.rates import NoticeDetails
+    from ledgerd.carrier.billing.terms.rate_views import RateView
+    from ledgerd.carrier.settlement.agreements.rates import NoticeDetails
 
 app = typer.Typer(
     cls=CommandGroup, no_args_is_help=True, help="Change your rates, and view your partners' rate changes."
@@ -45,7 +45,7 @@ def send(
 
     Example: ledger-settle rates send beta --prices february.csv --dry-run
     """
-    from ledgerd.settlement.agreements.rates import describe_notice, draft_notice, send_notice
+    from ledgerd.carrier.settlement.agreements.rates import describe_notice, draft_notice, send_notice
 
     settlement = at.open()
     draft = draft_notice(
@@ -74,8 +74,8 @@ def list_(
     """
     import msgspec
 
+    from ledgerd.carrier.settlement.agreements.rates import list_notices, summarize_notice
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.settlement.agreements.rates import list_notices, summarize_notice
 
     notices = [summarize_notice(notice) for notice in list_notices(at.open().list_terms(partner))]
     if at.as_json:
@@ -99,7 +99,7 @@ def show(
     Example: ledgerctl rates show 3f21c0d9
     """
     from ledger.errors import ConfigError
-    from ledgerd.settlement.agreements.rates import describe_notice, list_notices
+    from ledgerd.carrier.settlement.agreements.rates import describe_notice, list_notices
 
     matches = [each for each in list_notices(at.open().list_terms()) if each.sent.id.startswith(notice_id.lower())]
     if len(matches) != 1:
@@ -112,8 +112,8 @@ def show(
 def _print_details(details: NoticeDetails, *, as_json: bool) -> None:
     import msgspec
 
+    from ledgerd.base.runtime.count_format import format_count
     from ledgerd.cli.common.output import print_json, print_rows
-    from ledgerd.runtime.count_format import format_count
 
     if as_json:
         print_json(msgspec.to_builtins(details))

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
 
+from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.settle.agreement import SettlementOptions
-from ledgerd.runtime.structlog_import import import_structlog
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -103,14 +103,14 @@ def run(
     Example: ledger-settle run --submit-key submit.pem --member-secret secret --node http://127.0.0.1:8080
     """
     import_structlog()
-    from ledgerd.billing.service.alerts import read_webhook
+    from ledgerd.base.runtime.logs import set_up_logs
+    from ledgerd.carrier.accounts.alerts import read_webhook
+    from ledgerd.carrier.service.settlement_service import retry_until_answered, run_settle
+    from ledgerd.carrier.service.settlement_settings import SettleSettings
     from ledgerd.cli.common.options import read_token, warn_unused_options
-    from ledgerd.config.options import parse_address
-    from ledgerd.programs.settlement_service import retry_until_answered, run_settle
-    from ledgerd.programs.settlement_settings import SettleSettings
+    from ledgerd.intake.config.options import parse_address
     from ledgerd.rating.money import format_amount, parse_amount
     from ledgerd.remote import Client
-    from ledgerd.runtime.logs import set_up_logs
 
     set_up_logs(log_level, log_format)
     if not balances:
@@ -157,7 +157,7 @@ def differences(
     import time
 
     from ledger.errors import ConfigError, StoreError
-    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 
     if partner and member and partner != member:
         raise ConfigError("only one partner is allowed", where="--partner", expected=partner, actual=member)
@@ -186,7 +186,7 @@ def copy_database(
     import shutil
 
     from ledger.errors import ConfigError
-    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 
     if file.exists():
         raise ConfigError("already exists", where=str(file), hint="Choose another name")

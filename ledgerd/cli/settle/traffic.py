@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledgerd.carrier.own_chains import keeps_own_accounts
+from ledgerd.carrier.installation.own_chains import keeps_own_accounts
 from ledgerd.cli.common.day_names import resolve_days, stored_billing_today
 from ledgerd.cli.settle.agreement import Partner
 from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period, parse_period_days
 
 if TYPE_CHECKING:
-    from ledgerd.billing.sums.billing_totals import Balance, CarrierTotals, DestinationLine
+    from ledgerd.carrier.billing.sums.billing_totals import Balance, CarrierTotals, DestinationLine
 
 
 def traffic(
@@ -34,8 +34,8 @@ def traffic(
     """
     import msgspec
 
-    from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
-    from ledgerd.billing.sums.billing_totals import balances_by_currency, line_amounts
+    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.billing.sums.billing_totals import balances_by_currency, line_amounts
     from ledgerd.cli.common.output import print_json, print_rows
 
     period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or datetime.now(UTC).strftime("%Y-%m")
@@ -105,7 +105,7 @@ def _describe_amount(amount: str, totals: CarrierTotals) -> str:
 
 
 def _describe_debt(partner: str, balance: Balance, unpriced: int) -> str:
-    from ledgerd.runtime.count_format import format_count
+    from ledgerd.base.runtime.count_format import format_count
 
     amount, calls = f"{balance.owed_to_us} {balance.currency}", format_count(unpriced, "call")
     if unpriced and not Decimal(balance.owed_to_us):

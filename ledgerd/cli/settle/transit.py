@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ledgerd.carrier.location import CHAIN_VARIABLE, is_in_use
+from ledgerd.carrier.installation.location import CHAIN_VARIABLE, is_in_use
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.options import Json, TokenFile, read_token
@@ -23,8 +23,8 @@ from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
-    from ledgerd.billing.legs.transit_margin import TransitRoute
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.billing.legs.transit_margin import TransitRoute
+    from ledgerd.carrier.installation.directory import Carrier
 
 TIMEOUT_S: Final = 120.0
 
@@ -54,8 +54,8 @@ def transit(
     """
     import msgspec
 
-    from ledgerd.billing.legs.transit_margin import read_transit_routes
-    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.billing.legs.transit_margin import read_transit_routes
+    from ledgerd.carrier.installation.directory import Carrier
     from ledgerd.cli.common.output import print_json
 
     period = resolve_days(period) or f"{datetime.now(UTC):%Y-%m}"
@@ -85,7 +85,7 @@ def _request_routes(carrier: Carrier, period: str, token_file: str) -> tuple[lis
 
     import msgspec
 
-    from ledgerd.billing.legs.transit_margin import TransitRoute
+    from ledgerd.carrier.billing.legs.transit_margin import TransitRoute
     from ledgerd.remote import Client
 
     token = read_token("", token_file) or carrier.read_admin_token()
@@ -95,9 +95,9 @@ def _request_routes(carrier: Carrier, period: str, token_file: str) -> tuple[lis
 
 
 def _print_routes(routes: list[TransitRoute], period: str) -> None:
-    from ledgerd.billing.statements.statement_rows import minutes_of
+    from ledgerd.base.runtime.count_format import format_count
+    from ledgerd.carrier.statements.files.statement_rows import minutes_of
     from ledgerd.cli.common.output import print_rows
-    from ledgerd.runtime.count_format import format_count
 
     rows = [
         {"from": route.source, "to": route.target, "destination": route.destination, "calls": f"{route.calls:,}"}

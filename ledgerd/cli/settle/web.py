@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.runtime.structlog_import import import_structlog
+from ledgerd.base.runtime.structlog_import import import_structlog
 
 if TYPE_CHECKING:
     from ssl import SSLContext
 
     from aiohttp.web import Application
 
-    from ledgerd.config.options import Address
+    from ledgerd.intake.config.options import Address
 
 TOKEN_CHARACTERS_MIN: Final = 16
 SHUTDOWN_S: Final = 1.0
@@ -52,10 +52,10 @@ def web(
     import asyncio
 
     import_structlog()
-    from ledgerd.config.options import parse_address
+    from ledgerd.base.runtime.keyfile import new_token, read_token
+    from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.file_checks.web.server import create_app
-    from ledgerd.runtime.keyfile import new_token, read_token
-    from ledgerd.runtime.logs import set_up_logs
+    from ledgerd.intake.config.options import parse_address
 
     set_up_logs("warning", "auto")
     address, tls = parse_address(listen, where="--listen"), _tls_context(tls_certificate, tls_key)
@@ -78,7 +78,7 @@ def _tls_context(certificate: Path | None, key: Path | None) -> SSLContext | Non
         raise ConfigError("--tls-certificate and --tls-key must be given together")
     import ssl
 
-    from ledgerd.http.certificates import read_certificate
+    from ledgerd.base.http.certificates import read_certificate
 
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     read_certificate(certificate, key).load_into(context)
@@ -94,7 +94,7 @@ async def _serve(app: Application, address: Address, tls: SSLContext | None, not
 
     from aiohttp.web import AppRunner, TCPSite
 
-    from ledgerd.http.http_server import listen_error
+    from ledgerd.base.http.http_server import listen_error
 
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

@@ -145,7 +145,7 @@ def check_kind(target: str, is_kind: Callable[[str], bool], name: str) -> None:
 def _hint_for(begin: bytes) -> str:
     """Return a hint for a file of another kind than expected, by its first bytes."""
     from ledgerd.audit.chain.export import MAGIC
-    from ledgerd.backup.backup_file import INFO_NAME
+    from ledgerd.node.backup.backup_file import INFO_NAME
 
     kinds = {b"{": "receipt", b"ledgerd/": "note", b"ledgerd archive\n": "archive", MAGIC: "chain", b"PAR1": "export"}
     for magic, subcommand in (kinds | {_CLOSING_MAGIC: "archive"}).items():
@@ -160,7 +160,7 @@ def _hint_for(begin: bytes) -> str:
 
 def _archive_opener(archive: str) -> AddArchivedBlocks:
     from ledgerd.audit.archive.storage import FolderStorage, open_storage
-    from ledgerd.node.store_with_archive import StoreWithArchive
+    from ledgerd.node.core.store_with_archive import StoreWithArchive
 
     place = open_storage(archive) if archive else None
     return lambda store, chain_id, path: StoreWithArchive(store, chain_id, place or FolderStorage(path / "archive"))

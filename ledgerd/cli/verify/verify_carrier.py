@@ -43,9 +43,9 @@ def carrier(
     """
     import msgspec
 
-    from ledgerd.carrier_audit.audit import audit_carrier
-    from ledgerd.carrier_audit.text_report import describe_report
-    from ledgerd.carrier_audit.units import ALL_DAYS, parse_period
+    from ledgerd.carrier.audit.audit import audit_carrier
+    from ledgerd.carrier.audit.text_report import describe_report
+    from ledgerd.carrier.audit.units import ALL_DAYS, parse_period
 
     if json_file is not None and any(
         json_file.resolve().is_relative_to(Path(path).resolve()) for path in (source, *(evidence or ()))

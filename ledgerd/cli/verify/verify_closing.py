@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from ledger.errors import InvalidProof
+from ledgerd.carrier.leaving.verification import verify_closing_archive
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
-from ledgerd.closing.verification import verify_closing_archive
 
 
 def verify_closing(target: str, genesis: Path | None) -> tuple[int, str, dict[str, Any]]:

@@ -19,9 +19,6 @@ from ledger.block import BodyItem
 from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.time_units import DAY_MS
-from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, make_types_sql
-from ledgerd.api.records.duckdb_import import encode_rows, read_rows_sql
-from ledgerd.api.records.filters import Condition, Filters, read_filters, read_time_ms
 from ledgerd.cli.common.export_files import (
     FORMATS,
     INFO_KEY,
@@ -31,6 +28,9 @@ from ledgerd.cli.common.export_files import (
     quote_path_for_sql,
 )
 from ledgerd.cli.verify.target_detection import NOT_OK, OK
+from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, make_types_sql
+from ledgerd.node.api.records.duckdb_import import encode_rows, read_rows_sql
+from ledgerd.node.api.records.filters import Condition, Filters, read_filters, read_time_ms
 
 if TYPE_CHECKING:
     from ledgerd.audit.chain.raw_blocks import RawBlock

@@ -14,6 +14,12 @@ from typing import TYPE_CHECKING, Final
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.base.tables.column_names import column_hint, find_columns
+from ledgerd.base.tables.file_reading import ColumnReading, FileReading
+from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.phone_numbers import DialPlan, dialled_digits_sql
+from ledgerd.base.tables.table_file import Files, as_file_list
+from ledgerd.base.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
@@ -22,12 +28,6 @@ from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
 from ledgerd.file_checks.calls.platform_files import COLUMNS
 from ledgerd.file_checks.calls.switch_files import open_source
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
-from ledgerd.tables.column_names import column_hint, find_columns
-from ledgerd.tables.file_reading import ColumnReading, FileReading
-from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.phone_numbers import DialPlan, dialled_digits_sql
-from ledgerd.tables.table_file import Files, as_file_list
-from ledgerd.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -16,6 +16,13 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.cell_lookup import quote_sql
+from ledgerd.base.tables.column_names import column_hint
+from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
+from ledgerd.base.tables.table_file import Files, as_file_list, refuse_long_lines
+from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_selection import exclude_calls, select_own_calls, selection_sql
 from ledgerd.file_checks.calls.call_table import CallTable, load_call_table
@@ -45,18 +52,11 @@ from ledgerd.rating.decks.price_list import PriceList, read_deck
 from ledgerd.rating.decks.price_table import create_price_list_table
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.decks.sql_rating import price_calls
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.cell_lookup import quote_sql
-from ledgerd.tables.column_names import column_hint
-from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
-from ledgerd.tables.table_file import Files, as_file_list, refuse_long_lines
-from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.tables.file_reading import FileReading
+    from ledgerd.base.tables.file_reading import FileReading
 
 RATING_BY_LRN: Final = "rating by LRN"
 _IS_NORTH_AMERICAN: Final = "number // 10000000000 = 1"

@@ -29,22 +29,22 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.base.tables.cell_lookup import NO_VALUE
+from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, last_digits_sql
+from ledgerd.base.tables.time_columns import NO_TIME
 from ledgerd.file_checks.calls.call_labels import TIMED_OUT, has_failure_sql, is_answered_sql
 from ledgerd.file_checks.calls.direction_columns import apply_stated_directions, find_direction_columns
 from ledgerd.file_checks.calls.part_columns import PartColumns, find_part_columns
 from ledgerd.file_checks.calls.side_columns import CHANNEL_SUFFIX, trunk_columns, trunks_sql
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
 from ledgerd.rating.call_matching import RINGING_MS_MAX
-from ledgerd.tables.cell_lookup import NO_VALUE
-from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, last_digits_sql
-from ledgerd.tables.time_columns import NO_TIME
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
+    from ledgerd.base.tables.table_file import TableFile
     from ledgerd.file_checks.calls.call_file import CallFile
     from ledgerd.file_checks.calls.column_contents import Column
-    from ledgerd.tables.table_file import TableFile
 
 TALK_MS_MAX: Final = 31 * DAY_MS
 """A longer duration counts as unreadable."""

@@ -11,7 +11,7 @@ from datetime import timedelta
 from itertools import product
 from typing import TYPE_CHECKING, Final
 
-from ledgerd.tables.phone_numbers import dialled_digits_sql
+from ledgerd.base.tables.phone_numbers import dialled_digits_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -10,10 +10,10 @@ from statistics import median
 from typing import TYPE_CHECKING, Final
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.tables.cell_lookup import DISTINCT_CELLS_MAX
-from ledgerd.tables.duration_columns import DurationFormat, find_duration_formats, is_no_value
-from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, is_phone_number
-from ledgerd.tables.time_columns import (
+from ledgerd.base.tables.cell_lookup import DISTINCT_CELLS_MAX
+from ledgerd.base.tables.duration_columns import DurationFormat, find_duration_formats, is_no_value
+from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX, is_phone_number
+from ledgerd.base.tables.time_columns import (
     DAY_FIRST,
     DAY_NUMBER,
     UNIX_TIME,
@@ -26,7 +26,7 @@ from ledgerd.tables.time_columns import (
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.tables.table_file import TableFile
+    from ledgerd.base.tables.table_file import TableFile
 
 HEAD_ROWS: Final = 20_000
 """Number of rows in which two files are compared to choose their columns."""

@@ -13,9 +13,9 @@ from itertools import pairwise
 from statistics import median
 from typing import Final
 
+from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.file_checks.calls.call_labels import direction_of, has_answer_status, has_zero_for_success
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
-from ledgerd.tables.column_names import split_column_name
 
 CALL_TIMES: Final = ("start", "answer", "end")
 RINGING_MS_MAX: Final = 180_000

@@ -19,6 +19,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.base.tables.guesses import Guess
+from ledgerd.base.tables.table_file import Files, as_file_list
+from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_selection import exclude_calls, select_matched_calls
 from ledgerd.file_checks.calls.column_choice import choose_by_agreement
@@ -40,9 +43,6 @@ from ledgerd.rating.clock_offset import ClockOffset, measure_clock_offset
 from ledgerd.rating.decks.deck_guesses import INCREMENT
 from ledgerd.rating.decks.price_conditions import FALLBACK_CONDITIONS
 from ledgerd.rating.money import format_total
-from ledgerd.tables.guesses import Guess
-from ledgerd.tables.table_file import Files, as_file_list
-from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
     from ledgerd.file_checks.calls.call_file import CallFile

@@ -6,15 +6,15 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from ledger.texts import Setting, Text
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.guesses import Guess
+from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
+from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.numbering import COUNTRY, has_possible_length
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE
 from ledgerd.file_checks.verdict.reconciliation import INTERNAL, UNREADABLE, WITHOUT_RATE
 from ledgerd.rating.money import format_total
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.guesses import Guess
-from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
-from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -6,11 +6,11 @@ import filecmp
 from typing import TYPE_CHECKING, Final
 
 from ledger.texts import Text
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.doubts import are_unrelated
 from ledgerd.rating.decks.price_conditions import describe_condition, describe_conditions
 from ledgerd.rating.money import format_total
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
     from ledgerd.file_checks.calls.call_file_pricing import PricedFiles

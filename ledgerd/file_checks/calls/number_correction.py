@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from ledgerd.tables.phone_numbers import LAST_DIGITS
+from ledgerd.base.tables.phone_numbers import LAST_DIGITS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

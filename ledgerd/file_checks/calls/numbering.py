@@ -12,10 +12,16 @@ from itertools import islice
 from statistics import fmean
 from typing import Final, NamedTuple
 
+from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.phone_numbers import (
+    EXTENSION_DIGITS_MAX,
+    LAST_DIGITS,
+    DialPlan,
+    in_present_form,
+    national_lengths,
+)
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.deck_choices import NONE
-from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, LAST_DIGITS, DialPlan, in_present_form, national_lengths
 
 COUNTRY: Final = "number format"
 TECH_PREFIX: Final = "tech prefix"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ledgerd.tables.column_names import split_column_name
+from ledgerd.base.tables.column_names import split_column_name
 
 if TYPE_CHECKING:
     from ledgerd.file_checks.calls.call_file import CallFile

@@ -16,6 +16,10 @@ from zoneinfo import ZoneInfo
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.table_file import Files
+from ledgerd.base.tables.time_columns import format_utc
+from ledgerd.base.tables.workbooks import MONEY, TEXT_STAYS_TEXT, add_sheet, escape_formula, write_sheet
 from ledgerd.file_checks.calls.comparison import CallDifference, Comparison, OutcomeTotals
 from ledgerd.file_checks.calls.notes import comparison_notes, describe_files
 from ledgerd.file_checks.calls.supplier_charges import ChargeTotals, WrongCharge
@@ -24,10 +28,6 @@ from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.report import Report, Table, assumption_sentences, reconciliation_table
 from ledgerd.rating.money import CALL_PLACES, format_price, format_total
 from ledgerd.rating.periods import parse_period
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.table_file import Files
-from ledgerd.tables.time_columns import format_utc
-from ledgerd.tables.workbooks import MONEY, TEXT_STAYS_TEXT, add_sheet, escape_formula, write_sheet
 
 SHOWN_ROWS: Final = 12
 PAGE_ROWS: Final = 24

@@ -12,12 +12,12 @@ from functools import partial
 from statistics import StatisticsError, correlation, median
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from ledgerd.base.tables.amount_grammar import find_unit_letters
+from ledgerd.base.tables.amount_sql import amount_sql
+from ledgerd.base.tables.amounts import detect_decimal_separator, find_currency, read_amounts
+from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
-from ledgerd.tables.amount_grammar import find_unit_letters
-from ledgerd.tables.amount_sql import amount_sql
-from ledgerd.tables.amounts import detect_decimal_separator, find_currency, read_amounts
-from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import InputError
+from ledgerd.base.tables.csv_rows import RowFormat, read_row_at, split_row
 from ledgerd.file_checks.verdict.layouts import CellReference, Layout, RecordType, parse_template
-from ledgerd.tables.csv_rows import RowFormat, read_row_at, split_row
 
 UNREAD_COLUMN: Final = "Unread record"
 """Has the beginning of a line that fits no record type."""

@@ -10,9 +10,9 @@ from statistics import fmean, median
 from typing import Final
 
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.base.tables.duration_columns import UNIT_MS, DurationFormat, find_unit_in_name
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import RINGING_MS_MAX, ColumnRoles
-from ledgerd.tables.duration_columns import UNIT_MS, DurationFormat, find_unit_in_name
 
 TALK_SHARE_MIN: Final = 0.2
 """A column whose sum is a smaller share than this of the largest sum has ringing or hold times."""

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from ledger.texts import Setting, Text
 from ledger.util.time_units import HOUR_MS
-from ledgerd.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -11,8 +11,9 @@ from functools import lru_cache, partial
 from statistics import median
 from typing import Any, Final, NamedTuple
 
-from ledgerd.cdr.platforms.freeswitch.hangup import CAUSES
-from ledgerd.cdr.platforms.hangup_causes import parse_sip_status
+from ledgerd.base.tables.cell_values import clean_cell
+from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.duration_columns import UNIT_MS, find_unit_in_name, is_no_value
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import have_same_numbers
@@ -27,9 +28,8 @@ from ledgerd.file_checks.exports.quality_columns import (
     parse_scaled,
     positive_numbers,
 )
-from ledgerd.tables.cell_values import clean_cell
-from ledgerd.tables.column_names import split_column_name
-from ledgerd.tables.duration_columns import UNIT_MS, find_unit_in_name, is_no_value
+from ledgerd.intake.cdr.platforms.freeswitch.hangup import CAUSES
+from ledgerd.intake.cdr.platforms.hangup_causes import parse_sip_status
 
 POST_DIAL_MS_MAX: Final = 300_000
 POST_DIAL_S_USUAL_MAX: Final = 30

@@ -14,20 +14,8 @@ import msgspec
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
 from ledger.texts import Text
-from ledgerd.agent.intake.file_summary import CallDoubt, DoubtSubject, RecordNumbers
-from ledgerd.agent.routing.trunks import IMPORTED
-from ledgerd.cdr.identity.export_ids import EXPORT_ID_FIELD, export_number, make_export_id
-from ledgerd.cdr.platforms.mapping.export_rows import (
-    DETAILS_FIELD,
-    INBOUND_LEG,
-    READING_FIELD,
-    RowDetails,
-    RowReading,
-    make_export_call,
-    row_identity,
-)
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.trunks.trunk_fields import NUMBER_FIELD
+from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
 from ledgerd.file_checks.calls.call_file import COLUMN, CallFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
@@ -47,8 +35,20 @@ from ledgerd.file_checks.exports.unknown_outcomes import unknown_outcome_sql
 from ledgerd.file_checks.exports.unused_labels import LabelColumn, find_unused_labels, label_guesses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
-from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
+from ledgerd.intake.agent.inputs.file_summary import CallDoubt, DoubtSubject, RecordNumbers
+from ledgerd.intake.cdr.platforms.mapping.export_rows import (
+    DETAILS_FIELD,
+    INBOUND_LEG,
+    READING_FIELD,
+    RowDetails,
+    RowReading,
+    make_export_call,
+    row_identity,
+)
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number, make_export_id
+from ledgerd.intake.cdr.trunks.assigned import IMPORTED
+from ledgerd.intake.cdr.trunks.trunk_fields import NUMBER_FIELD
 
 BATCH_ROWS: Final = 2_000
 USUAL_MINIMUM_S: Final = 60

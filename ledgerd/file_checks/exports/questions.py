@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.guesses import Alternative, Guess, OptionValue
 from ledgerd.file_checks.calls.call_labels import OUTBOUND
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.prefixed_numbers import PREFIX_COLUMN
 from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES, Choices, add_options
 from ledgerd.rating.decks.deck_choices import NONE
-from ledgerd.tables.guesses import Alternative, Guess, OptionValue
 
 _KEPT_COLUMNS: Final = ("start", "answer", "end", "called", "caller", "call_id", "status", "direction")
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from ledgerd.agent.intake.file_summary import NumberRun, RecordNumbers
-from ledgerd.tables.column_names import normalize_column_name
+from ledgerd.base.tables.column_names import normalize_column_name
+from ledgerd.intake.agent.inputs.file_summary import NumberRun, RecordNumbers
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from math import gcd, sqrt
 from typing import TYPE_CHECKING, Final
 
+from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_table import CallTable
-from ledgerd.tables.column_names import normalize_column_name
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

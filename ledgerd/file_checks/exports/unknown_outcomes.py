@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from ledgerd.base.tables.cell_lookup import quote_sql
+from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.file_checks.calls.call_labels import is_success
 from ledgerd.file_checks.calls.direction_columns import is_class
-from ledgerd.tables.cell_lookup import quote_sql
-from ledgerd.tables.column_names import normalize_column_name
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

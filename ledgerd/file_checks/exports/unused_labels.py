@@ -10,16 +10,16 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.texts import Setting, Text
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.column_names import normalize_column_name
+from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
 from ledgerd.file_checks.calls.call_labels import OUTBOUND, direction_of
 from ledgerd.file_checks.calls.call_selection import DIRECTION
 from ledgerd.file_checks.calls.column_roles import LABELS_MAX
 from ledgerd.file_checks.calls.direction_columns import is_class
 from ledgerd.file_checks.verdict.choices import parse_condition
 from ledgerd.file_checks.verdict.reconciliation import INBOUND
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.column_names import normalize_column_name
-from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

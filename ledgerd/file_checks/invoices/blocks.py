@@ -11,13 +11,13 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from ledgerd.base.tables.amounts import detect_decimal_separator, find_currency, read_amount
 from ledgerd.file_checks.invoices import line_kinds
 from ledgerd.file_checks.invoices.billing_period import find_dates
 from ledgerd.file_checks.invoices.document import Row, Section
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER, TAX, TOTAL
 from ledgerd.rating.money import CALL_PLACES
-from ledgerd.tables.amounts import detect_decimal_separator, find_currency, read_amount
 
 LABEL_WORDS_MAX: Final = 8
 """An amount after more words than this is part of a sentence, such as the terms of payment."""

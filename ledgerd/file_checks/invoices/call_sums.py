@@ -8,6 +8,7 @@ from operator import add
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from ledgerd.base.tables.table_file import TableFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, columns_of_role
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
@@ -15,7 +16,6 @@ from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import COMMON_INCREMENTS
 from ledgerd.rating.decks.price_conditions import country_code_sql, local_time_sql
 from ledgerd.rating.decks.price_list_reader import PriceListReader
-from ledgerd.tables.table_file import TableFile
 
 PARTY_DIGITS: Final = 8
 """Telephone numbers are compared by this many last digits, so that national and international forms match."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ledgerd.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names
+from ledgerd.base.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names
 
 _NO_TALK: Final = (
     r"ring\w*|wait\w*|pdd|post dial|delay|queue|ivr|to answer|progress\w*|answersec|hold duration|mute|setup|price|"

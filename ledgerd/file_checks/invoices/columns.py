@@ -16,15 +16,15 @@ from typing import Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.amounts import CURRENCY, CURRENCY_SIGNS, detect_decimal_separator, read_amount, read_amounts
+from ledgerd.base.tables.column_names import find_columns, normalize_column_name, split_column_name
+from ledgerd.base.tables.durations import parse_duration_ms
 from ledgerd.file_checks.invoices.billing_period import find_dates
 from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.line_kinds import is_total, mentions_calls
 from ledgerd.rating.decks.deck_columns import NO_COLUMN
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.price_list_reader import detect_rate_unit
-from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS, detect_decimal_separator, read_amount, read_amounts
-from ledgerd.tables.column_names import find_columns, normalize_column_name, split_column_name
-from ledgerd.tables.durations import parse_duration_ms
 
 SAMPLE_ROWS: Final = 200
 """Number of rows, spread over the table, by which columns are recognised."""

@@ -6,11 +6,11 @@ from typing import Final
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.runtime.memory_limit import limit_memory
+from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.file_checks.invoices.document import Document, read_document
 from ledgerd.file_checks.invoices.electronic.documents import ElectronicDocuments, read_electronic_documents
 from ledgerd.file_checks.invoices.pdf_rows import is_pdf
-from ledgerd.runtime.memory_limit import limit_memory
-from ledgerd.tables.table_file import Files, as_file_list
 
 READING_MIB: Final = 512
 """The default limit. The largest invoices that are supported need less, but a small PDF can expand to gigabytes."""

@@ -17,12 +17,12 @@ from typing import Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.column_names import guess_columns
+from ledgerd.base.tables.csv_rows import DELIMITERS
+from ledgerd.base.tables.files import access_error, extract_tables
+from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.pdf_rows import is_pdf, read_pdf_rows
-from ledgerd.tables.column_names import guess_columns
-from ledgerd.tables.csv_rows import DELIMITERS
-from ledgerd.tables.files import access_error, extract_tables
-from ledgerd.tables.table_file import Files, as_file_list
 
 ROWS_MAX: Final = 200_000
 COLUMNS_MAX: Final = 200

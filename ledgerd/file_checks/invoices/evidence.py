@@ -11,12 +11,12 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.file_checks.invoices.call_sums import CallSums
 from ledgerd.file_checks.invoices.explanation import InvoiceStyle, LineSums, price_deviation
 from ledgerd.file_checks.invoices.invoice_file import AMOUNT_COLUMN, FINAL_AMOUNT, UNKNOWN_LINE
 from ledgerd.rating.decks.deck_guesses import INCREMENT, RATE_UNIT
 from ledgerd.rating.decks.increments import COMMON_INCREMENTS, PER_MINUTE, PER_SECOND
-from ledgerd.tables.guesses import Alternative, Guess
 
 USAGE_GAP_MAX: Final = 0.15
 """A reading whose minutes are further from the invoice's than this share is never confirmed by it."""

@@ -13,12 +13,12 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Final, NamedTuple
 
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.file_checks.invoices.call_sums import CallSums
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.rating.decks.increments import COMMON_INCREMENTS, Increment
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
-from ledgerd.runtime.count_format import format_count
 
 TALK_NOISE_S: Final = Fraction(1, 2)
 """By how many seconds the talk times of a call in two carriers' records differ, on average."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.file_checks.invoices.call_sums import CallGroup, CallSums
 from ledgerd.file_checks.invoices.explanation import Reason, connection_fees
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_groups import LineGroup, group_lines
 from ledgerd.file_checks.invoices.line_kinds import without_fee_words
 from ledgerd.rating.money import CALL_PLACES, format_total
-from ledgerd.runtime.count_format import format_count
 
 
 def group_usage_and_fees(

@@ -16,6 +16,9 @@ from typing import Final, NamedTuple, Self
 import msgspec
 
 from ledger.errors import ConfigError, InputError
+from ledgerd.base.tables.file_reading import FileReading
+from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.calls.doubts import TRAFFIC
@@ -43,9 +46,6 @@ from ledgerd.file_checks.verdict.progress import listen_to_progress, report_prog
 from ledgerd.file_checks.verdict.reconciliation import Reconciliation
 from ledgerd.rating.decks.deck_guesses import INCREMENT
 from ledgerd.rating.decks.rate_table import RateTable
-from ledgerd.tables.file_reading import FileReading
-from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.table_file import Files, as_file_list
 
 ADOPTIONS_MAX: Final = 4
 """Number of guesses that the invoice may overturn, one after the other."""

@@ -17,6 +17,9 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError, InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.column_names import guess_columns
+from ledgerd.base.tables.file_reading import FileReading
+from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.file_checks.invoices.accounting import Accounts, Entry, account_for, is_itemised, names_calls
 from ledgerd.file_checks.invoices.billing_period import Period, find_dates
 from ledgerd.file_checks.invoices.blocks import Block, RowPlace, read_loose_amounts, split_blocks
@@ -37,9 +40,6 @@ from ledgerd.file_checks.invoices.totals import InvoiceReconciliation, mark_unna
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import parse_destination_name
 from ledgerd.rating.money import format_total
-from ledgerd.tables.column_names import guess_columns
-from ledgerd.tables.file_reading import FileReading
-from ledgerd.tables.guesses import Alternative, Guess
 
 LINE_KIND: Final = "invoice lines"
 UNKNOWN_LINE: Final = "unknown destinations"

@@ -11,6 +11,8 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from ledger.errors import InputError
+from ledgerd.base.tables.amounts import CURRENCY, find_currency
+from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.file_checks.invoices import line_kinds
 from ledgerd.file_checks.invoices.billing_period import Period, excludes_last_day, find_dates
 from ledgerd.file_checks.invoices.columns import InvoiceColumns, MinutesReading
@@ -20,8 +22,6 @@ from ledgerd.file_checks.invoices.unused_columns import UnusedColumns
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import MOBILE, country_of_code, parse_destination_name
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
-from ledgerd.tables.amounts import CURRENCY, find_currency
-from ledgerd.tables.file_reading import ColumnReading
 
 HEADING_WORDS_MAX: Final = 8
 """A longer line without figures is a sentence, and no heading."""

@@ -11,6 +11,9 @@ from typing import Final, NamedTuple, Self
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import HOUR_MS
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.table_file import Files
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.call_sums import CallGroup, day_sql, sum_calls
@@ -41,9 +44,6 @@ from ledgerd.file_checks.verdict.assumptions import Totals
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import parse_destination_name
 from ledgerd.rating.money import TOTAL_PLACES
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.table_file import Files
 
 LINE_ARITHMETIC: Final = "line arithmetic"
 LISTED_PRICES_MAX: Final = 100

@@ -20,9 +20,9 @@ from statistics import median
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import InputError
+from ledgerd.base.tables.amounts import CURRENCY, CURRENCY_SIGNS
 from ledgerd.file_checks.invoices.billing_period import find_dates
 from ledgerd.rating.decks.destination_names import parse_destination_name
-from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS
 
 if TYPE_CHECKING:
     from pdfplumber.page import Page

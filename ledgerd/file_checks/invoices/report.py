@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from ledger.texts import Text
+from ledgerd.base.tables.workbooks import TEXT_STAYS_TEXT, add_sheet, escape_formula, write_sheet
 from ledgerd.file_checks.calls.comparison import CallDifference
 from ledgerd.file_checks.calls.notes import comparison_notes, describe_files, notes_on_prices, notes_on_rows
 from ledgerd.file_checks.calls.report import SHEET_ROWS_MAX, SHOWN_ROWS, calls_table, with_plus_sign
@@ -23,7 +24,6 @@ from ledgerd.file_checks.invoices.line_kinds import CHARGE_KINDS, OTHER_CURRENCY
 from ledgerd.file_checks.verdict.assumptions import mark_provisional
 from ledgerd.file_checks.verdict.report import Report, Table, assumption_sentences, reconciliation_table
 from ledgerd.rating.money import CALL_PLACES, format_total
-from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, add_sheet, escape_formula, write_sheet
 
 LINE_COLUMNS: Final = (
     "lines", "destination", "calls", "calls_ours", "minutes", "minutes_ours", "amount", "amount_ours", "difference",

@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.guesses import Guess
 from ledgerd.file_checks.calls.doubts import TRAFFIC
 from ledgerd.file_checks.invoices.call_sums import CallSums
 from ledgerd.file_checks.invoices.document import Document
@@ -17,7 +18,6 @@ from ledgerd.file_checks.invoices.evidence import PLAUSIBLE_PRICE_RATIOS
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_groups import LineGroup
 from ledgerd.rating.decks.destination_names import country_codes_of
-from ledgerd.tables.guesses import Guess
 
 SHARE_MIN: Final = 0.5
 """The share of each side that must have a counterpart."""

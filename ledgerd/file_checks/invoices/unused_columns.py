@@ -10,11 +10,11 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import combinations, pairwise
 from typing import Final
 
+from ledgerd.base.tables.amounts import find_currency
+from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.guesses import Alternative
 from ledgerd.file_checks.invoices import line_kinds
 from ledgerd.file_checks.invoices.columns import AGREEING_SHARE, InvoiceColumns, MinutesReading, join_names
-from ledgerd.tables.amounts import find_currency
-from ledgerd.tables.column_names import split_column_name
-from ledgerd.tables.guesses import Alternative
 
 COLUMNS_MAX: Final = 12
 """Number of unused columns that are compared with each other."""

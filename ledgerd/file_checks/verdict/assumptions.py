@@ -12,10 +12,10 @@ from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Text
+from ledgerd.base.tables.guesses import Alternative, Guess, settings_text
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.progress import listen_to_progress, report_progress
 from ledgerd.rating.money import format_total
-from ledgerd.tables.guesses import Alternative, Guess, settings_text
 
 MATERIAL_SHARE: Final = Fraction(5, 1000)
 """A result is provisional if another plausible reading moves it by more than this share."""

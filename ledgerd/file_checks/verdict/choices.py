@@ -13,11 +13,11 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.base.tables.guesses import OptionValue
 from ledgerd.file_checks.verdict.layouts import Layout
+from ledgerd.intake.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices, parse_country
 from ledgerd.rating.periods import parse_holiday, parse_period
-from ledgerd.tables.guesses import OptionValue
 
 SWITCHES: Final = ("mvts", "oracle", "ribbon", "sansay", "vos3000", "yeti")
 """The included profiles, which are in the directory ``switches``."""

@@ -13,7 +13,7 @@ from msgspec import Meta
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.tables.headers import CELLS_MAX
+from ledgerd.base.tables.headers import CELLS_MAX
 
 _REFERENCE: Final = re.compile(r"([1-9][0-9]{0,3})(?:([,:;/])([1-9][0-9]?))?")
 _PLACEHOLDER: Final = re.compile(r"\{([^{}]*)\}")

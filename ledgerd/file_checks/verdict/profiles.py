@@ -17,10 +17,10 @@ import msgspec
 import tomlkit
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.keyfile import read_small_file
+from ledgerd.base.runtime.spelling import suggest_name
+from ledgerd.base.tables.guesses import OptionValue
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.runtime.keyfile import read_small_file
-from ledgerd.runtime.spelling import suggest_name
-from ledgerd.tables.guesses import OptionValue
 
 PROFILE_BYTES_MAX: Final = 64 * 1024
 NOT_SAVED: Final = ("period", "memory_mib")

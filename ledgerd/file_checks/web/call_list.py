@@ -9,11 +9,11 @@ from typing import IO, Final
 
 from msgspec import Struct
 
+from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.file_checks.web.call_table import has_charges
 from ledgerd.file_checks.web.checked_files import CheckedFiles
 from ledgerd.file_checks.web.messages import PageTable
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
-from ledgerd.tables.workbooks import escape_formula
 
 PAGE_SIZE: Final = 100
 READ_ROWS: Final = 10_000

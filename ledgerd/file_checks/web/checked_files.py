@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.file_reading import FileReading
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.calls.doubts import TRAFFIC, are_unrelated
@@ -26,8 +28,6 @@ from ledgerd.file_checks.verdict.report import Report
 from ledgerd.file_checks.web.call_table import create_call_table, has_charges
 from ledgerd.rating.decks.price_conditions import country_code_sql
 from ledgerd.rating.money import TOTAL_PLACES
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.file_reading import FileReading
 
 ROUNDING: Final = "rounding"
 _REASONS: Final = CALL_REASONS | {

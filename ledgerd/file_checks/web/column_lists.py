@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.file_reading import FileReading
+from ledgerd.base.tables.table_file import open_table
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.invoices.contents import read_invoice
 from ledgerd.file_checks.invoices.document import Document
@@ -15,8 +17,6 @@ from ledgerd.file_checks.web.controls import FIELDS, capitalise
 from ledgerd.file_checks.web.messages import ColumnChoice, FileColumns
 from ledgerd.file_checks.web.wording import page_text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
-from ledgerd.tables.file_reading import FileReading
-from ledgerd.tables.table_file import open_table
 
 MAIN_FIELDS: Final = 3
 _WITH_NONE: Final = frozenset({"invoice", "price"})

@@ -16,12 +16,12 @@ from zipfile import ZIP_DEFLATED, ZipFile
 import xlsxwriter
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
 from ledgerd.file_checks.web.call_list import write_calls_csv
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Usage
 from ledgerd.file_checks.web.findings import to_decimal, totals_by_day
 from ledgerd.file_checks.web.letter import compose_letter, describe_period, for_supplier, render_letter
 from ledgerd.file_checks.web.messages import WritePackage
-from ledgerd.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
 
 _USAGE_NAMES: Final = ("calls", "minutes", "amount")
 

@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.guesses import Guess
 from ledgerd.file_checks.invoices.explanation import round_amount
 from ledgerd.file_checks.invoices.line_check import shorten_list
 from ledgerd.file_checks.verdict.assumptions import Assumption, mark_provisional
@@ -19,8 +21,6 @@ from ledgerd.file_checks.web.controls import capitalise
 from ledgerd.file_checks.web.messages import Answer, Chart, Figure, Findings, PageLine, PageTable, Question
 from ledgerd.file_checks.web.wording import as_sentence, page_text, page_verdict
 from ledgerd.rating.money import CALL_PLACES, TOTAL_PLACES
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.guesses import Guess
 
 CHART_DESTINATIONS: Final = 10
 FILLED_DAYS_MAX: Final = 400

@@ -8,12 +8,12 @@ from typing import Final, NamedTuple
 
 from fpdf import FPDF, FontFace
 
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.fonts import LATIN, cover_text, find_fonts
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Line
 from ledgerd.file_checks.web.controls import capitalise
 from ledgerd.file_checks.web.findings import describe_reasons, format_amount, format_minutes, total_seconds
 from ledgerd.file_checks.web.messages import WritePackage
-from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.fonts import LATIN, cover_text, find_fonts
 
 LINES_MAX: Final = 8
 """Number of lines in the letter; the workbook has all."""

@@ -18,10 +18,10 @@ from typing import Final
 
 import msgspec
 
+from ledgerd.base.http.errors import ApiError, NotFound, Overloaded, TooLarge
+from ledgerd.base.runtime.process_channel import ChildProcess
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.messages import Outcome, Reply, Request, RunCheck
-from ledgerd.http.errors import ApiError, NotFound, Overloaded, TooLarge
-from ledgerd.runtime.process_channel import ChildProcess
 
 CHECKS_MAX: Final = 8
 RUNNING_MAX: Final = 2

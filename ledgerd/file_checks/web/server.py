@@ -19,18 +19,18 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from ledger.errors import ConfigError
+from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware, read_body
+from ledgerd.base.http.errors import ApiError, Forbidden, NotFound
+from ledgerd.base.http.json_responses import json_response, problem_middleware, raw_response
+from ledgerd.base.http.page_headers import CONTENT_TYPES, HEADERS
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import Token
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.profiles import PROFILE_BYTES_MAX, Parties, Profile, format_profile, parse_profile
 from ledgerd.file_checks.web.controls import ROLE_NAMES, page_controls
 from ledgerd.file_checks.web.messages import ROLES, ListCalls, WritePackage
 from ledgerd.file_checks.web.open_checks import FILES_MAX, IDLE_MINUTES, PACKAGE_FILE, OpenCheck, OpenChecks
 from ledgerd.file_checks.web.wording import page_error
-from ledgerd.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware, read_body
-from ledgerd.http.errors import ApiError, Forbidden, NotFound
-from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
-from ledgerd.http.page_headers import CONTENT_TYPES, HEADERS
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.keyfile import Token
 
 PAGE_HEADER: Final = "X-Requested-With"
 """Required in every request to the API. A browser sends it for another site only if the server agrees to CORS."""

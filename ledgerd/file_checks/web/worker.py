@@ -13,6 +13,8 @@ from pathlib import Path
 import msgspec
 
 from ledger.errors import ConfigError, LedgerError
+from ledgerd.base.runtime.logs import format_traceback
+from ledgerd.base.runtime.process_channel import Channel
 from ledgerd.file_checks.verdict.progress import listen_to_progress, report_progress
 from ledgerd.file_checks.web.call_list import list_calls
 from ledgerd.file_checks.web.checked_files import CheckedFiles, check_files
@@ -22,8 +24,6 @@ from ledgerd.file_checks.web.findings import describe_findings
 from ledgerd.file_checks.web.messages import ListCalls, Outcome, Reply, Request, RunCheck
 from ledgerd.file_checks.web.open_checks import FILES_DIRECTORY, PACKAGE_FILE
 from ledgerd.file_checks.web.wording import controls_to_highlight, page_error
-from ledgerd.runtime.logs import format_traceback
-from ledgerd.runtime.process_channel import Channel
 
 
 class Worker:

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices, parse_country
 from ledgerd.rating.decks.deck_columns import FITTING_SHARE
 from ledgerd.rating.decks.deck_questions import note_question
 from ledgerd.rating.decks.destination_names import country_codes_of
-from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 from typing import Final
 
-from ledgerd.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names, split_column_name
+from ledgerd.base.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names, split_column_name
 
 _NO_PRICE: Final = r"fee|increment|interval|setup|connect\w*|date|minimum|code|prefix|name|surcharge"
 _NO_RATE: Final = (

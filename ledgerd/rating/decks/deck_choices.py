@@ -9,7 +9,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.intake.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.increments import (
     CallRounding,
     Increment,

@@ -14,12 +14,12 @@ from typing import Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.amounts import CURRENCY, CURRENCY_SIGNS
+from ledgerd.base.tables.column_names import find_columns, guess_columns, split_column_name
 from ledgerd.rating.decks.column_names import DECK_COLUMNS, is_follow_name
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.increments import parse_durations
 from ledgerd.rating.decks.price_conditions import CONDITION_KINDS, CONDITION_WORDS, FALLBACK_CONDITIONS
-from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS
-from ledgerd.tables.column_names import find_columns, guess_columns, split_column_name
 
 NO_COLUMN: Final = "none"
 """As in ``--price-columns fee=none``: the deck has no column for this field."""

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
-from ledgerd.tables.files import rewrite_lines
-from ledgerd.tables.sparse_sheets import read_chunks
-from ledgerd.tables.table_file import TableFile, refuse_long_lines
+from ledgerd.base.tables.files import rewrite_lines
+from ledgerd.base.tables.sparse_sheets import read_chunks
+from ledgerd.base.tables.table_file import TableFile, refuse_long_lines
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

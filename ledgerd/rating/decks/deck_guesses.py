@@ -8,6 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.amounts import find_currency
+from ledgerd.base.tables.column_names import normalize_column_name
+from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, ColumnDoubt
 from ledgerd.rating.decks.deck_questions import note_key, note_question
 from ledgerd.rating.decks.increments import PER_MINUTE, PER_SECOND, RateUnit, find_stated_increments
@@ -15,9 +18,6 @@ from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, find_peak_hours, m
 from ledgerd.rating.decks.price_conditions import HOURS
 from ledgerd.rating.decks.zone_names import describe_zone
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
-from ledgerd.tables.amounts import find_currency
-from ledgerd.tables.column_names import normalize_column_name
-from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -8,7 +8,7 @@ from typing import Final
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
-from ledgerd.tables.guesses import Guess, settings_text
+from ledgerd.base.tables.guesses import Guess, settings_text
 
 DECK_NOTE: Final = "rate deck note"
 """The subject of the questions about titles and notes."""

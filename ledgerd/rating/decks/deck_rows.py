@@ -20,7 +20,7 @@ from ledgerd.rating.decks.row_places import describe_lines, find_lines
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.tables.table_file import TableFile
+    from ledgerd.base.tables.table_file import TableFile
 
 ROWS_NAMED_MAX: Final = 5
 """Number of lines that an error message names."""

@@ -9,6 +9,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.file_reading import FileReading
+from ledgerd.base.tables.guesses import Guess, with_advice
+from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.code_forms import CodeForms
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_columns import DeckColumns
@@ -25,11 +30,6 @@ from ledgerd.rating.decks.price_list_reader import PriceListReader
 from ledgerd.rating.decks.row_places import find_lines
 from ledgerd.rating.decks.row_validity import DateOptions
 from ledgerd.rating.decks.unused_terms import UnusedTerms
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.column_names import split_column_name
-from ledgerd.tables.file_reading import FileReading
-from ledgerd.tables.guesses import Guess, with_advice
-from ledgerd.tables.table_file import TableFile
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -7,15 +7,15 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from ledgerd.base.tables.amount_sql import amount_sql
+from ledgerd.base.tables.amounts import find_currency
+from ledgerd.base.tables.column_names import guess_columns, split_column_name
+from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.rating.decks.column_names import DECK_COLUMNS, FOLLOW_FIELDS, closest_names, is_follow_name
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, NOT_CHARGED, DeckColumns
 from ledgerd.rating.decks.deck_guesses import DECK_COLUMN
 from ledgerd.rating.decks.deck_questions import note_key, note_question
 from ledgerd.rating.decks.price_conditions import CONDITION_KINDS
-from ledgerd.tables.amount_sql import amount_sql
-from ledgerd.tables.amounts import find_currency
-from ledgerd.tables.column_names import guess_columns, split_column_name
-from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

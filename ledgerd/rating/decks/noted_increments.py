@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.texts import Setting, Text
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.guesses import Guess
 from ledgerd.rating.decks.deck_questions import note_key
 from ledgerd.rating.decks.increments import Increment
-from ledgerd.runtime.count_format import format_count
-from ledgerd.tables.guesses import Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -26,6 +26,9 @@ from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.file_reading import FileReading
+from ledgerd.base.tables.guesses import Guess
+from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices
 from ledgerd.rating.decks.deck_guesses import (
     CALL_ROUNDING,
@@ -64,9 +67,6 @@ from ledgerd.rating.decks.reverse_charging import check_reverse_charging
 from ledgerd.rating.decks.row_validity import DateOptions
 from ledgerd.rating.decks.stated_terms import AMENDMENT, NoteReading
 from ledgerd.rating.decks.workbook.workbook_reader import WorkbookReading, read_workbook
-from ledgerd.tables.file_reading import FileReading
-from ledgerd.tables.guesses import Guess
-from ledgerd.tables.table_file import Files, as_file_list
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

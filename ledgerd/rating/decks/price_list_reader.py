@@ -11,6 +11,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
+from ledgerd.base.tables.amount_grammar import find_unit_letters
+from ledgerd.base.tables.amount_sql import amount_sql
+from ledgerd.base.tables.amounts import CURRENCY_SIGNS
+from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
+from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.rating.decks.column_names import FOLLOW_FIELDS, NEW_WORDS, closest_names, is_follow_name
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_rows import has_deck_rows
@@ -36,16 +41,11 @@ from ledgerd.rating.decks.spaced_codes import CodeKind, resolve_spaces
 from ledgerd.rating.decks.stated_terms import StatedTerms
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
 from ledgerd.rating.money import RATE_PLACES
-from ledgerd.tables.amount_grammar import find_unit_letters
-from ledgerd.tables.amount_sql import amount_sql
-from ledgerd.tables.amounts import CURRENCY_SIGNS
-from ledgerd.tables.column_names import column_hint, normalize_column_name, split_column_name
-from ledgerd.tables.file_reading import ColumnReading
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.tables.table_file import TableFile
+    from ledgerd.base.tables.table_file import TableFile
 
 FOREVER_MS: Final = 2**62
 TERMS_MAX: Final = 1_000

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from ledgerd.base.tables.cell_lookup import quote_sql
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import CallerRules, PriceListConditions
 from ledgerd.rating.decks.price_list import PriceList
-from ledgerd.tables.cell_lookup import quote_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

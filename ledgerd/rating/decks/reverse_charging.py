@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
+from ledgerd.base.tables.guesses import Guess
 from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.rating.decks.deck_questions import note_question
 from ledgerd.rating.decks.row_places import describe_lines
-from ledgerd.tables.guesses import Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.tables.table_file import TableFile
+    from ledgerd.base.tables.table_file import TableFile
 
 
 def count_rows_by_sheet(db: DuckDBPyConnection, table: TableFile) -> list[tuple[TableFile, int | None]]:

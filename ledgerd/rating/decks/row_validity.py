@@ -9,11 +9,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.util.time_units import DAY_MS
-from ledgerd.rating.decks.row_places import describe_lines
-from ledgerd.rating.decks.zone_names import describe_zone, find_zone
-from ledgerd.tables.cell_lookup import NO_VALUE, lookup_sql
-from ledgerd.tables.column_names import split_column_name
-from ledgerd.tables.time_columns import (
+from ledgerd.base.tables.cell_lookup import NO_VALUE, lookup_sql
+from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.time_columns import (
     DAY_FIRST,
     MONTH_FIRST,
     NO_TIME,
@@ -23,12 +21,14 @@ from ledgerd.tables.time_columns import (
     format_utc,
     read_time,
 )
+from ledgerd.rating.decks.row_places import describe_lines
+from ledgerd.rating.decks.zone_names import describe_zone, find_zone
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
+    from ledgerd.base.tables.table_file import TableFile
     from ledgerd.rating.decks.stated_terms import StatedTerms
-    from ledgerd.tables.table_file import TableFile
 
 DATES_MAX: Final = 50_000
 """Maximum number of different dates and times in a column."""

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from ledgerd.base.tables.column_names import guess_columns
+from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
-from ledgerd.tables.column_names import guess_columns
-from ledgerd.tables.table_file import TableFile
 
 TEXT_BYTES_MAX: Final = 65_536
 """Only the beginning of a sheet is read: a longer one is a table of codes or rates."""

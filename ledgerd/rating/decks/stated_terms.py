@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
+from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.increments import RateUnit, find_stated_rounding, find_stated_unit
 from ledgerd.rating.decks.peak_hours import find_peak_hours
 from ledgerd.rating.decks.side_notes import read_side_notes
 from ledgerd.rating.decks.zone_names import find_zone
-from ledgerd.tables.table_file import TableFile
 
 AMENDMENT: Final = "amendment"
 FULL: Final = "full"

@@ -9,8 +9,8 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from ledger.errors import InputError
+from ledgerd.base.tables.amounts import LONG_DIGITS, thousands_pattern
 from ledgerd.rating.decks.calling_codes import calling_code_of
-from ledgerd.tables.amounts import LONG_DIGITS, thousands_pattern
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -10,6 +10,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from ledgerd.base.tables.amounts import CURRENCY
+from ledgerd.base.tables.column_names import guess_columns, split_column_name
+from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_columns import (
@@ -31,9 +34,6 @@ from ledgerd.rating.decks.increments import (
 )
 from ledgerd.rating.decks.side_notes import CELL_CHARACTERS_MAX
 from ledgerd.rating.decks.stated_terms import split_sentences
-from ledgerd.tables.amounts import CURRENCY
-from ledgerd.tables.column_names import guess_columns, split_column_name
-from ledgerd.tables.guesses import Alternative, Guess
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -9,12 +9,12 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.rating.decks.stated_terms import AMENDMENT
 from ledgerd.rating.schedule.deck_files import STAGED, Series
 from ledgerd.rating.schedule.rates import Mode
 from ledgerd.rating.schedule.staging import StagedDeck
 from ledgerd.rating.schedule.tariff_rates import TariffRates, in_batches
-from ledgerd.runtime.count_format import format_count
 
 OMITTED_PERCENT_MAX: Final = 10
 """A complete deck rarely drops more of the codes than this."""

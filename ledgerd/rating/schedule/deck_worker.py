@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
+from ledgerd.base.runtime.limited_worker import read_within_limits
 from ledgerd.rating.schedule.staging import DeckJob, StagedDeck, stage_here
-from ledgerd.runtime.limited_worker import read_within_limits
 
 
 def stage_deck(job: DeckJob) -> StagedDeck:

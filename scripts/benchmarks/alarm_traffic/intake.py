@@ -25,8 +25,8 @@ from benchmarks.alarm_traffic.scoring import Report, deliveries
 from benchmarks.carrier_directories import make_carriers
 from benchmarks.carrier_pair import WAIT_S, until
 from benchmarks.partners import POST_CALLS, serving_here
-from ledgerd.agent.intake.file_feed import AgentConnection
-from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.remote import Client
 
 CHECK_S: Final = 50
@@ -60,7 +60,7 @@ def _virtual_machine() -> Iterator[VirtualClock]:
         patches = SimpleNamespace(setattr=lambda *change: stack.enter_context(patch.object(*change)))
         clock.install(patches)
         MemoryNetwork().install(patches)
-        stack.enter_context(patch("ledgerd.runtime.limited_worker.SMALL_TEXT_BYTES", 1 << 20))
+        stack.enter_context(patch("ledgerd.base.runtime.limited_worker.SMALL_TEXT_BYTES", 1 << 20))
         stack.callback(clock.stop)
         yield clock
 

@@ -28,7 +28,7 @@ from demos.day.documents import PLATFORMS, key_of, make_day  # noqa: E402
 from demos.day.proxies import CONNECTIONS, Proxy, Rate  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledger.util.time_units import DAY_MS, HOUR_MS  # noqa: E402
-from ledgerd.runtime.keyfile import read_secret  # noqa: E402
+from ledgerd.base.runtime.keyfile import read_secret  # noqa: E402
 from ledgerd.setup.cluster import Cluster, add_agent, make_cluster  # noqa: E402
 from ledgerd.setup.founding import DEFAULT_PARAMETERS  # noqa: E402
 from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, stop_all  # noqa: E402

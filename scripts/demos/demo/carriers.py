@@ -19,11 +19,11 @@ from harness.stage import Screen, held
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import HOUR_MS
-from ledgerd.carrier.creation import create_carrier
-from ledgerd.carrier.directory import CarrierSettings
-from ledgerd.carrier.invitations.inviter import Inviter
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.creation import create_carrier
+from ledgerd.carrier.installation.directory import CarrierSettings
+from ledgerd.carrier.installation.invitations.inviter import Inviter
 from ledgerd.remote import Client
-from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.cluster import ClusterAgent, ClusterNode
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports

@@ -33,9 +33,9 @@ from demos.demo.verified_calls import Arranged  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledger.readable_json import to_readable  # noqa: E402
 from ledger.util.time_units import HOUR_MS  # noqa: E402
+from ledgerd.base.runtime.keyfile import read_secret  # noqa: E402
 from ledgerd.cli.common.formatting import energy_wh, method_name, sum_totals, summarize_totals  # noqa: E402
 from ledgerd.remote import RECORDS_PER_REQUEST, ApiFault, Client, SubmitResult  # noqa: E402
-from ledgerd.runtime.keyfile import read_secret  # noqa: E402
 from ledgerd.setup.cluster import Cluster, make_cluster  # noqa: E402
 from ledgerd.setup.founding import DEFAULT_PARAMETERS  # noqa: E402
 from ledgerd.setup.local_processes import LocalNode, stop_all  # noqa: E402

@@ -20,7 +20,7 @@ from siplab.border import ROUTING, Border
 from siplab.places import own_addresses
 from siplab.sip import LabError
 
-from ledgerd.runtime.keyfile import write_private
+from ledgerd.base.runtime.keyfile import write_private
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports

@@ -28,8 +28,8 @@ from siplab.sip import Caller, LabError, Message
 from siplab.transit import Transit
 
 from demos.demo.carriers import Carrier
-from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
-from ledgerd.cdr.partner_references import announcement_id
+from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+from ledgerd.intake.cdr.partner_references import announcement_id
 from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports

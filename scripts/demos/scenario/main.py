@@ -35,7 +35,7 @@ from harness.stage import (  # noqa: E402
 from demos.scenario.feed import LOOK_S, Feeder, FinalityWatch, OfficeWatch, wait_for  # noqa: E402
 from ledger.crypto import PrivateKey  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
-from ledgerd.runtime.keyfile import read_key, write_key  # noqa: E402
+from ledgerd.base.runtime.keyfile import read_key, write_key  # noqa: E402
 from ledgerd.setup.cluster import Cluster, add_member_node, make_cluster  # noqa: E402
 from ledgerd.setup.founding import DEFAULT_PARAMETERS  # noqa: E402
 from ledgerd.setup.local_processes import LocalNode, stop_all  # noqa: E402

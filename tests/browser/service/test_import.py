@@ -6,7 +6,7 @@ import pytest
 from playwright.async_api import expect
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from tests.browser.kit import BROWSER
 from tests.integration.service.history_kit import COST, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, until, until_equal

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
 from tests.browser.kit import BROWSER
-from tests.integration.statements import forgeries, kit
+from tests.integration.carrier.statements import forgeries, kit
 from tests.ledgerd.audit.statements.priced_calls import priced_calls
 
 pytestmark = BROWSER

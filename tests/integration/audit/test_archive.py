@@ -20,14 +20,15 @@ from ledger.codec import decode, encode
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import chain_id_of, genesis_to_json
 from ledger.storage.store import KeySpace, space_range
-from ledgerd.api import ApiParts, make_app
 from ledgerd.audit.archive.storage import open_storage
 from ledgerd.audit.chain.export import ExportReader
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
-from ledgerd.node.block_archiver import BlockArchiver
-from ledgerd.node.store_with_archive import StoreWithArchive
+from ledgerd.node.api.app import make_app
+from ledgerd.node.api.context import ApiParts
+from ledgerd.node.core.block_archiver import BlockArchiver
+from ledgerd.node.core.store_with_archive import StoreWithArchive
 from tests.integration.api_node import NOW_MS, SLOT_MS, ApiNode, sign
 from tests.ledgerd.audit.archive.archive_kit import Pieces
 from tests.ledgerd.audit.chains import make_genesis

@@ -24,11 +24,12 @@ from ledger.errors import StoreError
 from ledger.genesis import Genesis, genesis_to_json
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
-from ledgerd.api import ApiParts, make_app
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.chain.source import SLOW_BYTES, NodeSource, yield_unless_slow
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.cli.verify.verify_reference import verify_chain_by_reference
+from ledgerd.node.api.app import make_app
+from ledgerd.node.api.context import ApiParts
 from tests.integration.api_node import NOW_MS, ApiNode, sign
 from tests.ledgerd.audit.chains import rules_of
 from tests.ledgerd.audit.conftest import data_dir, genesis, original

@@ -11,9 +11,9 @@ from harness.warm_start import run_program
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 from ledgerd.rating.periods import format_day
-from ledgerd.runtime.clock import now_ms
 from tests.service_kit import kamailio_cdr, serving
 from tests.waiting import WAIT_S, wait_until
 

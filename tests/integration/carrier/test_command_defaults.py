@@ -6,10 +6,10 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.base.runtime.keyfile import read_tokens
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.settle.settle import app as ledger_settle
 from ledgerd.cli.verify.verify import app as ledger_verify
-from ledgerd.runtime.keyfile import read_tokens
 from tests.carrier_kit import make_carrier, make_chain
 
 

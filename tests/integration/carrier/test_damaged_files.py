@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from ledger.errors import LedgerError
-from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.ctl.doctor import _examine_carrier
 from ledgerd.doctor.findings import Level
 from ledgerd.rating.periods import format_day

@@ -16,18 +16,18 @@ import typer
 from aiohttp import web
 
 from ledger.errors import LedgerError, PeerError
-from ledgerd.carrier.invitations.code import parse_code
-from ledgerd.carrier.invitations.connection import InviterUnreachable
-from ledgerd.carrier.invitations.guest import Joiner
-from ledgerd.carrier.invitations.inviter import Inviter
-from ledgerd.carrier.invitations.messages import PATH
-from ledgerd.carrier.invitations.server import routes
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.invitations.code import parse_code
+from ledgerd.carrier.installation.invitations.connection import InviterUnreachable
+from ledgerd.carrier.installation.invitations.guest import Joiner
+from ledgerd.carrier.installation.invitations.inviter import Inviter
+from ledgerd.carrier.installation.invitations.messages import PATH
+from ledgerd.carrier.installation.invitations.server import routes
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.common import command_groups
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.settle.settle import app as ledger_settle
 from ledgerd.doctor.service_findings import examine_service
-from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.carrier_kit import make_carrier
 from tests.integration.documented_commands import blocks_of, logical_lines

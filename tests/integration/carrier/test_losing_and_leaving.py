@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.rating.periods import format_day
 from tests.carrier_kit import FAST, make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (

@@ -10,7 +10,7 @@ import pytest
 from harness.earlier_releases import RELEASES, python_of
 from harness.warm_start import run_program, start_speaking
 
-from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.rating.periods import format_day
 from tests.carrier_kit import CLOCK_VARIABLES, free_addresses
 from tests.integration.carrier.settling_kit import (

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ledger.storage.leveldb import LevelStore
-from ledgerd.runtime.keyfile import read_key
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
 from tests.integration.cluster_kit import Feeder, get, is_final, metric, running_cluster, statuses, wall_ms
 from tests.ledgerd.audit.chains import Cluster as Producers

@@ -29,7 +29,7 @@ from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of, rule_set_id_of
 from ledger.state.state import genesis_state
 from ledger.transaction import Transaction, make_transaction
-from ledgerd.runtime.keyfile import read_key
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster, make_cluster
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from p2p import limits

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from harness.warm_start import run_program
 
-from ledgerd.config.options import Address
+from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode, stop_all

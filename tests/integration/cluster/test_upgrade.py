@@ -19,7 +19,7 @@ from ledger.genesis import VERSION_SHARED, Genesis, genesis_to_json
 from ledgerd.audit.chain.source import NodeSource
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.audit.reference.chain import verify_export
-from ledgerd.runtime.keyfile import read_key
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup import founding
 from ledgerd.setup.cluster import ClusterNode
 from ledgerd.setup.local_processes import LocalNode

@@ -11,8 +11,8 @@ from datetime import timedelta
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.account_pages.database_socket import open_database
-from ledgerd.carrier.reconciliation import Size
+from ledgerd.carrier.account_pages.database_socket import open_database
+from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.cli.verify import verify
 from tests.integration.legs.kit import DAY, upload
 from tests.integration.legs.repair_kit import CALLS, ERASED, EVE, OAK_ADDRESS, OAK_CALL, OWN, prepare_operator

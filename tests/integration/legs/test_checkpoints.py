@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from ledger.codec import decode
 from ledger.state_entries import AnchorEntry
-from ledgerd.carrier_service import own_partners
+from ledgerd.carrier.partners import own_partners
 from ledgerd.cli.settle import settle
 from tests.integration.legs.kit import DAY, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier

@@ -4,8 +4,8 @@ import math
 
 import pytest
 
-from tests.integration.carrier_service.intake.sources_kit import export
-from tests.integration.carrier_service.intake.test_parallel_sources import draw_calls, read_doubts, read_questions
+from tests.integration.carrier.sources.service.sources_kit import export
+from tests.integration.carrier.sources.service.test_parallel_sources import draw_calls, read_doubts, read_questions
 from tests.integration.legs import test_late_trunk_changes
 from tests.integration.legs.kit import ADDRESSES, DAY, amounts_of, deck
 from tests.integration.legs.test_late_trunk_changes import close, transfer

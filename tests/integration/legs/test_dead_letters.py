@@ -13,11 +13,11 @@ import pytest
 from harness.earlier_releases import python_of
 
 from ledger.errors import StoreError
-from ledgerd.agent.dead_letter_handler import DeadLetterHandler
-from ledgerd.agent.delivery.delivery import Delivery
-from ledgerd.agent.routing.router import Router
-from ledgerd.agent.spool.spool import has_spool
+from ledgerd.carrier.router.router import Router
 from ledgerd.doctor.service_findings import examine_service
+from ledgerd.intake.agent.dead_letter_handler import DeadLetterHandler
+from ledgerd.intake.agent.delivery.delivery import Delivery
+from ledgerd.intake.agent.spool.spool import has_spool
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, Call, Carrier, amounts_of, deck, make_calls
 from tests.integration.legs.test_manifests import read_fates
 from tests.integration.service.virtual_kit import virtual_carrier

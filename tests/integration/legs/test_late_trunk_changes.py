@@ -9,8 +9,8 @@ from decimal import Decimal
 import pytest
 import tomlkit
 
-from ledgerd.carrier_service.moves import trunk_check
-from ledgerd.carrier_service.service import CarrierService
+from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.trunks.service.moves import trunk_check
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -317,8 +317,8 @@ def sizes(alpha):
 
 
 def forget_seen_trunks(alpha, monkeypatch):
-    monkeypatch.setattr("ledgerd.agent.routing.router.HOLD_MS", 1)
-    monkeypatch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 5)
+    monkeypatch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
+    monkeypatch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 5)
     alpha.restart()
     until(lambda: not alpha.request("GET", "/v1/trunks")["seen"])
 
@@ -354,8 +354,12 @@ def test_dropped_calls_are_a_task_until_they_are_restored_and_compared(alpha, mo
         alpha.restart()
         alpha.wait_until_idle()
 
-    for name in "sums.call_sums.QUIET_MS", "statements.day_closing.INTERVAL_MS", "statements.day_dropping.INTERVAL_MS":
-        monkeypatch.setattr(f"ledgerd.billing.{name}", 0)
+    for name in (
+        "billing.sums.call_sums.QUIET_MS",
+        "statements.day_closing.INTERVAL_MS",
+        "statements.day_dropping.INTERVAL_MS",
+    ):
+        monkeypatch.setattr(f"ledgerd.carrier.{name}", 0)
     alpha.deliver(CALLS, "live")
     alpha.close_day()
     keep_days(1)

@@ -15,17 +15,17 @@ from harness.reference_carrier.traffic import Traffic
 from ledger.codec import decode
 from ledger.errors import StoreError
 from ledger.transaction import Kind, Transaction
-from ledgerd.agent.delivery.delivery import Delivery
-from ledgerd.agent.spool.spool import Spool
-from ledgerd.billing.legs.call_database import FILE_NAME, open_read_only
-from ledgerd.billing.legs.new_legs import NewLegs
-from ledgerd.billing.legs.writer import LegWriter
-from ledgerd.vault.vault import Vault
+from ledgerd.carrier.billing.legs.call_database import FILE_NAME, open_read_only
+from ledgerd.carrier.billing.legs.new_legs import NewLegs
+from ledgerd.carrier.billing.legs.writer import LegWriter
+from ledgerd.intake.agent.delivery.delivery import Delivery
+from ledgerd.intake.agent.spool.spool import Spool
+from ledgerd.intake.vault.vault import Vault
+from tests.integration.carrier.statements.forgeries import rows_of
+from tests.integration.carrier.statements.kit import get
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, speed_up, until, until_equal
-from tests.integration.statements.forgeries import rows_of
-from tests.integration.statements.kit import get
 from tests.unpacking import install_release
 from tests.waiting import WAIT_S
 
@@ -88,7 +88,7 @@ def test_records_that_share_a_block_with_a_checkpoint_are_not_read_back(alpha, m
 
     calls, blocks, find = make_calls(20), [], NewLegs.find
     for name, value in (("POLL_S", 0.1), ("IDLE_ROUND_MS", 0), ("BATCHES_PAUSE_MS", 0)):
-        monkeypatch.setattr(f"ledgerd.carrier_service.books.anchoring.{name}", value)
+        monkeypatch.setattr(f"ledgerd.carrier.books.service.anchoring.{name}", value)
     alpha.add_partners()
     alpha.wait_until_idle()
     monkeypatch.setattr(NewLegs, "find", note_kinds)
@@ -148,7 +148,7 @@ def test_a_backdated_deck_replaces_all_legs_or_none(alpha, monkeypatch):
     alpha.deliver(calls[:5], "live")
     alpha.deliver(calls[5:], "live")
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.billing.service.block_steps.STEP_RECORDS", 1)
+        patch.setattr("ledgerd.carrier.accounts.block_steps.STEP_RECORDS", 1)
         patch.setattr(LegWriter, "add_records_again", fail_at_second_step)
         alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(rates["beta"]), "first_day": str(DAY)})
         until(lambda: len(steps) > 1)

@@ -7,11 +7,11 @@ from itertools import pairwise
 import pytest
 
 from ledger.errors import StoreError
-from ledgerd.agent.routing.manifests import ManifestLog
-from ledgerd.agent.routing.router import Router
-from ledgerd.cdr.platforms.base import DocumentKind
-from ledgerd.runtime.keyfile import read_secret
-from ledgerd.vault.vault import Vault
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.carrier.routed_calls.manifests import ManifestLog
+from ledgerd.carrier.router.router import Router
+from ledgerd.intake.cdr.platforms.base import DocumentKind
+from ledgerd.intake.vault.vault import Vault
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls
 from tests.integration.legs.test_legs import read_rows
 from tests.integration.service.virtual_kit import virtual_carrier

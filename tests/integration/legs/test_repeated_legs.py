@@ -6,10 +6,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from ledgerd.agent.dead_letters.queue import DeadLetterQueue
-from ledgerd.agent.routing.known_overlaps import ITSELF, KnownOverlaps, LookBack
-from ledgerd.agent.routing.overlaps.twin_finder import TwinFinder
-from ledgerd.billing.legs.duplicates import find_repeats
+from ledgerd.carrier.billing.legs.duplicates import find_repeats
+from ledgerd.carrier.duplicates.known_overlaps import ITSELF, KnownOverlaps, LookBack
+from ledgerd.carrier.duplicates.overlaps.twin_finder import TwinFinder
+from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
@@ -28,9 +28,9 @@ def test_a_forked_call_is_billed_once(alpha, monkeypatch, is_recorded_twice):
     alpha.deliver([first], "live")
     alpha.advance(60)
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.billing.legs.repeated_legs.find_repeats", guard := Mock(wraps=find_repeats))
+        patch.setattr("ledgerd.carrier.billing.legs.repeated_legs.find_repeats", guard := Mock(wraps=find_repeats))
         for name in ("is_other_branch", "needs_generation") if is_recorded_twice else ():
-            patch.setattr(f"ledgerd.agent.routing.call_matcher.{name}", Mock(return_value=False))
+            patch.setattr(f"ledgerd.carrier.duplicates.call_matcher.{name}", Mock(return_value=False))
         alpha.post_cdrs(call.cdr() for call in calls)
         alpha.post_cdrs(call._replace(talk_s=2).cdr() | {"from_tag": "b"} for call in calls)
         alpha.wait_until_idle()

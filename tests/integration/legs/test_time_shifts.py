@@ -5,12 +5,12 @@ from decimal import Decimal
 
 import pytest
 
+from tests.integration.carrier.statements import forgeries
+from tests.integration.carrier.statements.kit import get
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls, upload
 from tests.integration.service.test_own_records import check, rows_of, settle_output
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
-from tests.integration.statements import forgeries
-from tests.integration.statements.kit import get
 
 EVE = DAY - timedelta(1)
 NEW_RATES = {"beta": {"44": 7, "447": 20}}

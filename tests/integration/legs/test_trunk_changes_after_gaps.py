@@ -7,8 +7,8 @@ from datetime import timedelta
 
 import pytest
 
-from ledgerd.agent.building.build_results import RejectedDocument
-from ledgerd.agent.building.record_builder import RecordBuilder
+from ledgerd.intake.agent.building.build_results import RejectedDocument
+from ledgerd.intake.agent.building.record_builder import RecordBuilder
 from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, amounts_of, deck
 from tests.integration.legs.test_late_trunk_changes import (
     CALLS,
@@ -122,8 +122,8 @@ def test_calls_without_a_partner_are_a_task_after_an_upgrade(alpha):
 @pytest.mark.parametrize("source", [None, "192.0.2.77"])
 def test_a_side_without_a_trunk_is_a_task_after_an_upgrade(alpha, monkeypatch, source):
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.agent.routing.router.HOLD_MS", 1)
-        patch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 20)
+        patch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
+        patch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 20)
         post(alpha, CALLS, src_ip=source)
         alpha.restart()
         alpha.advance(40)
@@ -138,8 +138,8 @@ def test_a_side_without_a_trunk_is_a_task_after_an_upgrade(alpha, monkeypatch, s
 def test_old_single_sides_are_one_call_only_if_they_have_one_called_number(alpha, monkeypatch, is_one_call):
     others = CALLS if is_one_call else [call._replace(called=f"{call.called[:-3]}999") for call in CALLS]
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.agent.routing.router.HOLD_MS", 1)
-        patch.setattr("ledgerd.agent.routing.router.UPKEEP_S", 20)
+        patch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
+        patch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 20)
         post(alpha, CALLS, dst_ip="192.0.2.77")
         post(
             alpha, [call._replace(serial=call.serial + 10 * (not is_one_call)) for call in others], src_ip="192.0.2.78"

@@ -21,8 +21,9 @@ from typer.testing import CliRunner
 
 from ledger.cdr import CallRecord, Leg, talk_ms
 from ledger.codec import encode
-from ledgerd.api import ApiParts, make_app
 from ledgerd.cli import ledgerctl
+from ledgerd.node.api.app import make_app
+from ledgerd.node.api.context import ApiParts
 from tests.integration.api_node import MEMBER, NOW_MS, ApiNode, sign
 from tests.integration.dask_kit import dask_cluster
 

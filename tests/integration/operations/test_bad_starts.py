@@ -21,7 +21,7 @@ from harness.warm_start import run_program
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledger.storage.store import FORMAT_VERSION
-from ledgerd.runtime.keyfile import write_key
+from ledgerd.base.runtime.keyfile import write_key
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, is_final, wall_ms

@@ -22,12 +22,13 @@ from ledger.cdr import talk_ms
 from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.store import WriteBatch
-from ledgerd.api import ApiParts, make_app
-from ledgerd.api.records import parquet_export
-from ledgerd.api.records.table import record_table
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.common.export_files import ExportFolder
 from ledgerd.cli.verify.verify import app as verify_app
+from ledgerd.node.api.app import make_app
+from ledgerd.node.api.context import ApiParts
+from ledgerd.node.api.records import parquet_export
+from ledgerd.node.api.records.table import record_table
 from ledgerd.remote import Client
 from tests.integration.api_node import MEMBER, NOW_MS, ApiNode, sign
 

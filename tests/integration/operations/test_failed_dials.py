@@ -12,7 +12,7 @@ PROGRAM = """
 import asyncio, os, socket, struct, threading, time
 from contextlib import suppress
 import aiohttp
-from ledgerd.runtime.python_process import run_main
+from ledgerd.base.runtime.python_process import run_main
 
 server = socket.create_server(("127.0.0.1", 0))
 may_reset = threading.Semaphore(0)

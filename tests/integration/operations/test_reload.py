@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from ledgerd.runtime.keyfile import edit_tokens, new_token
+from ledgerd.base.runtime.keyfile import edit_tokens, new_token
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all

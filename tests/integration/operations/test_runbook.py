@@ -21,7 +21,7 @@ from chaoslab.machines import Machine
 from ledger.block import Vote, vote_digest
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
-from ledgerd.runtime.keyfile import read_key
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import add_agent
 from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode, stop_all

@@ -15,13 +15,13 @@ from pathlib import Path
 import pytest
 from harness.warm_start import run_program
 
-from ledgerd.config.options import load_agent_config
-from ledgerd.programs.ledger_agent import running_agent
+from ledgerd.intake.config.options import load_agent_config
+from ledgerd.node.programs.ledger_agent import running_agent
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.database_kit import PostgreSQL, missing_programs
 from tests.integration.development_node import development_node
 from tests.integration.privacy.kit import forms, post, read_files
-from tests.ledgerd.kafka.stand_in import TOPIC, Cluster
+from tests.ledgerd.intake.kafka.stand_in import TOPIC, Cluster
 from tests.waiting import until
 
 ANNA, BYSTANDER, CALLEE = "+442079460101", "+442079460199", "+12125550142"
@@ -164,8 +164,8 @@ class Carrier:
 async def test_no_file_has_an_erased_number(tmp_path, database, monkeypatch):
     carrier, kafka = Carrier(tmp_path, database), Cluster()
     kafka.put(0, line("kafka"))
-    monkeypatch.setattr("ledgerd.programs.agent_sources.make_consumer", lambda *_: kafka.open())
-    monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)
+    monkeypatch.setattr("ledgerd.node.programs.agent_sources.make_consumer", lambda *_: kafka.open())
+    monkeypatch.setattr("ledgerd.node.programs.ledger_agent.STOP_S", 0.3)
     services, spool, data = carrier.services, carrier.spool, carrier.services / "data"
     records = 6 + bool(database)
     with development_node(services) as (node, token, _):

@@ -9,19 +9,19 @@ import pytest
 
 from ledger.commitment import PrivatePart, make_private_part
 from ledger.util.time_units import DAY_MS
-from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
-from ledgerd.api.settlement.messages_and_disputes import find_erasures
-from ledgerd.config.options import Address, NodeConfig
-from ledgerd.node_service.vault_maintenance import delete_expired_months
-from ledgerd.programs.ledgerd import running_node
-from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.keyfile import read_secret
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
+from ledgerd.intake.config.options import Address, NodeConfig
+from ledgerd.intake.vault.key_files import month_of
+from ledgerd.intake.vault.retention import Retention
+from ledgerd.intake.vault.vault import Vault, VaultEntry
+from ledgerd.node.api.messages.messages_and_disputes import find_erasures
+from ledgerd.node.programs.ledgerd import running_node
+from ledgerd.node.service.vault_maintenance import delete_expired_months
 from ledgerd.setup.development import make_development_chain, newest_version_decision
-from ledgerd.vault.key_files import month_of
-from ledgerd.vault.retention import Retention
-from ledgerd.vault.vault import Vault, VaultEntry
-from tests.integration.agent.agent_kit import FakeNode, agent_on, configure, serving
-from tests.ledgerd.agent.agent_kit import SECRET, World
+from tests.integration.intake.agent.agent_kit import FakeNode, agent_on, configure, serving
+from tests.ledgerd.intake.agent.agent_kit import SECRET, World
 from tests.waiting import until
 
 DAYS = 90
@@ -89,8 +89,8 @@ async def test_node_erases_expired_months_and_reports_it_on_the_chain(
         delete_expired_months(vault, chain_ms=chain_ms)
         looked.append(chain_ms)
 
-    monkeypatch.setattr("ledgerd.node_service.vault_maintenance.delete_expired_months", look)
-    monkeypatch.setattr("ledgerd.node_service.vault_maintenance.REPORT_INTERVAL_S", 0.1)
+    monkeypatch.setattr("ledgerd.node.service.vault_maintenance.delete_expired_months", look)
+    monkeypatch.setattr("ledgerd.node.service.vault_maintenance.REPORT_INTERVAL_S", 0.1)
     config = replace(chain, listen=Address("127.0.0.1", 0), api=Address("127.0.0.1", 0))
     async with running_node(config) as running:
         await until(lambda: looked)
@@ -111,7 +111,7 @@ def test_expiry_requires_both_local_time_and_chain_time(tmp_path: Path, monkeypa
     vault = Vault(tmp_path, SECRET)
     long_ago = now_ms() - 380 * DAY_MS
     delete_expired_months(vault, chain_ms=long_ago)
-    monkeypatch.setattr("ledgerd.node_service.vault_maintenance.now_ms", lambda: long_ago)
+    monkeypatch.setattr("ledgerd.node.service.vault_maintenance.now_ms", lambda: long_ago)
     delete_expired_months(vault, chain_ms=now_ms())
     assert vault.erasure.logged_erasures() == []
     monkeypatch.undo()
@@ -128,8 +128,8 @@ async def test_agent_expiry_requires_both_local_time_and_node_time(
     fill(tmp_path / "spool" / "vault")
     async with agent_on(configure(tmp_path)) as (agent, _):
         if who == "its own":
-            monkeypatch.setattr("ledgerd.agent.chain_agent.now_ms", lambda: now_ms() - 380 * DAY_MS)
-            monkeypatch.setattr("ledgerd.agent.spool_service.now_ms", lambda: now_ms() - 380 * DAY_MS)
+            monkeypatch.setattr("ledgerd.intake.agent.chain_agent.now_ms", lambda: now_ms() - 380 * DAY_MS)
+            monkeypatch.setattr("ledgerd.intake.agent.spool_service.now_ms", lambda: now_ms() - 380 * DAY_MS)
         if who != "no node":
             agent._clock.set_to_node_time(now_ms() if who == "its own" else now_ms() - 380 * DAY_MS)
         agent._delete_expired()

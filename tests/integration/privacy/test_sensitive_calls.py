@@ -17,9 +17,9 @@ import pytest
 
 from ledger.crypto import hash_of
 from ledger.genesis import chain_id_of, genesis_from_json
-from ledgerd.runtime.keyfile import read_key, read_secret
-from ledgerd.vault.key_files import derive_key
-from ledgerd.vault.vault import Vault
+from ledgerd.base.runtime.keyfile import read_key, read_secret
+from ledgerd.intake.vault.key_files import derive_key
+from ledgerd.intake.vault.vault import Vault
 from tests.integration.development_node import development_node
 from tests.integration.privacy.kit import post, read_files
 from tests.waiting import wait_until

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.installation.directory import Carrier
 from tests.carrier_kit import free_addresses
 from tests.integration.documented_commands import ROOT
 from tests.waiting import WAIT_S

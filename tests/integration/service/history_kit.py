@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import msgspec
 
-from ledgerd.carrier_service import own_partners
+from ledgerd.carrier.partners import own_partners
 from tests.integration.service.whole_way_kit import Service, speed_up, until
 
 NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0)

@@ -13,10 +13,10 @@ from types import SimpleNamespace
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier_service.access.auth_proxy import AuthProxy
-from ledgerd.carrier_service.uploads.uploaded_files import FILE_BYTES_MAX
-from ledgerd.http.errors import Forbidden
+from ledgerd.base.http.errors import Forbidden
+from ledgerd.carrier.app.access.auth_proxy import AuthProxy
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.service.uploads.uploaded_files import FILE_BYTES_MAX
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.service.whole_way_kit import RefusedError, Service, until
 from tests.integration.service.wholesaler_kit import BETA, FRENCH, NOON, running_wholesaler
@@ -128,7 +128,7 @@ def test_metrics_have_amounts_only_for_those_who_may_read_them(tmp_path, monkeyp
 
         reader = alpha.request("POST", "/v1/tokens", {"name": "reader", "roles": ["settle-read"], "days": 1})["token"]
         totals = SimpleNamespace(calls={("beta", "matched"): 1}, amounts={("beta", "EUR"): (5, 1)})
-        monkeypatch.setattr("ledgerd.billing.service.metrics.read_partner_totals", lambda *_: totals)
+        monkeypatch.setattr("ledgerd.carrier.accounts.metrics.read_partner_totals", lambda *_: totals)
         hidden = names(reader) - names(alpha.carrier.platform_token.read_text().strip())
         assert hidden == {"ledger_settle_charged", "ledger_settle_difference"}
 

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from ledgerd.carrier_service.invoices import checking
+from ledgerd.carrier.invoices import checking
 from tests.integration.service.billing_model import Call
 from tests.integration.service.lone_carrier_kit import lone_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
@@ -136,7 +136,7 @@ def test_uploaded_files_are_checked_against_the_account(alpha, monkeypatch):
 
     assert alpha.request("POST", f"{PATH}/{again['check']['id']}/resolution", token=clerk)["resolved_by"] == "clerk"
     assert column(alpha, "in_doubt") == ["0.00", "0.00"]
-    monkeypatch.setattr("ledgerd.carrier_service.invoices.routes.BODY_BYTES_MAX", 100)
+    monkeypatch.setattr("ledgerd.carrier.invoices.routes.BODY_BYTES_MAX", 100)
     with pytest.raises(RefusedError, match=r"^413 .*Compress"):
         check(alpha, stated)
 

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
-from ledgerd.billing.service.follower import AccountFollower
-from ledgerd.carrier.mail_outbox import MailOutbox, read_outbox
-from ledgerd.carrier.mail_server import DEFAULT_PORTS, read_mail_server
-from ledgerd.carrier_service.notifications import Notifier
+from ledgerd.carrier.accounts.follower import AccountFollower
+from ledgerd.carrier.app.notifications import Notifier
+from ledgerd.carrier.installation.mail_outbox import MailOutbox, read_outbox
+from ledgerd.carrier.installation.mail_server import DEFAULT_PORTS, read_mail_server
 from ledgerd.cli import ledgerctl
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.mail_findings import examine_mail
@@ -30,8 +30,8 @@ PAGE = "https://ledger.alpha.example"
 
 @pytest.fixture(autouse=True)
 def _fast_retries(monkeypatch):
-    monkeypatch.setattr("ledgerd.carrier.mail_outbox.RETRY_FIRST_S", 0.05)
-    monkeypatch.setattr("ledgerd.carrier.mail_outbox.RETRY_S_MAX", 0.2)
+    monkeypatch.setattr("ledgerd.carrier.installation.mail_outbox.RETRY_FIRST_S", 0.05)
+    monkeypatch.setattr("ledgerd.carrier.installation.mail_outbox.RETRY_S_MAX", 0.2)
 
 
 def count_calls(monkeypatch, owner, name):
@@ -93,10 +93,10 @@ def have_claim_rejected(pair, smtp):
 
 
 def test_each_event_is_sent_once_despite_an_outage_and_restarts(tmp_path, monkeypatch):
-    monkeypatch.setattr("ledgerd.carrier_service.notifications.POLL_S", 0.2)
-    monkeypatch.setattr("ledgerd.carrier_service.notifications.EXPIRY_INTERVAL_MS", 500)
-    monkeypatch.setattr("ledgerd.programs.settlement_service.DISPUTE_INTERVAL_S", 0.5)
-    monkeypatch.setattr("ledgerd.carrier_service.overview.FIRST_READING_S", 3_600)
+    monkeypatch.setattr("ledgerd.carrier.app.notifications.POLL_S", 0.2)
+    monkeypatch.setattr("ledgerd.carrier.app.notifications.EXPIRY_INTERVAL_MS", 500)
+    monkeypatch.setattr("ledgerd.carrier.service.settlement_service.DISPUTE_INTERVAL_S", 0.5)
+    monkeypatch.setattr("ledgerd.carrier.overview.FIRST_READING_S", 3_600)
     rounds = count_calls(monkeypatch, Notifier, "_check_summary")
     reads = count_calls(monkeypatch, AccountFollower, "read_money")
     pair, smtp, day = TwoServices(tmp_path, monkeypatch), SmtpServer(tmp_path), str(TODAY - timedelta(5))
@@ -146,8 +146,8 @@ def test_each_event_is_sent_once_despite_an_outage_and_restarts(tmp_path, monkey
 def test_closed_period_with_a_partner_without_ledgerd_becomes_overdue(tmp_path, monkeypatch):
     for name, value in INTERVALS.items():
         monkeypatch.setattr(name, value)
-    monkeypatch.setattr("ledgerd.carrier_service.notifications.POLL_S", 0.2)
-    monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
+    monkeypatch.setattr("ledgerd.carrier.app.notifications.POLL_S", 0.2)
+    monkeypatch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
     alpha, day, path = Service(tmp_path, "alpha"), str(TODAY - timedelta(5)), "/chains/beta-own/v1/settlement"
     deck = {"name": "rates.csv", "data": base64.b64encode(DECK.encode()).decode()}
     with SmtpServer(tmp_path) as smtp:

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.carrier_service.own_partners import RECORD_WINDOW_MS
+from ledgerd.carrier.partners.own_partners import RECORD_WINDOW_MS
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
@@ -63,7 +63,7 @@ def _fast_chains(monkeypatch):
     parameters = msgspec.structs.replace(
         PARAMETERS, heartbeat_slots=20, epoch_slots=30, record_window_ms=RECORD_WINDOW_MS
     )
-    monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", parameters)
+    monkeypatch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", parameters)
 
 
 class OwnAccount:
@@ -290,7 +290,7 @@ def erase_and_restore(alpha, folder):
 
 def test_accounts_without_a_partner_chain_bill_each_call_once(tmp_path, monkeypatch):
     for name in ("FIRST_READING_S", "REFRESH_S"):
-        monkeypatch.setattr(f"ledgerd.carrier_service.overview.{name}", 1)
+        monkeypatch.setattr(f"ledgerd.carrier.overview.{name}", 1)
     alpha = Service(tmp_path, "alpha")
     beta, gamma = OwnAccount(alpha, "beta"), OwnAccount(alpha, "gamma")
     alpha.start()

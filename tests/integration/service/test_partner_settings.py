@@ -138,7 +138,7 @@ def test_calls_before_an_account_ask_for_rates_and_not_for_an_agreement(alpha, t
 
 
 def test_a_correction_uses_a_trunk_that_the_agent_has_not_received_yet(alpha, monkeypatch):
-    monkeypatch.setattr("ledgerd.carrier_service.chain_runner.ChainRunner._update_linking", AsyncMock())
+    monkeypatch.setattr("ledgerd.carrier.service.chain_runner.ChainRunner._update_linking", AsyncMock())
     alpha.declare("out", partner="alpha", direction="outgoing", address=[GAMMA])
     correction = {"partner": "gamma", "period": str(NOON.date()), "reason": "ours", "is_preview": True}
     assert alpha.request("POST", "/chains/gamma-own/v1/settlement/corrections/reroute", correction)["withdrawn"] == 1

@@ -97,7 +97,7 @@ def test_amendments_later_increases_corrections_and_undos_reach_the_account(alph
 
     # An upload that is interrupted after it was stored counts from the next start.
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("ledgerd.billing.journal.own_journal.replace_private_file", fill_disk)
+        patch.setattr("ledgerd.carrier.billing.journal.own_journal.replace_private_file", fill_disk)
         with pytest.raises(AssertionError, match="disk is full"):
             change(alpha, 5, [(MOBILE, 5)], "--amend")
     back_up_and_restore(alpha)

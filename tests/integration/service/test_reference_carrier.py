@@ -23,8 +23,8 @@ from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
 from typer.testing import CliRunner
 
+from ledgerd.base.runtime.program_version import program_version
 from ledgerd.cli.verify import verify
-from ledgerd.runtime.program_version import program_version
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import TwoServices, until_equal
 from tests.virtual.real_resources import real_resources

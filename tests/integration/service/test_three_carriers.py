@@ -19,11 +19,11 @@ from typer.testing import CliRunner
 
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
-from ledgerd.carrier.directory import ChainKeys
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.directory import ChainKeys
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent
 from ledgerd.cli.settle import settle
-from ledgerd.runtime.clock import now_ms
 from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
 from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.documented_commands import blocks_of, logical_lines

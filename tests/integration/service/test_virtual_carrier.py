@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from ledgerd.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms
 from tests.integration.service.history_kit import DECK, export
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.agent.dead_letters.queue import letters_file
-from ledgerd.carrier_audit.audit import audit_carrier
+from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
-from tests.integration.carrier_audit.kit import run_sql
+from ledgerd.intake.agent.dead_letters.queue import letters_file
+from tests.integration.carrier.audit.kit import run_sql
 from tests.integration.service.billing_model import NAMES, NUMBERS, Agreement, Call, Model
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until, until_equal
 from tests.waiting import WAIT_S

@@ -22,6 +22,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli.agent.agent import app as agent_app
+from tests.integration.carrier.standby.kit import ServiceWithStandby
 from tests.integration.service.billing_model import Call
 from tests.integration.service.books_model import CUSTOMERS, SPARE, SUPPLIERS, BookedCall, Books
 from tests.integration.service.whole_way_kit import (
@@ -31,7 +32,6 @@ from tests.integration.service.whole_way_kit import (
     until,
     until_equal,
 )
-from tests.integration.standby.kit import ServiceWithStandby
 
 TODAY = datetime.now(UTC).date()
 FIRST_DAY = TODAY - timedelta(70)

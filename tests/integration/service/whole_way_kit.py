@@ -20,15 +20,15 @@ import msgspec
 from harness.virtual_clock import current_clock
 from typer.testing import CliRunner
 
-from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
-from ledgerd.agent.routing.trunks import Trunk
-from ledgerd.carrier.directory import Carrier, ChainKeys, ChainSettings
-from ledgerd.carrier.trunks_file import write_trunks
-from ledgerd.carrier_audit.audit import audit_carrier
-from ledgerd.carrier_audit.text_report import describe_report
-from ledgerd.carrier_service.main import THREADS_MAX, serve_carrier
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.app.main import THREADS_MAX, serve_carrier
+from ledgerd.carrier.audit.audit import audit_carrier
+from ledgerd.carrier.audit.text_report import describe_report
+from ledgerd.carrier.installation.directory import Carrier, ChainKeys, ChainSettings
+from ledgerd.carrier.trunks.trunks_file import write_trunks
 from ledgerd.cli import ledgerctl
-from ledgerd.runtime.clock import now_ms
+from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
+from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import reserve_port
 from tests.carrier_kit import FAST, make_carrier
@@ -39,17 +39,17 @@ from tests.waiting import WAIT_S, wait_until
 OWN_ADDRESS = "10.0.0.1"
 PARAMETERS = msgspec.structs.replace(FAST, slot_ms=100, heartbeat_slots=600)
 INTERVALS = {
-    "ledgerd.agent.routing.router.COLLECT_S": 0.05,
-    "ledgerd.agent.dead_letter_handler.RETRY_POLL_INTERVAL_S": 0.1,
-    "ledgerd.agent.delivery.rules_monitor.STARTUP_POLL_S": 0.1,
-    "ledgerd.agent.intake.watches.POLL_INTERVAL_S": 0.1,
-    "ledgerd.carrier_service.chain_runner.POLL_S": 0.1,
-    "ledgerd.carrier_service.chain_settings.SETTLEMENT_POLL_S": 0.5,
-    "ledgerd.carrier_service.service.POLL_S": 0.1,
-    "ledgerd.programs.settlement_service.RETRY_DELAY_S": 0.2,
+    "ledgerd.carrier.router.router.COLLECT_S": 0.05,
+    "ledgerd.intake.agent.dead_letter_handler.RETRY_POLL_INTERVAL_S": 0.1,
+    "ledgerd.intake.agent.delivery.rules_monitor.STARTUP_POLL_S": 0.1,
+    "ledgerd.intake.agent.inputs.watches.POLL_INTERVAL_S": 0.1,
+    "ledgerd.carrier.service.chain_runner.POLL_S": 0.1,
+    "ledgerd.carrier.service.chain_settings.SETTLEMENT_POLL_S": 0.5,
+    "ledgerd.carrier.service.service.POLL_S": 0.1,
+    "ledgerd.carrier.service.settlement_service.RETRY_DELAY_S": 0.2,
     "ledgerd.remote.governance.POLL_S": 0.1,
-    "ledgerd.runtime.commit_pace.INTERVAL_S": 0.5,
-    "ledgerd.account_pages.page_service.KEEP_FACTOR": 0,
+    "ledgerd.base.runtime.commit_pace.INTERVAL_S": 0.5,
+    "ledgerd.carrier.account_pages.page_service.KEEP_FACTOR": 0,
 }
 
 
@@ -63,7 +63,7 @@ def speed_up(monkeypatch):
     for name, value in INTERVALS.items():
         monkeypatch.setattr(name, value)
     parameters = msgspec.structs.replace(PARAMETERS, heartbeat_slots=20, epoch_slots=30)
-    monkeypatch.setattr("ledgerd.carrier_service.own_partners.PARAMETERS", parameters)
+    monkeypatch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", parameters)
 
 
 class RefusedError(Exception):

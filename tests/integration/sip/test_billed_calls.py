@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.cdr.builder import private_fields
-from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.builder import private_fields
+from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,

@@ -14,8 +14,8 @@ from siplab.calls import BUSY, NEVER_ANSWERS
 from siplab.places import HERE
 from siplab.sip import Callee, Dialog, new_branch
 
-from ledgerd.agent.discovery.source_finder import find_call_source
-from ledgerd.cdr.platforms.kamailio.adapter import _IS_NATIVE, KamailioAdapter, parse_cdr
+from ledgerd.intake.agent.discovery.source_finder import find_call_source
+from ledgerd.intake.cdr.platforms.kamailio.adapter import _IS_NATIVE, KamailioAdapter, parse_cdr
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,

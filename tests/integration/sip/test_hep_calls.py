@@ -16,12 +16,12 @@ import pytest
 from ledger.cdr import CallRecord, ReleasedBy
 from ledger.codec import decode, decode_each
 from ledger.transaction import Transaction
-from ledgerd.config.options import Address
+from ledgerd.intake.config.options import Address
+from ledgerd.intake.sip import timers
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.sip import timers
-from tests.integration.agent.agent_kit import FakeNode, agent_on, configure, serving
+from tests.integration.intake.agent.agent_kit import FakeNode, agent_on, configure, serving
 from tests.integration.opensips_kit import Program, free_udp_port
-from tests.ledgerd.agent.agent_kit import World
+from tests.ledgerd.intake.agent.agent_kit import World
 from tests.waiting import until
 
 pytestmark = [pytest.mark.system("kamailio", "sipp"), pytest.mark.xdist_group("sip-lab")]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.proxy_kit import MISSING, proxy_with
-from tests.ledgerd.agent.intake.follow_kit import FollowingAgent
+from tests.ledgerd.intake.agent.inputs.follow_kit import FollowingAgent
 from tests.waiting import until
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))

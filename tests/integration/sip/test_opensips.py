@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from ledger.cdr import Leg
-from ledgerd.cdr.builder import private_fields
-from ledgerd.cdr.platforms.opensips import make_opensips
+from ledgerd.intake.cdr.builder import private_fields
+from ledgerd.intake.cdr.platforms.opensips import make_opensips
 from tests.integration.opensips_kit import (
     BUSY,
     WAIT_S,

@@ -12,8 +12,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from ledgerd.calls.passports import IdentitySigner, find_proof, parse_passports
-from ledgerd.calls.stir_certificates import is_signed_with
+from ledgerd.node.calls.passports import IdentitySigner, find_proof, parse_passports
+from ledgerd.node.calls.stir_certificates import is_signed_with
 from tests.integration.opensips_kit import Exchange, Program, free_udp_port, modules, ping_proxy
 from tests.integration.proxy_kit import Caller, Message
 from tests.stir_kit import Holder, make_root

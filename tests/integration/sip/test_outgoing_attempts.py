@@ -18,8 +18,8 @@ from siplab.sink import Sink
 from siplab.sip import Dialog, Endpoint, Message, new_branch, reply
 
 from ledger.errors import FieldError
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.platforms.registry import Adapters
 from tests.integration.opensips_kit import modules, opensips_in, release
 from tests.integration.proxy_kit import CONFIG, NEEDS_PROGRAMS
 from tests.waiting import until

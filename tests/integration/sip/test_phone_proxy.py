@@ -17,7 +17,7 @@ from types import MappingProxyType
 import aiohttp
 import pytest
 
-from ledgerd.api.phone_proxy import PhoneProxy
+from ledgerd.node.api.phone_proxy import PhoneProxy
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,

@@ -26,8 +26,8 @@ from siplab.sip import LabError
 from ledger.cdr import CallRecord, Observer, ReleasedBy
 from ledger.codec import decode, encode
 from ledger.models import rtpengine10_mos
-from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
-from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.intake.cdr.builder import CarrierProfile, build_record, fresh_salts
+from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
 from tests.integration.sip.kit import SCRIPT, needs_programs, quality_of, run_lab, worst_observer
 from tests.waiting import wait_until
 

@@ -13,7 +13,7 @@ import pytest
 
 from ledger.cdr import Leg, call_commitment
 from ledger.crypto import hash_of
-from ledgerd.runtime.keyfile import read_secret
+from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
 from ledgerd.setup.local_processes import LocalAgent, LocalNode, stop_all
 from tests.integration.cluster_kit import WarmAgent, running_cluster

@@ -14,10 +14,10 @@ import aiohttp
 import phonenumbers
 import pytest
 
-from ledgerd.api.phone_proxy import PhoneProxy
-from ledgerd.calls.revoked_certificates import Revocation, RevokedCertificates, link_id
-from ledgerd.cdr.builder import private_fields
-from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.intake.cdr.builder import private_fields
+from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.node.api.phone_proxy import PhoneProxy
+from ledgerd.node.calls.revoked_certificates import Revocation, RevokedCertificates, link_id
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,

@@ -19,6 +19,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import Role, chain_id_of, genesis_from_json, genesis_to_json
 from ledgerd.audit.transparency_log.signed_notes import parse_note_key
+from ledgerd.base.runtime.keyfile import read_key, read_secret, read_tokens
 from ledgerd.cli.common.formatting import (
     add_readable_times,
     describe_event,
@@ -30,11 +31,10 @@ from ledgerd.cli.common.formatting import (
 )
 from ledgerd.cli.common.output import flatten, format_cell, print_columns, print_facts
 from ledgerd.cli.ctl.submit import parse_documents, print_summary, refuse_kamailio
-from ledgerd.config.energy_options import parse_energy_profile
-from ledgerd.config.options import NodeConfig, load_config
-from ledgerd.node.node_keys import read_transparency_log_key
+from ledgerd.intake.config.energy_options import parse_energy_profile
+from ledgerd.intake.config.options import NodeConfig, load_config
+from ledgerd.node.core.node_keys import read_transparency_log_key
 from ledgerd.remote import ApiFault, Client, problem_message, read_events, response_fault
-from ledgerd.runtime.keyfile import read_key, read_secret, read_tokens
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.development import make_development_chain
 from ledgerd.setup.founding import Founder, make_genesis, parse_public_key

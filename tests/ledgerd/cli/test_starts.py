@@ -17,7 +17,7 @@ getattr(commands, sys.argv[0])()
 """Runs a command; its last line names the modules that it has loaded."""
 BY_NOBODY = {"rich", "pygments", "duckdb", "dask", "fsspec", "xlsxwriter", "fpdf"}
 """Needed for tables, traces in colour and files of other programs."""
-BY_NO_SERVICE = {"cryptography.x509", "ledgerd.setup.cluster", "ledgerd.setup.development", "ledgerd.simulator"}
+BY_NO_SERVICE = {"cryptography.x509", "ledgerd.setup.cluster", "ledgerd.setup.development", "ledgerd.node.simulator"}
 """Needed with TLS, and by development chains."""
 SERVICES = {"aiohttp", "structlog", "prometheus_client"}
 
@@ -28,28 +28,29 @@ SERVICES = {"aiohttp", "structlog", "prometheus_client"}
     [
         (
             "ledgerd --genesis missing",
-            {"ledgerd.api.app"},
-            BY_NO_SERVICE | {"ledgerd.cdr.platforms.mapping.adapter", "ledgerd.agent.intake.document_reader"},
+            {"ledgerd.node.api.app"},
+            BY_NO_SERVICE
+            | {"ledgerd.intake.cdr.platforms.mapping.adapter", "ledgerd.intake.agent.inputs.document_reader"},
         ),
         (
             "ledger_agent run",
-            {"ledgerd.agent.agent"},
-            BY_NO_SERVICE | {"consensus", "ledgerd.node.monitoring.node_status", "ledgerd.api"},
+            {"ledgerd.intake.agent.agent"},
+            BY_NO_SERVICE | {"consensus", "ledgerd.node.core.monitoring.node_status", "ledgerd.node.api"},
         ),
         (
             "ledger_settle run --submit-key missing --member-secret missing",
-            {"ledgerd.programs.settlement_service"},
-            BY_NO_SERVICE | {"ledgerd.api"},
+            {"ledgerd.carrier.service.settlement_service"},
+            BY_NO_SERVICE | {"ledgerd.node.api"},
         ),
         (
             "ledgerctl tail --node missing",
             {"ledgerd.remote"},
-            SERVICES | {"consensus", "ledgerd.cdr", "ledgerd.programs", "ledgerd.node_service"},
+            SERVICES | {"consensus", "ledgerd.intake.cdr", "ledgerd.node.programs", "ledgerd.node.service"},
         ),
         (
             "ledger_verify missing",
             {"ledgerd.audit.chain.verify"},
-            SERVICES | {"p2p", "ledgerd.cdr", "ledgerd.programs", "ledgerd.node_service"},
+            SERVICES | {"p2p", "ledgerd.intake.cdr", "ledgerd.node.programs", "ledgerd.node.service"},
         ),
     ],
 )

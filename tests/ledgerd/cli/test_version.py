@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.base.runtime import program_version as module
+from ledgerd.base.runtime.program_version import program_version
 from ledgerd.cli import ledgerctl, ledgerd
 from ledgerd.cli.agent import agent
 from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
-from ledgerd.runtime import program_version as module
-from ledgerd.runtime.program_version import program_version
 from tests.project_files import ROOT
 
 

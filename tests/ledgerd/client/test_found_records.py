@@ -10,10 +10,10 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from ledgerd import Filters, FoundRecord, Refused, WrongArgument
-from ledgerd.api.openapi import openapi_document
-from ledgerd.api.records.columns import LISTED_COLUMNS
 from ledgerd.client.found_records import RecordPages, query_of
 from ledgerd.client.node_requests import Request
+from ledgerd.node.api.openapi import openapi_document
+from ledgerd.node.api.records.columns import LISTED_COLUMNS
 from tests.ledgerd.client.network import Network, problem
 
 URL = "http://a:1"

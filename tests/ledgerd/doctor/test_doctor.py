@@ -18,6 +18,21 @@ from typer.testing import CliRunner
 
 from ledger.block import EMPTY_TOTALS, Certificate, CertificatePart, Header, SealedHeader
 from ledger.errors import EncodingError
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.schemas.governance import (
+    AllowanceUse,
+    CurrentVotingSet,
+    Decisions,
+    Key,
+    NextVotingSet,
+    OpenDecision,
+    Producers,
+    RankedCandidate,
+    Seat,
+    SeenVoter,
+    Struck,
+)
 from ledgerd.cli.ctl.doctor import format_finding, summarize_findings
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.answers import (
@@ -44,23 +59,8 @@ from ledgerd.doctor.answers import (
 )
 from ledgerd.doctor.examine import examine, findings_of_agent
 from ledgerd.doctor.findings import CHECKS, Finding, Level, bytes_text, duration_text, worst_level
-from ledgerd.node.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
-from ledgerd.node.monitoring.signing_monitor import SigningPermission
-from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.disk_usage import DiskUsage
-from ledgerd.schemas.governance import (
-    AllowanceUse,
-    CurrentVotingSet,
-    Decisions,
-    Key,
-    NextVotingSet,
-    OpenDecision,
-    Producers,
-    RankedCandidate,
-    Seat,
-    SeenVoter,
-    Struck,
-)
+from ledgerd.node.core.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
+from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 
 
 def answer_of(kind, **fields):
@@ -292,8 +292,8 @@ def test_each_fault_of_one_node_produces_the_expected_findings(name: str) -> Non
 
 def test_every_abnormal_signing_and_sync_state_has_advice() -> None:
     from ledgerd.doctor.node_findings import SIGNING_TODO, SYNC_TODO
-    from ledgerd.node.monitoring.node_status import SYNC_STATES
-    from ledgerd.node.monitoring.signing_monitor import STATES
+    from ledgerd.node.core.monitoring.node_status import SYNC_STATES
+    from ledgerd.node.core.monitoring.signing_monitor import STATES
 
     assert set(SIGNING_TODO) == set(STATES) - {"clear"}
     assert set(SYNC_TODO) == set(SYNC_STATES) - {"in-step"}

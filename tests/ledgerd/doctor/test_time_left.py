@@ -4,14 +4,14 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.billing.service.metrics import InfoMetricFamily, _disk_metrics
-from ledgerd.carrier.service_status import ServiceStatus, WaitingStatus
+from ledgerd.base.runtime.disk_usage import DiskMonitor, DiskUsage, group_by_disk
+from ledgerd.carrier.accounts.metrics import InfoMetricFamily, _disk_metrics
+from ledgerd.carrier.installation.service_status import ServiceStatus, WaitingStatus
 from ledgerd.doctor.answers import AgentAnswers, Answers, HealthAnswer
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.gather import _find_settlement
 from ledgerd.doctor.service_findings import findings_of_routes
-from ledgerd.runtime.disk_usage import DiskMonitor, DiskUsage, group_by_disk
 
 GIB = 1 << 30
 DAYS = [(14, Level.OK), (13, Level.WARN), (3, Level.WARN), (2, Level.BAD)]

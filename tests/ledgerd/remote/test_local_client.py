@@ -10,16 +10,16 @@ from types import SimpleNamespace
 import pytest
 from aiohttp import web
 
-from ledgerd.agent.delivery.node_client import LocalNode
-from ledgerd.config.options import Address
-from ledgerd.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware, read_body
-from ledgerd.http.errors import Overloaded
-from ledgerd.http.json_responses import json_response, problem_middleware
-from ledgerd.http.local_api import LOCAL_API, LocalApi
-from ledgerd.programs.ledgerd import serve_app
+from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware, read_body
+from ledgerd.base.http.errors import Overloaded
+from ledgerd.base.http.json_responses import json_response, problem_middleware
+from ledgerd.base.http.local_api import LOCAL_API, LocalApi
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.intake.agent.delivery.node_client import LocalNode
+from ledgerd.intake.config.options import Address
+from ledgerd.node.programs.ledgerd import serve_app
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.local_client import LocalClient
-from ledgerd.runtime.clock import now_ms
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 BODY_BYTES_MAX = 1_000_000

@@ -17,11 +17,11 @@ from ledger.state.governance_payloads import DelegationPart, Delegations
 from ledger.state.state import EMPTY_STATE, state_changes
 from ledger.state_entries import ADDED_ENTRIES
 from ledger.transaction import Kind
-from ledgerd.api.governance.endpoints import state_proof
 from ledgerd.audit.proofs.final_block import ProofReader
-from ledgerd.http.errors import NotFound
+from ledgerd.base.http.errors import NotFound
+from ledgerd.node.api.governance.endpoints import state_proof
+from ledgerd.node.simulator.sim_chain import EPOCH_SLOTS, is_stand_in_signature, member_name, producer_key
 from ledgerd.remote.state_proofs import PARTS, ProvenEntry, parse_state_key, verify_state_answer
-from ledgerd.simulator.sim_chain import EPOCH_SLOTS, is_stand_in_signature, member_name, producer_key
 from tests.consensus.bench_kit import Bench, time_of
 from tests.ledger.ledger_samples import GENESIS
 

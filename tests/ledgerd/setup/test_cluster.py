@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.config.options import load_config
+from ledgerd.intake.config.options import load_config
 from ledgerd.setup.cluster import add_member_node, make_cluster
 
 

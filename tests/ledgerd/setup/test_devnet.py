@@ -13,7 +13,7 @@ from consensus.votes import faults_tolerated
 from ledger.errors import ConfigError
 from ledger.genesis import Role, chain_id_of, genesis_from_json
 from ledger.rules.ruleset import RuleSet
-from ledgerd.runtime.keyfile import DEVELOPMENT_MARK, read_key
+from ledgerd.base.runtime.keyfile import DEVELOPMENT_MARK, read_key
 
 ROOT = Path(__file__).parents[3]
 KEY_FILES = sorted((ROOT / "scripts" / "devnet").glob("*.pem"))

@@ -7,8 +7,8 @@ from typing import Final
 
 from ledger.errors import InputError
 from ledger.texts import Text
+from ledgerd.base.tables.guesses import Guess
 from ledgerd.file_checks.invoices.electronic.contents import ElectronicInvoice
-from ledgerd.tables.guesses import Guess
 
 CORRECTION: Final = "corrected invoice"
 _CHECK_ALONE: Final = Text("check only the documents that still apply")

@@ -9,6 +9,10 @@ from typing import Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.texts import Text
+from ledgerd.base.tables.file_reading import FileReading
+from ledgerd.base.tables.files import access_error
+from ledgerd.base.tables.guesses import Guess
+from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.file_checks.invoices.electronic.contents import ElectronicInvoice
 from ledgerd.file_checks.invoices.electronic.corrections import apply_corrections
 from ledgerd.file_checks.invoices.electronic.files import read_electronic_invoice
@@ -19,10 +23,6 @@ from ledgerd.file_checks.invoices.line_kinds import TOTAL
 from ledgerd.file_checks.invoices.totals import InvoiceReconciliation
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.money import CALL_PLACES, TOTAL_PLACES
-from ledgerd.tables.file_reading import FileReading
-from ledgerd.tables.files import access_error
-from ledgerd.tables.guesses import Guess
-from ledgerd.tables.table_file import Files, as_file_list
 
 
 class ElectronicDocuments(NamedTuple):

@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations
 from typing import Final, NamedTuple
 
+from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.guesses import Guess
 from ledgerd.rating.decks.price_conditions import CALLERS_FROM, INVALID_CALLERS, ORIGIN, REGIONS, region_codes
 from ledgerd.rating.decks.workbook.origin_groups import INVALID_WORDS, Origin, OriginGroups, complement
 from ledgerd.rating.decks.workbook.origin_prices import OriginPrices
 from ledgerd.rating.decks.workbook.sheet_loader import DECK_SHEET, SheetLoader, create_table
 from ledgerd.rating.decks.workbook.sheets import UnusableSheetError
-from ledgerd.tables.column_names import split_column_name
-from ledgerd.tables.guesses import Guess
 
 INVALID_CALLER_RATE: Final = "rate for invalid callers"
 """The subject of the question for a deck that does not mention invalid callers."""

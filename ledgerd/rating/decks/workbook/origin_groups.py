@@ -7,14 +7,14 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.rating.decks.destination_names import parse_destination_name
 from ledgerd.rating.decks.price_conditions import find_eea_or_europe, region_codes
 from ledgerd.rating.decks.workbook.code_sheets import names_by_line
 from ledgerd.rating.decks.workbook.sheet_loader import SheetLoader
 from ledgerd.rating.decks.workbook.sheets import Sheet, UnusableSheetError, name_key
-from ledgerd.tables.column_names import split_column_name
-from ledgerd.tables.time_columns import format_utc
 
 TITLE: Final = -1
 """In place of a column: the title of a sheet that lists only one group."""

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices
 from ledgerd.rating.decks.deck_columns import NO_COLUMN
 from ledgerd.rating.decks.deck_guesses import stated_currency
@@ -20,8 +22,6 @@ from ledgerd.rating.decks.row_validity import DateOptions
 from ledgerd.rating.decks.spaced_codes import are_countries
 from ledgerd.rating.decks.workbook.sheets import Sheet, UnusableSheetError
 from ledgerd.rating.money import RATE_PLACES
-from ledgerd.tables.guesses import Alternative, Guess
-from ledgerd.tables.table_file import TableFile
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

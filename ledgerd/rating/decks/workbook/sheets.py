@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.column_names import guess_columns, name_patterns, normalize_column_name, split_column_name
+from ledgerd.base.tables.table_file import TableFile, open_table
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.deck_columns import FITTING_SHARE, is_unnamed
 from ledgerd.rating.decks.deck_database import prepare_table
@@ -20,8 +22,6 @@ from ledgerd.rating.decks.deck_sheet import SAMPLE_ROWS
 from ledgerd.rating.decks.price_conditions import CONDITION_KINDS
 from ledgerd.rating.decks.reverse_charging import names_reverse_charging
 from ledgerd.rating.decks.row_places import count_rows_by_sheet
-from ledgerd.tables.column_names import guess_columns, name_patterns, normalize_column_name, split_column_name
-from ledgerd.tables.table_file import TableFile, open_table
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

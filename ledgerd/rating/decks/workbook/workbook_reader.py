@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from ledger.errors import InputError
+from ledgerd.base.tables.table_file import open_table
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_database import prepare_table
@@ -35,7 +36,6 @@ from ledgerd.rating.decks.workbook.sheets import (
     topic_of,
 )
 from ledgerd.rating.decks.workbook.unused_sheets import ask_about_table, ask_about_text, find_side_texts
-from ledgerd.tables.table_file import open_table
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -19,10 +19,10 @@ from ledger.rules.ruleset import RuleSet
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, WriteBatch, height_key, record_keys_key, space_range, transaction_key
 from ledger.transaction import Transaction, tx_id_of
-from ledgerd.api.chain.checkpoints import NOTES_ROW
 from ledgerd.audit.chain.report import AuditReport
 from ledgerd.audit.chain.source import DirectorySource, find_store
 from ledgerd.audit.chain.verify import KnownBlock, verify_chain
+from ledgerd.node.api.chain.checkpoints import NOTES_ROW
 from tests.ledgerd.audit.chains import rules_of
 from tests.ledgerd.audit.tamper import Parts
 

@@ -61,7 +61,7 @@ from ledger.storage.store import MemoryStore
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledgerd.audit.chain.raw_blocks import FinalBlockRange, RawBlock, RawFinality
 from ledgerd.audit.chain.verify import ChainAuditor
-from ledgerd.simulator.sim_chain import SimRules
+from ledgerd.node.simulator.sim_chain import SimRules
 from tests.ledgerd.audit.chains import (
     BOOK,
     FIVE,

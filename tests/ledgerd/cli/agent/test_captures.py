@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.agent.intake.watched_files import FolderSettings, WatchedFolder
-from ledgerd.agent.intake.watches import DocumentSample
-from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.cli.agent.agent import app
 from ledgerd.cli.settle import settle
-from ledgerd.runtime.clock import format_time
-from tests.ledgerd.cdr.captures.capture_kit import call_with_audio, capture_of, read_capture
+from ledgerd.intake.agent.inputs.watched_files import FolderSettings, WatchedFolder
+from ledgerd.intake.agent.inputs.watches import DocumentSample
+from ledgerd.intake.cdr.platforms.registry import Adapters
+from tests.ledgerd.intake.cdr.captures.capture_kit import call_with_audio, capture_of, read_capture
 
 START_MS = int(time.time() - 3600) * 1000
 CAPTURE = capture_of(*call_with_audio(START_MS))

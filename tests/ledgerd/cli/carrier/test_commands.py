@@ -5,14 +5,14 @@ import shlex
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.trunks_file import parse_trunk
-from ledgerd.carrier_service.chain_settings import read_platform, read_routing
-from ledgerd.cdr.call_routes import FROM_PARTNER
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.service.chain_settings import read_platform, read_routing
+from ledgerd.carrier.trunks.trunks_file import parse_trunk
 from ledgerd.cli.carrier.pairing import finish
 from ledgerd.cli.ledgerctl import app
+from ledgerd.intake.cdr.call_routes import FROM_PARTNER
 from tests.carrier_kit import two_carriers
-from tests.ledgerd.cdr.trunks.kit import route_with
+from tests.ledgerd.intake.cdr.trunks.kit import route_with
 
 
 def run(command, home):

@@ -35,7 +35,7 @@ def test_an_event_of_the_log_is_one_line_whatever_is_in_its_fields(form: str) ->
     """In a process of its own: how a log is written belongs to the process."""
     lie = f"{STEERING}\n2026-12-23T00:00:00Z [error] a lie"
     program = f"""
-from ledgerd.runtime.logs import get_log, set_up_logs
+from ledgerd.base.runtime.logs import get_log, set_up_logs
 set_up_logs("info", {form!r})
 get_log("test").warning("refused", reason={lie!r}, seen=[{STEERING!r}])
 """

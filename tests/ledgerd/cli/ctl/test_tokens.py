@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.runtime import keyfile
-from ledgerd.runtime.keyfile import read_tokens
+from ledgerd.base.runtime import keyfile
+from ledgerd.base.runtime.keyfile import read_tokens
 
 LATER = (datetime.now(UTC) + timedelta(days=400)).strftime("%Y-%m-%d")
 

@@ -9,10 +9,10 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledger.genesis import chain_id_of, genesis_to_json
+from ledgerd.base.runtime.keyfile import DEVELOPMENT_NAMES
 from ledgerd.cli.verify import auditor_files
 from ledgerd.cli.verify.auditor_files import trusted_genesis
 from ledgerd.cli.verify.target_detection import load_genesis
-from ledgerd.runtime.keyfile import DEVELOPMENT_NAMES
 from tests.integration.api_node import make_genesis
 
 DEVELOPMENT = Path(__file__).parents[4] / "genesis.json"

@@ -17,10 +17,10 @@ from ledger.state.decision import Decision, KeySignature, decision_id_of, withdr
 from ledger.state_entries import RuleEffect, WrittenRule
 from ledgerd.cli.common.options import read_token
 from ledgerd.cli.ctl.upgrade import _decision_lines, _version_lines
+from ledgerd.node.simulator.sim_chain import SimChain, govern_key
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.decision_text import describe_changes
 from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
-from ledgerd.simulator.sim_chain import SimChain, govern_key
 
 WORLD = SimChain(4)
 DAY_MS = 86_400_000

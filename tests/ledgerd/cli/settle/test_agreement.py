@@ -13,9 +13,9 @@ from typer.testing import CliRunner
 from ledger.errors import ConfigError
 from ledger.partner_references import ReferenceSecret
 from ledger.state_entries import AgreementEntry, DisputeRules, OverdueOutcome
+from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.cli.settle.agreement import SettlementOptions
 from ledgerd.cli.settle.settle import app
-from ledgerd.settlement.messages.key_store import KeyStore
 
 RULES = DisputeRules(30, OverdueOutcome.DROPPED, None)
 AGREED = AgreementEntry(2, 20_000, None, b"\x02" * 32, [b"\x02" * 33] * 2, RULES)

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.billing.accounts.views import Account
-from ledgerd.billing.statements import account_views
+from ledgerd.carrier.billing.postings.views import Account
+from ledgerd.carrier.statements import account_views
 from ledgerd.cli.settle import balance
 from ledgerd.cli.settle.agreement import SettlementOptions
 from ledgerd.cli.settle.settle import app

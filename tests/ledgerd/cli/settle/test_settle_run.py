@@ -10,8 +10,8 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError, StoreError
-from ledgerd.account_pages.database_socket import DatabaseRequest, request_database
-from ledgerd.billing.legs.call_database import FILE_NAME
+from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+from ledgerd.carrier.billing.legs.call_database import FILE_NAME
 from ledgerd.cli.settle.run import _print_differences
 from ledgerd.cli.settle.settle import app
 
@@ -32,7 +32,7 @@ def test_database_without_tables_gets_a_readable_error(tmp_path: Path) -> None:
 
 def test_unknown_log_level_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     levels: list[str] = []
-    monkeypatch.setattr("ledgerd.runtime.logs.set_up_logs", lambda level, _form: levels.append(level))
+    monkeypatch.setattr("ledgerd.base.runtime.logs.set_up_logs", lambda level, _form: levels.append(level))
     # Without keys it ends before it asks a node.
     keys = ["--submit-key", str(tmp_path / "none"), "--member-secret", str(tmp_path / "none")]
     assert CliRunner().invoke(app, ["run", *keys, "--log-level", "loud"]).exit_code == 2
@@ -51,7 +51,7 @@ def test_unknown_log_level_is_rejected(tmp_path: Path, monkeypatch: pytest.Monke
 def test_alert_options_are_validated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str], said: str
 ) -> None:
-    monkeypatch.setattr("ledgerd.runtime.logs.set_up_logs", lambda *_: None)
+    monkeypatch.setattr("ledgerd.base.runtime.logs.set_up_logs", lambda *_: None)
     hook = tmp_path / "hook"
     hook.write_text("chat.example.net/hooks/x")
     keys = ["--submit-key", str(tmp_path / "none"), "--member-secret", str(tmp_path / "none")]
@@ -61,7 +61,7 @@ def test_alert_options_are_validated(
 
 
 def test_options_without_effect_get_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ledgerd.runtime.logs.set_up_logs", lambda *_: None)
+    monkeypatch.setattr("ledgerd.base.runtime.logs.set_up_logs", lambda *_: None)
     token = tmp_path / "token"
     token.write_text("lt_x")
     keys = ["--submit-key", str(tmp_path / "none"), "--member-secret", str(tmp_path / "none")]
@@ -83,6 +83,6 @@ def test_differences_takes_the_partner_as_an_argument_or_as_the_former_option(wo
         partners.append(request.partner)
         return SimpleNamespace(differences=[], time_ms=0)
 
-    monkeypatch.setattr("ledgerd.account_pages.database_socket.request_database", answer)
+    monkeypatch.setattr("ledgerd.carrier.account_pages.database_socket.request_database", answer)
     assert CliRunner().invoke(app, ["differences", *words, "--folder", str(tmp_path)]).exit_code == 0
     assert partners == ["beta"]

@@ -26,7 +26,7 @@ from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, LogKey, Not
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.ledgerd import app as ledgerd
 from ledgerd.cli.verify.verify import main
-from ledgerd.node.node_keys import read_transparency_log_key
+from ledgerd.node.core.node_keys import read_transparency_log_key
 from ledgerd.remote import ApiFault
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, governed_chain, make_genesis, make_raw, parted_chain
 from tests.ledgerd.audit.light_kit import PeerSource

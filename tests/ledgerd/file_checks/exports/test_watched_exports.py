@@ -10,14 +10,14 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import EncodingError
-from ledgerd.agent.intake.followed_export import ExportFollower
-from ledgerd.agent.intake.followed_file import FileFollower
-from ledgerd.agent.intake.watched_files import WatchedFolder, parse_file_watch_settings
-from ledgerd.agent.intake.watches import DocumentSample
-from ledgerd.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
 from ledgerd.cli.agent.agent import app
-from ledgerd.config.options import read_toml
 from ledgerd.file_checks.exports.worker import read_export
+from ledgerd.intake.agent.inputs.followed_export import ExportFollower
+from ledgerd.intake.agent.inputs.followed_file import FileFollower
+from ledgerd.intake.agent.inputs.watched_files import WatchedFolder, parse_file_watch_settings
+from ledgerd.intake.agent.inputs.watches import DocumentSample
+from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
+from ledgerd.intake.config.options import read_toml
 
 pytestmark = pytest.mark.slow
 NOW = datetime.now(UTC)

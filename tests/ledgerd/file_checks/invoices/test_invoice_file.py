@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.column_names import guess_columns
 from ledgerd.file_checks.invoices.billing_period import Period
 from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.document import read_document
 from ledgerd.file_checks.invoices.invoice_file import InvoiceFile
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.tables.column_names import guess_columns
 
 TAXES = (
     "VAT 20%", "Sales tax", "Taxes", "GST", "HST 13%", "MwSt. 19%", "USt", "Umsatzsteuer", "TVA 20%", "IVA 21%", "BTW",

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.file_checks.verdict.assumptions import Totals, mark_provisional, price_guesses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import Part, Reconciliation
-from ledgerd.tables.guesses import Alternative, Guess
 
 
 def price(*amounts, evidence=""):

@@ -8,13 +8,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.guesses import settings_text
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import Increment, read_increment
 from ledgerd.rating.decks.prefix_ranges import expand_range
 from ledgerd.rating.decks.price_list import load_price_list
-from ledgerd.tables.guesses import settings_text
 
 
 def rate(folder, deck, seconds=61, **options):

@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.billing.formats.price_lists import PriceConditions, conditions_for_terms, conditions_from_terms
+from ledgerd.carrier.billing.formats.price_lists import PriceConditions, conditions_for_terms, conditions_from_terms
 from ledgerd.rating.decks.price_conditions import PriceListConditions, condition_name_sql
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.decks.sql_rating import price_calls

@@ -225,7 +225,7 @@ def test_the_worker_returns_a_deck_or_its_refusal_and_keeps_to_its_memory(store,
     assert stage_deck(job_for(store, text)).file.rates == 2_000
     with pytest.raises(ConfigError, match=r"^\S+deck\.csv, line 2002: invalid price"):
         stage_deck(job_for(store, f"{text}\n49,-0.01,1/1"))
-    monkeypatch.setattr("ledgerd.runtime.limited_worker.MEMORY_BYTES_MAX", 10**7)
+    monkeypatch.setattr("ledgerd.base.runtime.limited_worker.MEMORY_BYTES_MAX", 10**7)
     with pytest.raises(InputError, match="within 10 MB"):
         stage_deck(job_for(store, gzip.compress(text.encode())))
 

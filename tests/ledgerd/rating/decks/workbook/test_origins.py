@@ -3,10 +3,10 @@
 import pytest
 
 from ledger.errors import ConfigError, InputError
+from ledgerd.carrier.settlement.agreements.proposal import ProposedTerms, draft_offer
 from ledgerd.rating.decks.workbook.origin_conditions import INVALID_CALLER_RATE
 from ledgerd.rating.decks.workbook.origin_groups import complement
 from ledgerd.rating.schedule.stale_origins import find_origin_rate_gap, find_stale_origin_rate
-from ledgerd.settlement.agreements.proposal import ProposedTerms, draft_offer
 from tests.ledgerd.rating.decks.workbook.kit import (
     FRANCE,
     JAMAICA,

@@ -1,1 +1,0 @@
-"""Sends each call to the chain of its partner, for a carrier that has several chains."""

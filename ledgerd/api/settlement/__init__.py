@@ -1,1 +1,0 @@
-"""Endpoints for settlement with partners, encrypted messages and disputes."""

@@ -1,0 +1,364 @@
+"""Members, keys, producers, decisions, evidence, and what members have reported or sent to each other."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal
+
+from msgspec import Meta, Struct
+
+from ledger import genesis, state_entries
+from ledger.state.erasures import ErasureNote
+from ledger.state.governance_payloads import Evidence
+from ledgerd.base.schemas.chain import Point, ReadableProof
+from ledgerd.base.schemas.types import (
+    Count,
+    Hex,
+    Id,
+    JsonObject,
+    KeyId,
+    MemberName,
+    PublicKey,
+    Readable,
+    TimeMs,
+    choices,
+    names_of,
+)
+
+
+class AtHead(Struct):
+    """State as of the latest block."""
+
+    at: Point
+    """The block that this state refers to."""
+
+
+class Key(Struct):
+    """A key registered on the chain."""
+
+    key_id: KeyId
+    member_id: MemberName
+    public_key: PublicKey
+    roles: list[Annotated[str, choices("node", "submit", "govern")]]
+    standing: Annotated[str, names_of(state_entries.KeyStatus)]
+
+
+class Keys(AtHead):
+    """All keys registered on the chain, including revoked keys."""
+
+    keys: list[Key]
+
+
+class AllowanceUse(Struct):
+    """Transaction bytes used today (UTC), and the daily limit."""
+
+    used_bytes: Count
+    limit_bytes: Count
+
+
+class Allowance(Struct):
+    """A member's daily allowances, for records and for all other transactions."""
+
+    records: AllowanceUse
+    other: AllowanceUse
+
+
+class MemberSummary(Struct):
+    """A member of the chain."""
+
+    member_id: MemberName
+    weight: Count
+    delegated: Count
+    """Weight that the member has delegated to candidates."""
+    candidate: Annotated[JsonObject, Readable(genesis.Candidate)] | None
+    candidate_weight: Count
+    """Weight delegated to the member."""
+    seat: Count | None
+    """Rank of the member's producer seat."""
+    votes: bool
+    """Whether the member is in the voting set."""
+    struck: Annotated[JsonObject, Readable(state_entries.EjectionEntry)] | None
+    """Present if the member was ejected for double signing."""
+    cleared_height: Count
+    allowance: Allowance | None
+    """Null on a chain without daily allowances."""
+
+
+class Member(MemberSummary):
+    """A member with its keys and delegations."""
+
+    at: Point
+    keys: list[Key]
+    delegates: dict[str, Count]
+    """Weight that the member delegates, by candidate."""
+    delegated_by: dict[str, Count]
+    """Weight delegated to the member, by delegator."""
+
+
+class Members(AtHead):
+    """All members."""
+
+    weight: Count
+    """Total weight of all members."""
+    members: list[MemberSummary]
+
+
+class RankedCandidate(Struct):
+    """A candidate for a producer seat."""
+
+    member_id: MemberName
+    key_id: KeyId
+    endpoint: str
+    grid_zone: str
+    weight: Count
+    is_struck: bool
+    """Whether the candidate was ejected for double signing."""
+    delegated_by: dict[str, Count]
+    """Weight delegated to the member, by delegator."""
+
+
+class Candidates(AtHead):
+    """The candidates, highest weight first."""
+
+    candidates: list[RankedCandidate]
+
+
+class OpenProposal(Struct):
+    """A proposal that is waiting for approvals."""
+
+    proposal_id: Id
+    proposer: MemberName
+    proposal: JsonObject
+    """The proposal's payload; see docs/spec/protocol.md."""
+    approvals: list[MemberName]
+    weight: Count
+    """Total weight of the members that have approved."""
+    weight_needed: Count
+
+
+class Proposals(AtHead):
+    """The open proposals."""
+
+    proposals: list[OpenProposal]
+
+
+class Producer(Struct):
+    """A producer in a producer set."""
+
+    rank: Count
+    member_id: MemberName
+    key_id: KeyId
+    public_key: PublicKey
+    endpoint: str
+    grid_zone: str
+
+
+class Seat(Producer):
+    """A producer that may seal blocks in this epoch."""
+
+    sealed: Count
+    """Number of slots in this epoch in which the producer sealed a block."""
+    missed: Count
+    """Number of slots in which a block was due but the producer did not seal one."""
+    votes: bool
+    """Whether the producer is in the current voting set."""
+
+
+class SeenVoter(Producer):
+    """A producer in the voting set."""
+
+    last_vote_height: Count | None
+    """The highest block for which this node has seen a vote from the producer."""
+
+
+class CurrentVotingSet(Struct):
+    """The current voting set."""
+
+    set_id: Count
+    producers: list[SeenVoter]
+
+
+class NextVotingSet(Struct):
+    """The next voting set. Both sets must sign until the block at `height` is final."""
+
+    set_id: Count
+    height: Count
+    quorum: Count
+    producers: list[Producer]
+
+
+class Struck(Struct):
+    """A member that was ejected for double signing."""
+
+    member_id: MemberName
+    height: Count
+    """Height of the block that contains the evidence."""
+    is_out: Annotated[int, Meta(ge=0, le=1)]
+    """1 once an election has excluded the member."""
+
+
+class Producers(AtHead):
+    """The producers that seal blocks and vote, and any pending change."""
+
+    quorum: Count
+    faults_tolerated: Count
+    producer_count: Count
+    """Maximum number of seats."""
+    epoch: Count
+    next_epoch_slot: Count
+    """First slot of the next epoch, when producers are elected."""
+    next_epoch_ms: Count
+    producers: list[Seat]
+    """The producer seats, ordered by rank."""
+    voting: CurrentVotingSet
+    pending: NextVotingSet | None
+    struck: list[Struck]
+
+
+class OpenDecision(Struct):
+    """A proposed change of the protocol version, parameters or rules."""
+
+    decision_id: Id
+    encoded: Hex
+    decision: JsonObject
+    """The decision as readable JSON; see docs/spec/protocol.md."""
+    wanted_by: list[MemberName]
+    """Members that have approved the decision."""
+    weight: Count
+    """Total weight of the approving members."""
+    able: list[MemberName]
+    """Voters whose software supports the decision."""
+    not_able: list[MemberName]
+    """Voters whose software is not known to support the decision."""
+    waits_for: Annotated[str, choices("consents", "programs", "its epoch", "a block")]
+
+
+class Decisions(AtHead):
+    """The rules in force, and the open decisions to change them."""
+
+    protocol: Annotated[JsonObject, Readable(state_entries.ProtocolEntry)]
+    epoch: int
+    parameters: JsonObject
+    """Uses the same format as the genesis file."""
+    rules: JsonObject
+    """Uses the same format as the genesis file."""
+    written: list[Annotated[JsonObject, Readable(state_entries.WrittenRule)]]
+    """Member-defined rules in force."""
+    weight: Count
+    """Total weight of all members."""
+    decisions: list[OpenDecision]
+
+
+class DecisionsTaken(Struct):
+    """Whether the request contained a new approval or withdrawal."""
+
+    status: Literal["stored", "known"]
+
+
+class StateProof(Struct):
+    """An entry of the final state with its proof, or the proof that the entry does not exist."""
+
+    key: list[str]
+    """The parts of the key; ids are in hex."""
+    value: Any
+    """The entry as readable JSON. Null if it does not exist."""
+    value_encoded: Hex | None
+    siblings: list[Id]
+    """The sibling hashes, ordered from root to leaf."""
+    other_path: Hex
+    other_value: Hex
+    final: ReadableProof
+    """The finality proof of the block whose `state_root` the entry is proved against."""
+    set_changes: list[ReadableProof]
+    """A proof of each voting set change since the genesis."""
+
+
+class EvidenceCase(Struct):
+    """Evidence that a member has signed two conflicting messages."""
+
+    member_id: MemberName
+    key_id: KeyId
+    fault: Annotated[str, choices("double-vote", "surrounding-vote", "double-block")]
+    height: Count
+    """Height of the higher of the two messages."""
+    state: Annotated[str, choices("kept", "pending", "included", "final")]
+    """`kept`: detected by this node but not yet submitted. `pending`: submitted but not yet in a block."""
+    is_out: bool
+    """Whether an election has excluded the member."""
+    tx_id: Id | None
+    accuser: MemberName | None
+    """The member whose node submitted the evidence."""
+    block_height: Count | None
+    block_id: Id | None
+    evidence: Annotated[JsonObject, Readable(Evidence)]
+
+
+class EvidenceList(Struct):
+    """Members that have been ejected or accused, with the evidence."""
+
+    chain_id: Id
+    evidence: list[EvidenceCase]
+
+
+class ErasureReport(Struct):
+    """A member's report that it has erased private fields."""
+
+    tx_id: Id
+    height: Count
+    member_id: MemberName
+    time_ms: TimeMs
+    """The block's timestamp."""
+    erased: list[Annotated[JsonObject, Readable(ErasureNote)]]
+
+
+class ErasureList(Struct):
+    """Erasure reports, latest first."""
+
+    from_height: Count
+    """The first block searched; greater than 1 if the node joined from a snapshot."""
+    final_height: Count
+    erasures: list[ErasureReport]
+    is_more: bool
+    """Whether more reports exist below the last height returned."""
+
+
+class Exchange(Struct):
+    """A final transaction from one member to another."""
+
+    tx_id: Id
+    height: Count
+    sender: MemberName
+    addressee: MemberName
+
+
+class Letter(Exchange):
+    """An encrypted message, which only the sender and the recipient can read."""
+
+    time_ms: TimeMs | None = None
+    """The block's timestamp. Null if this node does not have the block header."""
+
+
+class LetterList(Struct):
+    """Encrypted messages, in the order in which they became final."""
+
+    final_height: Count
+    letters: list[Letter]
+    is_more: bool
+
+
+class DisputeStep(Exchange):
+    """A step in a dispute. Only the two members involved can read the details of the dispute."""
+
+    time_ms: TimeMs
+    """The block's timestamp."""
+    step: Annotated[str, choices("open", "accept", "reject", "counter", "withdraw", "refer", "decide")]
+    dispute_id: Id
+    document: Id | None
+    """For `open` and `counter`, the encrypted message with the claim; for `decide`, the digest of the award."""
+
+
+class DisputeSteps(Struct):
+    """Steps in disputes, in the order in which they became final."""
+
+    final_height: Count
+    steps: list[DisputeStep]
+    is_more: bool

@@ -1,0 +1,192 @@
+"""Starts the service with its ports and signal handlers.
+
+Source: docs/operate/service.md, "Start it".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import ssl
+import sys
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from aiohttp import web
+
+from ledgerd.base.http.certificates import read_certificate
+from ledgerd.base.http.connection_limits import PortLimits
+from ledgerd.base.runtime.c_modules import log_missing_modules
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.disk_usage import warn_world_readable
+from ledgerd.base.runtime.file_limit import raise_file_limit
+from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.python_process import CARRIER_GC_OBJECTS, run_main
+from ledgerd.base.runtime.ticks import poll_until
+from ledgerd.carrier.alarms.service.routes import ALARMS
+from ledgerd.carrier.app.access.auth_proxy import HEADER_BYTES_MAX
+from ledgerd.carrier.app.extensions import peer_routes
+from ledgerd.carrier.app.gateway import make_gateway
+from ledgerd.carrier.app.notifications import sending_notifications
+from ledgerd.carrier.app.peer_port import PeerPort
+from ledgerd.carrier.books.service.anchoring import anchoring
+from ledgerd.carrier.books.service.money_routes import MONEY
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.last_run import check_clock, keep_noting_run
+from ledgerd.carrier.installation.location import is_standby, is_worker
+from ledgerd.carrier.overview import OVERVIEW
+from ledgerd.carrier.service.chain_settings import node_options, settlement_options
+from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.standby.follower import follow
+from ledgerd.carrier.standby.link import WAITING_ADVICE
+from ledgerd.carrier.standby.primary import Primary
+from ledgerd.carrier.trunks.service.moves.completion import completing_moves
+from ledgerd.carrier.workers.messages import PATH as WORKER_PATH
+from ledgerd.carrier.workers.worker import run_worker
+from ledgerd.intake.config.options import load_config, parse_address
+from ledgerd.intake.vault.vault import Vault
+from ledgerd.node.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
+from p2p.transport import PATH
+
+STANDBY_POLL_S: Final = 0.1
+STANDBY_OVERDUE_S: Final = 30.0
+"""A running standby reports every five seconds."""
+THREADS_MAX: Final = 256
+"""Threads for blocking work, started as needed. With the default of a few, one slow chain could occupy them all."""
+
+
+def run_service(home: Path) -> int:
+    """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
+    os.umask(0o077)
+    raise_file_limit()
+    if is_worker(home):
+        return run_worker(home)
+    if is_standby(home):
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, lambda *_: sys.exit(0))
+        signal.signal(signal.SIGHUP, signal.SIG_DFL if sys.stderr.isatty() else signal.SIG_IGN)
+        follow(home)
+    return run_main(_serve(Carrier.open(home)), CARRIER_GC_OBJECTS)
+
+
+async def _serve(carrier: Carrier) -> int:
+    stop, loop = asyncio.Event(), asyncio.get_running_loop()
+    loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
+    had_terminal = sys.stderr.isatty()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    # Files are reloaded without a signal, so SIGHUP only matters if the terminal was closed.
+    loop.add_signal_handler(signal.SIGHUP, lambda: stop.set() if had_terminal and not sys.stderr.isatty() else None)
+    await serve_carrier(carrier, stop, _announce)
+    return 0
+
+
+def _announce(service: CarrierService) -> None:
+    log, carrier = get_log("service"), service.carrier
+    log_missing_modules("ledgerd")
+    warn_world_readable([carrier.path])
+    log.info(
+        "ready",
+        api=service.local_url,
+        listen=f"wss://{service.listen}",
+        agent=f"http://{service.intake.listen}",
+        member=carrier.name,
+    )
+    if not service.intake.listen.is_loopback:
+        log.warning("CDRs come in unencrypted from other machines", listen=str(service.intake.listen))
+    sys.stdout.write(f"{service.local_url}/\n")
+    sys.stdout.flush()
+
+
+async def serve_carrier(carrier: Carrier, stop: asyncio.Event, on_ready: Callable[[CarrierService], None]) -> None:
+    """Run the service until ``stop`` is set or the standby takes over. Raises LedgerError if it cannot start."""
+    log = get_log("service")
+    with closing(Primary(carrier.path, on_retired=stop.set)) as primary:
+        while not stop.is_set() and not primary.is_released:
+            if not primary.may_serve():
+                await _serve_only_standby(carrier, primary, stop)
+                continue
+            async with running_service(carrier, primary) as service:
+                on_ready(service)
+                await service.run(stop)
+                log.info("stopping", reason="take-over" if primary.is_retired else "signal")
+            primary.open_vaults = None
+            if primary.is_retired:
+                # The standby still needs the last changes.
+                stop.clear()
+
+
+async def _serve_only_standby(carrier: Carrier, primary: Primary, stop: asyncio.Event) -> None:
+    """Answer the standby until it has either taken over or shown that it has not."""
+    where, app = f"{carrier.settings_file}: listen", web.Application()
+    app.router.add_routes([primary.route])
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    read_certificate(carrier.tls_certificate, carrier.tls_key).load_into(tls)
+    async with AsyncExitStack() as port:
+        await serve_app(port, app, parse_address(carrier.settings.listen, where=where), where, tls, FOR_PEERS)
+        port.callback(asyncio.create_task(_report_waiting(primary)).cancel)
+        await poll_until(lambda: stop.is_set() or primary.is_released or primary.may_serve(), STANDBY_POLL_S)
+
+
+async def _report_waiting(primary: Primary) -> None:
+    """Log why the service is down: first as a warning, and then as an error until cancelled."""
+    log = get_log("service")
+    log.warning("waiting for the standby, which may have taken over", see="ledgerctl doctor")
+    while True:
+        await asyncio.sleep(STANDBY_OVERDUE_S)
+        hint = "The standby has taken over. Send your CDRs to it" if primary.is_retired else WAITING_ADVICE
+        log.error("CDRs are refused because of the standby", see="ledgerctl doctor", hint=hint)
+
+
+async def _answer_worker(service: CarrierService, request: web.Request) -> web.Response:
+    return await service.intake.workers.handle(request)
+
+
+def _open_vaults(service: CarrierService) -> list[Vault]:
+    agents = (runner.running.agent for runner in service.chains.values() if runner.running is not None)
+    return [service.router.vault, *(agent.vault for agent in agents if agent is not None)]
+
+
+@asynccontextmanager
+async def running_service(carrier: Carrier, primary: Primary | None = None) -> AsyncIterator[CarrierService]:
+    """Open the ports and the intake; the chains start with ``run``. Raises ConfigError or StoreError."""
+    settings, file = carrier.settings, carrier.settings_file
+    listen = parse_address(settings.listen, where=f"{file}: listen")
+    api = parse_address(settings.api, where=f"{file}: api")
+    hosts = load_config(node_options(settings.node, file), {}).allowed_hosts
+    settlement_options(carrier)
+    check_clock(carrier, now_ms())
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    service = CarrierService(carrier)
+    certificate = read_certificate(carrier.tls_certificate, carrier.tls_key)
+    certificate.load_into(tls)
+    service.certificate = certificate.der
+    peers = web.Application()
+    peers.router.add_routes(
+        [web.get(PATH, PeerPort(service.transport_of, service.is_closed).handle), *peer_routes(carrier)]
+    )
+    peers.router.add_post(WORKER_PATH, partial(_answer_worker, service))
+    if primary is not None:
+        primary.open_vaults = partial(_open_vaults, service)
+        peers.router.add_routes([primary.route])
+    async with AsyncExitStack() as ports, AsyncExitStack() as stack:
+        stack.push_async_callback(service.close)
+        # The intake first: its lock tells a second service on this directory why it cannot start.
+        await service.start()
+        stack.callback(asyncio.create_task(service.measure_disk()).cancel)
+        stack.callback(asyncio.create_task(keep_noting_run(carrier)).cancel)
+        await stack.enter_async_context(service.traffic.running())
+        gateway = make_gateway(service, (*hosts, api.host))
+        limits = PortLimits(header_bytes=HEADER_BYTES_MAX) if carrier.settings.auth_proxy else FOR_CLIENTS
+        service.api = await serve_app(ports, gateway, api, f"{file}: api", limits=limits)
+        service.listen = await serve_app(ports, peers, listen, f"{file}: listen", tls, FOR_PEERS)
+        await stack.enter_async_context(sending_notifications(service, gateway[MONEY], gateway[ALARMS]))
+        await stack.enter_async_context(gateway[OVERVIEW].refreshing())
+        await stack.enter_async_context(completing_moves(service))
+        await stack.enter_async_context(anchoring(service, gateway[MONEY].books))
+        yield service

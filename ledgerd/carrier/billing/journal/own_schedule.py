@@ -1,0 +1,106 @@
+"""Connects the rate schedule of an account that is based on our records alone to the account's journal.
+
+A step of the schedule counts once the journal names it. That orders it among the closed periods, and reveals a schedule
+that was lost or rolled back.
+
+Source: docs/operate/carrier-chain.md, "What is stored".
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from itertools import pairwise
+from pathlib import Path
+
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.billing.journal.own_journal import JournalEntry, OwnJournal
+from ledgerd.rating.schedule.database import damaged
+from ledgerd.rating.schedule.rates import Upload
+from ledgerd.rating.schedule.store import Schedule
+from ledgerd.upgrades.from_1_2.earlier_decks import copy_decks_to_schedule
+
+
+class OwnSchedule:
+    """The rates of one account. Any thread can use it, and so can several processes. Methods raise StoreError."""
+
+    def __init__(self, journal: OwnJournal, own: str, partner: str) -> None:
+        self.journal, self.own, self.partner = journal, own, partner
+        self.store = journal.rates
+        self._schedule = Schedule(self.store.path)
+        self._stored: tuple[object, int] = None, 0
+        self._last_read: tuple[object, Sequence[Upload]] = None, ()
+
+    def read(self) -> Schedule:
+        """Return the rates that count. The first call migrates an account of release 1.2.0."""
+        if not (counted := self.journal.rate_steps) and not self.journal.has_schedule:
+            self._migrate()
+            counted = self.journal.rate_steps
+        schedule = self._schedule
+        if len(schedule.steps) != counted:
+            steps = self._read_stored()
+            if len(steps) < counted:
+                raise damaged(self.store.path)
+            self._schedule = schedule = Schedule(self.store.path, steps[:counted])
+        return schedule
+
+    def later_steps(self, schedule: Schedule) -> list[tuple[int, Upload]]:
+        """Return the steps since the account was added or migrated, each with the block from which it counts."""
+        entries = [entry for entry in self.journal.entries() if entry.rate_steps or entry.has_empty_schedule]
+        return [
+            (entry.height, step)
+            for previous, entry in pairwise(entries)
+            for step in schedule.steps[previous.rate_steps : entry.rate_steps]
+        ]
+
+    def count_stored(self) -> int:
+        """Return the number of stored steps. The file is opened only if it may have changed."""
+        version, (known, count) = _version_of(self.store.path), self._stored
+        if version is None or version != known:
+            count = len(self._read_stored())
+            self.journal.check_rates()
+            self._stored = version, count
+        return count
+
+    def _read_stored(self) -> Sequence[Upload]:
+        version, (known, steps) = _version_of(self.store.path), self._last_read
+        if version is None or version != known:
+            steps = self.store.read().steps
+            self._last_read = version, steps
+        return steps
+
+    def publish(self) -> None:
+        """Make all stored steps count. After a crash, or in a backup, the schedule may be ahead of the journal."""
+        counted = len(self.read().steps)
+        if (stored := self.count_stored()) > counted:
+            with self.journal.changing():
+                if stored > self.journal.rate_steps:
+                    last = self.store.read().steps[stored - 1]
+                    is_answer = last.answer is not None and last.answer.time_ms > last.time_ms
+                    actor = last.undone_by or (last.answer if last.answer and is_answer else last).actor
+                    self.journal.append(
+                        JournalEntry(now_ms(), self.journal.next_height(), rate_steps=stored, actor=actor)
+                    )
+
+    def undo_all(self, actor: str) -> None:
+        """Leave the account without rates."""
+        with self.journal.changing():
+            for upload in self.store.read().uploads:
+                if upload.undone_ms is None:
+                    self.store.undo(upload.number, actor=actor, time_ms=now_ms())
+            self.publish()
+
+    def _migrate(self) -> None:
+        with self.journal.changing():
+            if not self.journal.has_schedule:
+                copy_decks_to_schedule(self.journal, self.store, self.own, self.partner)
+                self.journal.append(JournalEntry(now_ms(), rate_steps=len(self.store.read().steps)))
+
+
+def _version_of(path: Path) -> object:
+    """Return a value that changes with a file; None if it is missing, or so new that a change may keep its time."""
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return (status.st_ino, status.st_size, status.st_ctime_ns) if status.st_ctime < time.time() - 2 else None

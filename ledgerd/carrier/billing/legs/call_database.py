@@ -1,0 +1,678 @@
+"""The database of ``ledger-settle run``: a DuckDB file that analysts can open. ``database_schema`` has its tables.
+
+New blocks are added in one transaction, so the service continues where it stopped after a crash.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+import time
+from abc import ABC, abstractmethod
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from threading import Event, Lock, get_ident
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
+
+from ledger.errors import ConfigError, StoreError, StoreLocked
+from ledger.storage.durable_files import sync_directory
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.billing.legs import leg_table
+from ledgerd.carrier.billing.legs.damaged_database import DAMAGED_SUFFIX, is_damage, is_locked
+from ledgerd.carrier.billing.legs.database_schema import (
+    ACCOUNTS_SINCE_FORMAT,
+    COMPRESSION,
+    DROPPED_DAYS,
+    EARLIER_FACTS,
+    FORMAT_VERSION,
+    PORTED_CALLS,
+    PUBLIC_COLUMNS,
+    SCHEMA,
+    SPLIT_PLACES,
+    TO_LEGS,
+    UPGRADES,
+    VIEWS,
+    WIDEN_FACTS,
+    compress_references,
+    our_legs_sql,
+)
+from ledgerd.carrier.billing.legs.duplicates import DuplicateFinder
+from ledgerd.carrier.billing.legs.leg_facts import FACTS_TYPE
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+MEMORY_MIB: Final = 384
+IDLE_MEMORY_MIB: Final = 8
+BATCH_ROWS: Final = 1_024
+FILE_NAME: Final = "calls.duckdb"
+KEYS_SUFFIX: Final = ".index"
+"""Of the file by which duplicates are found."""
+_DEFINITIONS_SQL: Final = "SELECT sql FROM duckdb_tables() WHERE database_name = 'book'"
+_LEG_COLUMNS_SQL: Final = "SELECT column_name FROM duckdb_columns() WHERE database_name = 'book' AND table_name = 'leg'"
+BLOCK_BYTES: Final = 65_536
+"""Of a new file. With DuckDB's default, each table takes 256 kB. In smaller blocks, it does not pack integers."""
+COPY_STORAGE_VERSION: Final = "v1.0.0"
+"""The format of copies. DuckDB 1.1 and later can open them."""
+FOREVER_MS: Final = 9_000_000_000_000
+
+SYNC_POLL_S: Final = 0.05
+
+
+class ReadPosition(NamedTuple):
+    """The last block whose records were added to the database."""
+
+    height: int
+    time_ms: int
+    last_id: int
+    """The last ``id`` in the table ``record``."""
+
+
+class QueryCursor(Protocol):
+    """The part of a DuckDB connection that readers use."""
+
+    @property
+    def description(self) -> Sequence[tuple[Any, ...]]:
+        """Return the columns of the last query, each with its name first."""
+
+    def execute(self, query: str, parameters: Sequence[Any] | Mapping[str, Any] = (), /) -> QueryCursor:
+        """Start a query."""
+
+    def fetchall(self) -> list[Any]:
+        """Return all remaining rows."""
+
+    def fetchmany(self, size: int, /) -> list[Any]:
+        """Return the next rows."""
+
+
+class DatabaseReader(ABC):
+    """Reads the database of ``ledger-settle run``, which is attached as ``book``. Any thread can use it.
+
+    Attributes:
+        as_of_height: for a command, the final block when it began, for which it has already waited; otherwise None.
+        awaited: set while a reader waits for blocks, so that the writer does not delay them.
+    """
+
+    def __init__(self) -> None:
+        self.as_of_height: int | None = None
+        self.awaited = Event()
+        self._is_current_format = False
+        self._cached: dict[tuple[object, ...], Any] | None = None
+        """Results of ``fetch_cached``; None if this reader cannot tell when the database changes."""
+
+    @abstractmethod
+    def cursor(self) -> AbstractContextManager[QueryCursor]:
+        """Return a connection for one query."""
+
+    @contextmanager
+    def _begin(self) -> Iterator[QueryCursor]:
+        with self.cursor() as cursor:
+            yield cursor.execute("BEGIN; FROM book.about")
+
+    def read_position(self) -> ReadPosition:
+        """Return the last block that was read."""
+        return ReadPosition(*self.fetch_cached("SELECT height, time_ms, last_id FROM book.about")[0])
+
+    @property
+    def is_current_format(self) -> bool:
+        """Return False for the database of a release before 1.2.0 that this release's service has not opened yet."""
+        if not self._is_current_format:
+            formats = self.fetch_rows("SELECT format FROM book.about")
+            self._is_current_format = any(ACCOUNTS_SINCE_FORMAT <= form <= FORMAT_VERSION for (form,) in formats)
+        return self._is_current_format
+
+    @property
+    def has_legs(self) -> bool:
+        """Whether the database has own accounts, whose calls are in the table ``leg``."""
+        return bool(self._leg_columns)
+
+    @property
+    def _leg_columns(self) -> set[str]:
+        return {name for (name,) in self.fetch_cached(_LEG_COLUMNS_SQL)}
+
+    @property
+    def legs_sql(self) -> str:
+        """A subquery of our sides of calls, whether or not they have the partner's record."""
+        if "tx" in self._leg_columns:
+            legs = leg_table.LEGS
+        else:
+            legs = our_legs_sql(self.fetch_cached("SELECT format FROM book.about")[0][0])
+        # The database of a closed chain is not upgraded.
+        is_earlier = self.fetch_cached(EARLIER_FACTS)
+        return f"(SELECT * REPLACE (facts::{FACTS_TYPE} AS facts) FROM {legs})" if is_earlier else legs
+
+    def wait_until_synced(self, height: int, timeout_s: float) -> bool:
+        """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""
+        deadline_s = time.monotonic() + timeout_s
+        while not self._is_synced(height):
+            if time.monotonic() >= deadline_s:
+                return False
+            self.awaited.set()
+            time.sleep(SYNC_POLL_S)
+        return True
+
+    def _is_synced(self, height: int) -> bool:
+        query = "SELECT synced_height FROM book.about WHERE synced_height IS NOT NULL AND reread_height IS NULL"
+        return self.is_current_format and any(synced >= height for (synced,) in self.fetch_cached(query))
+
+    @contextmanager
+    def snapshot(self) -> Iterator[DatabaseReader]:
+        """Yield a reader for one thread, all of whose queries see the database as it is now."""
+        with self._begin() as cursor:
+            yield _Snapshot(cursor, is_current_format=self._is_current_format)
+
+    def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
+        """Return the result of a query."""
+        with self.cursor() as cursor:
+            return cursor.execute(query, values).fetchall()
+
+    def fetch_cached(self, query: str, *values: str | int) -> Sequence[Any]:
+        """Return a small result, and reuse it until the database changes: even a trivial query takes a millisecond."""
+        # The writer replaces the cache after each commit, so a result that is outdated by then is discarded with it.
+        cached, key = self._cached, (query, *values)
+        if cached is None:
+            return self.fetch_rows(query, values)
+        if key not in cached:
+            cached[key] = self.fetch_rows(query, values)
+        return cast("Sequence[Any]", cached[key])
+
+    def fetch_by_partner(self, query: str) -> Mapping[str, Sequence[Any]]:
+        """Return the rows of a small result by its first column, the partner; reused as in ``fetch_cached``."""
+        cached, key = {} if self._cached is None else self._cached, ("by partner", query)
+        if key not in cached:
+            grouped = defaultdict[str, list[Any]](list)
+            for row in self.fetch_rows(query):
+                grouped[row[0]].append(row[1:])
+            cached[key] = dict(grouped)
+        return cast("Mapping[str, Sequence[Any]]", cached[key])
+
+    def fetch_batches(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> Iterator[list[Any]]:
+        """Yield the result of a query in parts. A snapshot cannot run other queries meanwhile."""
+        with self.cursor() as cursor:
+            cursor.execute(query, values)
+            while rows := cursor.fetchmany(BATCH_ROWS):
+                yield rows
+
+    def differences(
+        self, after_ms: int = 0, until_ms: int = FOREVER_MS, *, partner: str = "", limit: int = 0
+    ) -> list[dict[str, Any]]:
+        """Return the differing calls that were found after ``after_ms`` and until ``until_ms``, the earliest first.
+
+        limit: return at most this many, the latest ones; 0: all.
+        """
+        ((wait_ms,),) = self.fetch_rows("SELECT wait_ms FROM book.about")
+        arrived = f"AND arrived_ms > {after_ms - wait_ms}" if self.is_current_format else ""
+        query = f"""SELECT {PUBLIC_COLUMNS} FROM book.call_row WHERE found_ms > ? AND found_ms <= ? {arrived}
+                AND outcome NOT IN ('matched', 'waiting') AND (? = '' OR partner = ?)
+            ORDER BY found DESC, start DESC, partner, record_ours, record_theirs
+            {f"LIMIT {limit}" if limit else ""}"""
+        return self.fetch_dicts(query, [after_ms, until_ms, partner, partner])[::-1]
+
+    def fetch_dicts(self, query: str, values: list[Any]) -> list[dict[str, Any]]:
+        """Return the result of a query, a dictionary for each row."""
+        with self.cursor() as cursor:
+            found = cursor.execute(query, values)
+            names = [column[0] for column in found.description]
+            rows = found.fetchall()
+        return [{name: _with_zone(value) for name, value in zip(names, row, strict=True)} for row in rows]
+
+
+class _Snapshot(DatabaseReader):
+    """Runs all queries in the transaction of one connection."""
+
+    def __init__(self, cursor: QueryCursor, *, is_current_format: bool) -> None:
+        super().__init__()
+        self._cursor, self._is_current_format, self._cached = cursor, is_current_format, {}
+
+    def cursor(self) -> AbstractContextManager[QueryCursor]:
+        return nullcontext(self._cursor)
+
+
+class LocalReader(DatabaseReader):
+    """Reads a database that this process has open.
+
+    Attributes:
+        db: the DuckDB connection.
+    """
+
+    def __init__(self, db: DuckDBPyConnection) -> None:
+        super().__init__()
+        self.db = db
+        self._copying = Lock()
+
+    def cursor(self) -> AbstractContextManager[DuckDBPyConnection]:
+        """Return a connection for one query."""
+        return self.db.cursor()
+
+    def copy_to(self, path: Path) -> None:
+        """Write a copy of the database that other programs can open. Raises StoreError."""
+        import duckdb
+
+        with self._copying, self.cursor() as cursor:
+            try:
+                self._create_empty_copy(path)
+                cursor.execute(f"ATTACH '{_quote(str(path))}' AS copied")
+                # DETACH leaves the rows in the write-ahead log while any transaction has listed the copy's tables.
+                cursor.execute("COPY FROM DATABASE book TO copied (DATA); CHECKPOINT copied")
+            except duckdb.Error as error:
+                raise StoreError(f"cannot write the database copy: {_first_line(error)}", where=str(path)) from None
+            finally:
+                with suppress(duckdb.Error):
+                    cursor.execute("DETACH copied")
+
+    def _create_empty_copy(self, path: Path) -> None:
+        """Create the tables in a separate instance, because readers prevent a checkpoint after a schema change."""
+        legs = leg_table.VIEWS if self.has_legs else ""
+        if "shift_ms" not in self._leg_columns:
+            legs = legs.replace("leg.shift_ms", "NULL::BIGINT AS shift_ms")
+        if "place" in self._leg_columns:
+            legs = legs.replace(leg_table.PLACE, "place")
+        # The copy's storage version lacks the compression of record references.
+        tables = "".join(definition.replace(COMPRESSION, "") for (definition,) in self.fetch_rows(_DEFINITIONS_SQL))
+        with _connect(f"{path}.spill") as db:
+            db.execute(f"ATTACH '{_quote(str(path))}' AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
+            path.chmod(0o600)
+            db.execute(f"USE copied; BEGIN; {tables} {legs} {VIEWS}; COMMIT; CHECKPOINT")
+
+    def close(self) -> None:
+        """Close the database."""
+        self.db.close()
+
+
+@contextmanager
+def open_read_only(path: Path) -> Iterator[LocalReader]:
+    """Open the database of a service that is not running. Raises StoreLocked if it is open elsewhere, StoreError."""
+    import duckdb
+
+    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as spill, _connect(spill) as db:
+        try:
+            db.execute(f"ATTACH '{_quote(str(path))}' AS book (READ_ONLY)")
+            # A file that was created just before a crash has no tables.
+            db.execute("FROM book.about")
+        except duckdb.Error as error:
+            if is_locked(error):
+                raise StoreLocked("another process has the database open", where=str(path)) from None
+            raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=str(path)) from None
+        yield LocalReader(db)
+
+
+@contextmanager
+def open_to_erase(path: Path) -> Iterator[DuckDBPyConnection]:
+    """Change a database that nothing has open, and remove all traces of what was deleted. Raises StoreError."""
+    import duckdb
+
+    # Until the copy replaces the file, the data stays in the original, where a repeated erasure finds it.
+    changed = path.with_name(f"{path.name}.erasing")
+    try:
+        with _connect(f"{path}.spill") as db:
+            db.execute(f"ATTACH '{_quote(str(path))}' AS book; CHECKPOINT book")
+        changed.with_name(f"{changed.name}.wal").unlink(missing_ok=True)
+        shutil.copy(path, changed)
+        with _connect(f"{path}.spill") as db:
+            yield db.execute(f"ATTACH '{_quote(str(changed))}' AS book")
+        _compact(changed)
+        path.with_name(path.name + DAMAGED_SUFFIX).unlink(missing_ok=True)
+        changed.replace(path)
+        sync_directory(path.parent)
+    except (duckdb.Error, OSError) as error:
+        changed.unlink(missing_ok=True)
+        raise StoreError(f"cannot write to the settlement database: {_first_line(error)}", where=str(path)) from None
+
+
+class CallDatabase(LocalReader):
+    """The database of ``ledger-settle run``, opened for writing.
+
+    Attributes:
+        db: the connection; tables of the file are in ``book``, and temporary ones in memory, without a prefix.
+        damage: the error of a query that found the file damaged; else None.
+        needs_dropped_calls: set when an account has to be read again, because a day without its calls has changed.
+    """
+
+    def __init__(self, path: Path | None, chain_id: bytes, member_id: str, wait_ms: int) -> None:
+        """Open or create the file; None: in memory.
+
+        Raises StoreLocked if it is open elsewhere, ConfigError if it belongs to another chain or member, StoreError.
+        """
+        import duckdb
+
+        where = ":memory:" if path is None else str(path)
+        super().__init__(_connect(f"{where}.spill"))
+        self.wait_ms, self.needs_dropped_calls = wait_ms, False
+        self.damage: Exception | None = None
+        self._keys_path = None if path is None else path.with_name(path.name + KEYS_SUFFIX)
+        self._duplicates: DuplicateFinder | None = None
+        self._cached = {}
+        self._changed_ms: dict[tuple[str, int], int] = {}
+        self._touched, self._versions = set[tuple[str, int]](), Counter[tuple[str, int]]()
+        self._closed: defaultdict[str, set[int]] | None = None
+        """By partner, the days in the table ``closed_day``, once they have been read."""
+        self._cursors, self._cursors_lock = 0, Lock()
+        self._writer: int | None = None
+        """The thread that has begun a transaction."""
+        self._is_used = True
+        """Whether a query or transaction may have filled DuckDB's cache since it was last released."""
+        self._deleted = None if path is None else path.with_name(f"{path.name}.deleted")
+        """Path of an empty file, which exists while the database file still contains deleted data."""
+        try:
+            if path is not None and self._deleted is not None and self._deleted.exists():
+                _compact(path)
+                self._deleted.unlink()
+            options = "" if path is None or path.exists() else f"(BLOCK_SIZE {BLOCK_BYTES})"
+            self.db.execute(f"ATTACH '{_quote(where)}' AS book {options}")
+            self._create_or_check_tables(where, chain_id.hex(), member_id)
+            self.db.execute(f"{DROPPED_DAYS}; {PORTED_CALLS}")
+            self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
+        except duckdb.IOException as error:
+            self.db.close()
+            if is_locked(error):
+                hint = "Stop the other settlement service, or close the program that has the file open"
+                raise StoreLocked("another process has the database open", where=where, hint=hint) from None
+            raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=where) from None
+        except duckdb.Error as error:
+            self.db.close()
+            hint = "Move the file elsewhere; the service then rebuilds it from the chain"
+            raise StoreError(
+                f"cannot read the settlement database: {_first_line(error)}", where=where, hint=hint
+            ) from None
+        except BaseException:
+            self.db.close()
+            raise
+
+    def _create_or_check_tables(self, where: str, chain_id: str, member_id: str) -> None:
+        """Create the tables, or check that they are of this chain and member and update their format."""
+        made = self.db.execute("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book'").fetchall()
+        if not made:
+            self.db.execute(f"USE book; BEGIN; {self._for_this_file(SCHEMA)}")
+            self.db.execute("INSERT INTO about VALUES (2, ?, ?, 0, 0, 0, 0)", [chain_id, member_id])
+            self.db.execute("COMMIT; USE memory")
+        ((form, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
+        if form < FORMAT_VERSION and (chain, member) == (chain_id, member_id):
+            changes = "".join(UPGRADES[form - 1 :])
+            if form <= 2:
+                # These kept matched records for some time. DuckDB cannot alter a table that it has just changed.
+                self.db.execute("DELETE FROM book.record WHERE NOT is_open")
+                changes += "ALTER TABLE record DROP COLUMN is_open"
+            self.db.execute(f"USE book; BEGIN; {self._for_this_file(changes)}")
+            self.db.execute(f"UPDATE about SET format = {FORMAT_VERSION}; {VIEWS} COMMIT; USE memory")
+            form = FORMAT_VERSION
+        if (form, chain, member) != (FORMAT_VERSION, chain_id, member_id):
+            raise ConfigError(
+                "the database belongs to another chain, member or release",
+                where=where,
+                expected=f"{member_id} on chain {chain_id[:16]}, format {FORMAT_VERSION}",
+                actual=f"{member} on chain {chain[:16]}, format {form}",
+                hint="Move the file elsewhere; the service then rebuilds it from the chain",
+            )
+        if ("place",) in self.db.execute(_LEG_COLUMNS_SQL).fetchall():
+            self.db.execute(f"USE book; BEGIN; {SPLIT_PLACES} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
+        if (columns := self.db.execute(_LEG_COLUMNS_SQL).fetchall()) and ("shift_ms",) not in columns:
+            self.db.execute(f"USE book; BEGIN; {leg_table.ADD_SHIFT} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
+        if tables := [table for (table,) in self.db.execute(EARLIER_FACTS).fetchall()]:
+            changes = "".join(WIDEN_FACTS.format(table=table) for table in tables)
+            views = leg_table.VIEWS + VIEWS if "leg" in tables else VIEWS
+            self.db.execute(f"USE book; BEGIN; {changes} {views} COMMIT; USE memory")
+
+    def use_legs(self) -> None:
+        """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""
+        # Earlier releases kept this index for own accounts too.
+        for suffix in ("", "-wal", "-shm") if self._keys_path else ():
+            with suppress(OSError):
+                Path(f"{self._keys_path}{suffix}").unlink()
+        if self.has_legs:
+            return
+        try:
+            with self.transaction():
+                self.db.execute(f"USE book; {leg_table.TABLE} {TO_LEGS} {leg_table.VIEWS} {VIEWS}")
+        finally:
+            self.db.execute("USE memory")
+
+    def _for_this_file(self, statements: str) -> str:
+        """Add compression to new tables, unless the file has DuckDB's first storage version, which lacks it."""
+        query = "SELECT tags['storage_version'] FROM duckdb_databases() WHERE database_name = 'book'"
+        ((version,),) = self.db.execute(query).fetchall()
+        is_supported = version is not None and not version.startswith(("v0.", "v1.0.", "v1.1."))
+        return compress_references(statements) if is_supported else statements
+
+    @property
+    def duplicates(self) -> DuplicateFinder:
+        """Return what finds duplicates among new records. Raises sqlite3.Error."""
+        if self._duplicates is None:
+            self._duplicates = DuplicateFinder(self.db, self._keys_path)
+        return self._duplicates
+
+    def close(self) -> None:
+        """Close the database."""
+        if self._duplicates is not None:
+            self._duplicates.close()
+        super().close()
+
+    @contextmanager
+    def cursor(self) -> Iterator[DuckDBPyConnection]:
+        """Yield a connection for one query. During a transaction, its thread sees what that has written."""
+        if self._writer == get_ident():
+            yield self.db
+            return
+        with self._cursors_lock:
+            self._cursors += 1
+            self._is_used = True
+        try:
+            with self.db.cursor() as cursor:
+                yield cursor
+        except Exception as error:
+            self.damage = error if is_damage(error) else self.damage
+            raise
+        finally:
+            with self._cursors_lock:
+                self._cursors -= 1
+
+    def release_memory(self) -> None:
+        """Give back the memory in which DuckDB caches the file, unless a query is running. Only for the writer."""
+        import duckdb
+
+        with self._cursors_lock:
+            if self._cursors or not self._is_used:
+                return
+            self._is_used = False
+            ((used,),) = self.db.execute("SELECT sum(memory_usage_bytes) FROM duckdb_memory()").fetchall()
+            if used > IDLE_MEMORY_MIB << 20:
+                # This fails if too much of the memory is in use, which does no harm.
+                with suppress(duckdb.Error):
+                    self.db.execute(f"CHECKPOINT book; SET memory_limit = '{IDLE_MEMORY_MIB}MiB'")
+                self.db.execute(f"SET memory_limit = '{MEMORY_MIB}MiB'")
+
+    def closed_days(self, partner: str) -> set[int]:
+        """Return the days with a partner whose sums are stored."""
+        return set(self._read_closed().get(partner, ()))
+
+    def _read_closed(self) -> defaultdict[str, set[int]]:
+        if self._closed is None:
+            rows = self.db.execute("SELECT partner, list(day) FROM book.closed_day GROUP BY partner").fetchall()
+            self._closed = defaultdict(set, {partner: set(days) for partner, days in rows})
+        return self._closed
+
+    def changed_ms(self, partner: str, day: int) -> int:
+        """Return when the calls of an open day last changed; 0 if not since the database was opened."""
+        return self._changed_ms.get((partner, day), 0)
+
+    def version_of(self, partner: str, day: int) -> int:
+        """Return a number that grows after each commit that changes the calls of a day."""
+        return self._versions[partner, day]
+
+    def read_versions(self) -> dict[str, dict[int, int]]:
+        """Return by partner the ``version_of`` each day whose calls have changed since the database was opened."""
+        versions = defaultdict[str, dict[int, int]](dict)
+        for (partner, day), version in list(self._versions.items()):
+            versions[partner][day] = version
+        return versions
+
+    @property
+    def change_count(self) -> int:
+        """A number that grows after each commit that changes calls."""
+        return sum(list(self._versions.values()))
+
+    def store_day_sums(self, partner: str, days: Sequence[int], sums: bytes, fingerprints: bytes) -> None:
+        """Close days with a partner that have the same sums. Raises StoreError."""
+        with self.transaction():
+            self._read_closed()[partner].update(days)
+            query = "INSERT INTO book.closed_day SELECT ?, unnest(?), ?, ?"
+            self.db.execute(query, [partner, days, sums, fingerprints])
+        for day in days:
+            self._changed_ms.pop((partner, day), None)
+
+    def reopen_days(self, days: set[tuple[str, int]]) -> None:
+        """Note in the present transaction that calls have changed. days: each with its partner."""
+        self._changed_ms.update(dict.fromkeys(days, now_ms()))
+        self._touched |= days
+        self.delete_day_sums(days)
+
+    def delete_day_sums(self, days: set[tuple[str, int]]) -> None:
+        """Delete the sums of some days in the present transaction. days: each with its partner."""
+        closed = self._read_closed()
+        if names := [f"{day} {partner}" for partner, day in days if day in closed[partner]]:
+            self.db.execute("DELETE FROM book.closed_day WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
+            for partner, day in days:
+                closed[partner].discard(day)
+            query = "SELECT DISTINCT partner FROM book.dropped_day WHERE day || ' ' || partner IN (SELECT unnest(?))"
+            for (partner,) in self.db.execute(query, [names]).fetchall():
+                # Until its terms are applied again, the account counts as unread.
+                self.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
+                self.db.execute("DELETE FROM book.dropped_day WHERE partner = ?", [partner])
+                self.needs_dropped_calls = True
+
+    def delete_prefixes_without_key(self, first_days: Mapping[str, int]) -> None:
+        """Delete the first digits of called numbers for days whose partner-reference keys were deleted.
+
+        The names of the destinations are kept. first_days: for each partner, the first day that still has a key.
+
+        DuckDB does not erase deleted data from its file. The next start therefore replaces the file with a copy.
+        """
+        changed = 0
+        query = """SELECT partner, min(start_ms) FROM (
+                SELECT partner, start_ms, prefix FROM book.settled
+                UNION ALL SELECT partner, start_ms, prefix FROM book.record
+                UNION ALL SELECT partner, start_ms, prefix FROM book.known_number
+            ) WHERE prefix IS NOT NULL GROUP BY partner"""
+        chosen = "partner = ? AND start_ms < ? AND prefix IS NOT NULL"
+        for partner, first_ms in self.db.execute(query).fetchall():
+            if first_ms >= (keys_from_ms := first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS):
+                continue
+            values = [partner, keys_from_ms]
+            with self.transaction():
+                self._forget_prefixes_as_names(chosen, values)
+                self.db.execute("DELETE FROM book.ported WHERE partner = ? AND start_ms < ?", values)
+                for table in ("record", "leg" if self.has_legs else "settled", "known_number"):
+                    # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
+                    update = f"UPDATE book.{table} SET prefix = NULL WHERE {chosen}"
+                    changed += self.db.execute(update, values).fetchall()[0][0]
+        if changed and self._deleted is not None:
+            self._deleted.touch(mode=0o600)
+            self._deleted.with_suffix(DAMAGED_SUFFIX).unlink(missing_ok=True)
+
+    def _forget_prefixes_as_names(self, chosen: str, values: Sequence[Any]) -> None:
+        """Delete what is stored about the days on which statements show prefixes, for destinations without a name."""
+        query = f"""SELECT DISTINCT partner, start_ms // {DAY_MS}, billed_ms // {DAY_MS} FROM book.call_row
+            WHERE {chosen} AND coalesce(destination, '') = ''"""
+        rows = self.db.execute(query, values).fetchall()
+        self.reopen_days({(partner, day) for partner, day, _ in rows})
+        # The billing day is at most one day from that in UTC.
+        if names := [f"{day + step} {partner}" for partner, _, day in rows for step in (-1, 0, 1)]:
+            self.db.execute("DELETE FROM book.day_tree WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
+
+    def mark_synced(self, height: int) -> None:
+        """Record that the calls reflect all records and messages up to a block."""
+        self.db.execute("UPDATE book.about SET synced_height = $1 WHERE synced_height IS DISTINCT FROM $1", [height])
+        self._cached = {}
+
+    def skip_empty_blocks(self, height: int, time_ms: int) -> None:
+        """Advance a synchronised database over blocks without transactions. Raises StoreError."""
+        import duckdb
+
+        try:
+            self.db.execute(f"UPDATE book.about SET height = {height}, synced_height = {height}, time_ms = {time_ms}")
+        except duckdb.Error as error:
+            raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
+        self._cached = {}
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Write all changes of a ``with`` block, or none. Raises StoreError.
+
+        Within another transaction, it is a part of that one, and an error in it must end both.
+        """
+        import duckdb
+
+        if self._writer == get_ident():
+            yield
+            return
+        self.db.execute("BEGIN")
+        self._is_used, self._writer = True, get_ident()
+        try:
+            yield
+            self.db.execute("COMMIT")
+            self._cached = {}
+            self._versions.update(self._touched)
+            self._touched.clear()
+        except BaseException as error:
+            self._closed = None
+            with suppress(Exception):
+                self.db.execute("ROLLBACK")
+            if isinstance(error, duckdb.Error):
+                self.damage = error if is_damage(error) else self.damage
+                raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
+            raise
+        finally:
+            self._writer = None
+
+    def fetch_cached(self, query: str, *values: str | int) -> Sequence[Any]:
+        """Return a small result. That of an open transaction is not shared with other threads."""
+        return self.fetch_rows(query, values) if self._writer == get_ident() else super().fetch_cached(query, *values)
+
+    def fetch_by_partner(self, query: str) -> Mapping[str, Sequence[Any]]:
+        """Return the rows of a small result by its first column, the partner."""
+        if self._writer == get_ident():
+            return _Snapshot(self.db, is_current_format=True).fetch_by_partner(query)
+        return super().fetch_by_partner(query)
+
+    def partner_record_due_ms(self) -> int | None:
+        """Return when the next waiting record becomes a difference, None if none is waiting."""
+        query = "SELECT min(final_ms) + $1 FROM book.record WHERE final_ms > $2 - $1 AND standing IS NULL"
+        ((due_ms,),) = self.fetch_cached(query, self.wait_ms, self.read_position().time_ms)
+        return None if due_ms is None else int(due_ms)
+
+
+def _connect(spill_directory: str) -> DuckDBPyConnection:
+    """Return a connection to a new instance of DuckDB with one thread and limited memory."""
+    import duckdb
+
+    limits = {"threads": "1", "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": spill_directory}
+    db = duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
+    db.execute("SET GLOBAL TimeZone = 'UTC'; SET enable_progress_bar = false")
+    return db
+
+
+def _compact(path: Path) -> None:
+    """Replace the database file with a copy, which does not contain deleted data."""
+    made = path.with_name(f"{path.name}.new")
+    made.unlink(missing_ok=True)
+    with _connect(f"{path}.spill") as db:
+        db.execute(f"ATTACH '{_quote(str(path))}' AS old; CHECKPOINT old")
+        db.execute(f"ATTACH '{_quote(str(made))}' AS made (BLOCK_SIZE {BLOCK_BYTES})")
+        db.execute("COPY FROM DATABASE old TO made; DETACH made; DETACH old")
+    made.chmod(0o600)
+    made.replace(path)
+
+
+def _with_zone(value: Any) -> Any:
+    return value.replace(tzinfo=UTC) if isinstance(value, datetime) else value
+
+
+def _quote(text: str) -> str:
+    return text.replace("'", "''")
+
+
+def _first_line(error: Exception) -> str:
+    return str(error).partition("\n")[0]

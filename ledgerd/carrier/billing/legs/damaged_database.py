@@ -1,0 +1,50 @@
+"""Recognises a damaged settlement database, and sets it aside, so that it is rebuilt from the chain.
+
+Source: docs/operate/troubleshooting.md, "A file is damaged".
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+from ledger.errors import LedgerError
+from ledger.storage.durable_files import store_error_of, sync_directory
+from ledgerd.base.runtime.logs import get_log
+
+DAMAGED_SUFFIX: Final = ".damaged"
+_DAMAGE: Final = re.compile(
+    r"(?:cannot (?:open|read|write to) the settlement database: )?"
+    r"(?:(?:IO|FATAL|Data Corruption) Error: .*)?"
+    r"(?:Serialization Error|Corrupt database file|Could not read enough bytes|not a valid DuckDB|Corrupt WAL"
+    r"|Trying to read a database file with (?:storage )?version number|Failure while replaying WAL)",
+    re.IGNORECASE,
+)
+"""DuckDB has no error codes, and reports a damaged file with the same exception as a full disk. Other errors
+may quote a user's text, so the beginning of the message counts too."""
+
+
+def is_damage(error: BaseException) -> bool:
+    """Return whether an error means that this version of DuckDB will never be able to read the database."""
+    return _DAMAGE.match(error.what if isinstance(error, LedgerError) else str(error)) is not None
+
+
+def is_locked(error: BaseException) -> bool:
+    """Return whether DuckDB cannot open a database because another process has it open."""
+    return str(error).startswith("IO Error: Could not set lock on file")
+
+
+def set_aside(path: Path, error: BaseException) -> None:
+    """Rename a closed database. It is kept, because days whose link keys were deleted cannot be rebuilt."""
+    kept = path.with_name(path.name + DAMAGED_SUFFIX)
+    reason = str(error).partition("\n")[0]
+    get_log("ledger-settle").warning("settlement database is unreadable, rebuilding it", error=reason, kept=str(kept))
+    try:
+        for suffix in (".wal", ".deleted"):
+            path.with_name(path.name + suffix).unlink(missing_ok=True)
+        if path.exists():
+            path.replace(kept)
+        sync_directory(path.parent)
+    except OSError as failure:
+        raise store_error_of(failure, path) from failure

@@ -1,0 +1,268 @@
+"""The routes for the statement of account, and for entries other than payments.
+
+Source: docs/settle/books.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import date
+from typing import Final, Literal
+
+import msgspec
+from aiohttp import web
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.http.errors import NotFound, ServiceDown
+from ledgerd.base.http.routes import Binary, Content, Parameter, Route
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.schemas.types import MemberName
+from ledgerd.carrier.books.account_statement import STATEMENT_COLUMNS, make_statement, statement_rows
+from ledgerd.carrier.books.adjustments import make_adjustment, warn_of_duplicate
+from ledgerd.carrier.books.balances import compute_balances
+from ledgerd.carrier.books.books import CarrierBooks
+from ledgerd.carrier.books.monthly_fees import end_fee, last_days, start_fee
+from ledgerd.carrier.books.movements import entry_movement
+from ledgerd.carrier.books.records import Entry, MonthlyFee
+from ledgerd.carrier.books.requests import EntryRequest, MonthlyFeeRequest, ShortText
+from ledgerd.carrier.books.service.journal_routes import WORKBOOK, check_range, download
+from ledgerd.carrier.books.service.money_routes import MONEY, ReversalRequest, author_of, check_partner, reverse_entry
+from ledgerd.carrier.books.table_files import render_csv, render_workbook
+from ledgerd.carrier.books.views import HeldAmount, MonthlyFeeView, StatementOfAccount
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
+from ledgerd.carrier.service.service import SERVICE
+from ledgerd.rating.currencies import format_money
+from ledgerd.rating.periods import EPOCH, format_period, period_of
+
+
+class RecordedEntry(msgspec.Struct, frozen=True):
+    """An entry that was made or reversed."""
+
+    id: str
+    partner: str
+    description: str
+    currency: str
+    amount: str
+    """How much the entry adds to what the partner owes; negative if it is in the partner's favour."""
+    is_new: bool
+    """False if this had already been done."""
+    warning: str = ""
+    """Set if another fee or note has the same amount."""
+
+
+class MonthlyFees(msgspec.Struct, frozen=True):
+    """All monthly fees with a partner."""
+
+    monthly_fees: list[MonthlyFeeView]
+
+
+class FeeEndRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Ends a monthly fee."""
+
+    last_month: str
+    """The last month to charge. Any later months that were booked are reversed."""
+    person: ShortText = ""
+    """Who ends the fee, if the token is shared."""
+
+
+class _Range(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    first_day: date = date.min
+    last_day: date = date.max
+
+
+class _ExportQuery(_Range, frozen=True):
+    format: Literal["csv", "xlsx"] = "csv"
+
+
+def _describe_entry(books: CarrierBooks, entry: Entry, *, is_new: bool) -> RecordedEntry:
+    return RecordedEntry(
+        id=entry.id,
+        partner=entry.partner,
+        description=entry_movement(books, entry).text,
+        currency=entry.currency,
+        amount=format_money(entry.amount, entry.currency),
+        is_new=is_new,
+        warning=warn_of_duplicate(books, entry) if is_new else "",
+    )
+
+
+def _list_fees(books: CarrierBooks, partner: str) -> list[MonthlyFeeView]:
+    last_months = {fee_id: format_period(period_of(day, "month")) for fee_id, day in last_days(books).items()}
+    return [
+        MonthlyFeeView(
+            id=fee.id,
+            reference=fee.reference,
+            creditor=fee.creditor,
+            amount=format_money(fee.face_amount, fee.currency),
+            currency=fee.currency,
+            first_month=format_period(period_of(fee.first_day, "month")),
+            last_month=last_months.get(fee.id, ""),
+            recorded_by=fee.actor,
+        )
+        for fee in books.records(MonthlyFee)
+        if fee.partner == partner
+    ]
+
+
+async def _read_statement(request: web.Request, query: _Range) -> StatementOfAccount:
+    keeper, partner = request.app[MONEY], request.match_info["partner"]
+    check_partner(request, partner)
+    check_range(query.first_day, query.last_day)
+    problems, books = await keeper.refresh(), keeper.books.read()
+    chains = request.app[SERVICE].chains
+    unrelated = {name for name, runner in chains.items() if runner.partners and partner not in runner.partners}
+    days = (query.first_day - EPOCH).days, (query.last_day - EPOCH).days
+    return StatementOfAccount(
+        partner=partner,
+        currencies=[make_statement(books, partner, currency, days) for currency in keeper.currencies(partner)],
+        held=[
+            HeldAmount(format_period(period), account.currency, format_money(amount, account.currency))
+            for (account, period), amount in sorted(compute_balances(books, now_ms() // DAY_MS).held.items())
+            if account.partner == partner
+        ],
+        monthly_fees=_list_fees(books, partner),
+        problems=[problem for problem in problems if problem.chain not in unrelated],
+    )
+
+
+async def get_statement(request: web.Request) -> StatementOfAccount:
+    """Return the statement of account with a partner."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    return await _read_statement(request, read_query(request, _Range))
+
+
+async def get_statement_file(request: web.Request) -> web.Response:
+    """Return the statement of account as a file."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    query = read_query(request, _ExportQuery)
+    statement = await _read_statement(request, query)
+    if problems := statement.problems:
+        raise ServiceDown(f"the statement may be incomplete: {problems[0].text}", where=problems[0].chain)
+    rows = statement_rows(statement.currencies)
+    if query.format == "csv":
+        body = render_csv(STATEMENT_COLUMNS, rows)
+    else:
+        body = await asyncio.to_thread(render_workbook, "Statement of account", STATEMENT_COLUMNS, rows)
+    return download(body, f"account-{statement.partner}", query.format)
+
+
+async def post_entry(request: web.Request) -> RecordedEntry:
+    """Make an entry."""
+    bearer, keeper = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY]
+    asked = await read_json(request, EntryRequest)
+    check_partner(request, asked.partner)
+    await keeper.refresh()
+    author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
+    with as_invalid_input():
+        entry, is_new = keeper.books.enter(lambda books: make_adjustment(books, asked, author, currencies))
+    return _describe_entry(keeper.books.read(), entry, is_new=is_new)
+
+
+async def post_entry_reversal(request: web.Request) -> RecordedEntry:
+    """Reverse an entry of any kind."""
+    bearer, entry_id = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["entry_id"]
+    before = request.app[MONEY].books.read()
+    if (entry := before.entries.get(entry_id)) is None:
+        raise NotFound("no such entry", where="entry_id", actual=entry_id)
+    books = await reverse_entry(request, entry, bearer.name)
+    return _describe_entry(books, entry, is_new=entry_id not in before.reversals)
+
+
+async def post_monthly_fee(request: web.Request) -> MonthlyFees:
+    """Add a monthly fee."""
+    bearer, keeper = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY]
+    asked = await read_json(request, MonthlyFeeRequest)
+    check_partner(request, asked.partner)
+    await keeper.refresh()
+    author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
+    with as_invalid_input():
+        keeper.books.append(lambda books: start_fee(books, asked, author, currencies))
+    return MonthlyFees(_list_fees(keeper.book_due_entries(), asked.partner))
+
+
+async def post_fee_end(request: web.Request) -> MonthlyFees:
+    """End a monthly fee."""
+    bearer, file = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY].books
+    asked, fee_id = await read_json(request, FeeEndRequest), request.match_info["fee_id"]
+    fee = next((fee for fee in file.read().records(MonthlyFee) if fee.id == fee_id), None)
+    if fee is None:
+        raise NotFound("no such monthly fee", where="fee_id", actual=fee_id)
+    with as_invalid_input():
+        changed = file.append(lambda books: end_fee(books, fee, asked.last_month, author_of(bearer.name, asked.person)))
+    return MonthlyFees(_list_fees(changed, fee.partner))
+
+
+_STATEMENT_PARAMETERS: Final = (
+    Parameter("partner", MemberName, "The partner's name."),
+    Parameter("first_day", str, "Defaults to the first entry.", example="2027-01-01"),
+    Parameter("last_day", str, "Included. Defaults to the last entry.", example="2027-03-31"),
+)
+_FEE_EXAMPLE: Final = {"partner": "beta", "amount": "25.00", "creditor": "us", "reference": "SIP trunk"}
+BOOKS_ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/books/accounts/{partner}",
+        get_statement,
+        "getStatementOfAccount",
+        "Get the statement of account with a partner",
+        parameters=_STATEMENT_PARAMETERS,
+        roles=["settle-read"],
+        errors=[404, 503],
+    ),
+    Route(
+        "GET",
+        "/v1/books/accounts/{partner}/export",
+        get_statement_file,
+        "exportStatementOfAccount",
+        "Download the statement of account with a partner",
+        parameters=[
+            *_STATEMENT_PARAMETERS,
+            Parameter("format", Literal["csv", "xlsx"], "The file format.", default="csv"),
+        ],
+        responses={200: Content(Binary, "See docs/settle/books.md.", media_types=["text/csv", WORKBOOK])},
+        roles=["settle-read"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/books/entries",
+        post_entry,
+        "postEntry",
+        "Enter a note, fee, opening balance, write-off or supplier's invoice",
+        body=Content(EntryRequest, example={"kind": "fee", "date": "2027-02-20", **_FEE_EXAMPLE}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/books/entries/{entry_id}/reversal",
+        post_entry_reversal,
+        "postEntryReversal",
+        "Reverse an entry",
+        parameters=[Parameter("entry_id", str, "The entry's `id`.")],
+        body=Content(ReversalRequest, example={"reason": "wrong partner"}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/books/monthly-fees",
+        post_monthly_fee,
+        "postMonthlyFee",
+        "Add a monthly fee",
+        body=Content(MonthlyFeeRequest, example={"first_month": "2027-01", **_FEE_EXAMPLE}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/books/monthly-fees/{fee_id}/end",
+        post_fee_end,
+        "postMonthlyFeeEnd",
+        "End a monthly fee",
+        parameters=[Parameter("fee_id", str, "The fee's `id`.")],
+        body=Content(FeeEndRequest, example={"last_month": "2027-06"}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+)

@@ -1,0 +1,199 @@
+"""The routes for who owes whom, payments and payment terms.
+
+Source: docs/settle/books.md.
+"""
+
+from __future__ import annotations
+
+from datetime import date
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.routes import Content, Parameter, Route
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.schemas.types import MemberName
+from ledgerd.carrier.books.adjustments import make_reversal
+from ledgerd.carrier.books.books import TERM_DAYS_MAX, CarrierBooks
+from ledgerd.carrier.books.payments import make_payment
+from ledgerd.carrier.books.positions import describe_debt, describe_payment, list_on_account
+from ledgerd.carrier.books.records import Entry, PaymentTerm
+from ledgerd.carrier.books.requests import Author, PaymentRequest, ShortText
+from ledgerd.carrier.books.service.money import MoneyKeeper
+from ledgerd.carrier.books.views import MoneyOverview, PaymentEntry, PaymentList
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.service import SERVICE
+from ledgerd.rating.periods import EPOCH
+
+MONEY: Final = web.AppKey("money", MoneyKeeper)
+
+
+class RecordedPayment(msgspec.Struct, frozen=True):
+    """The result of recording a payment."""
+
+    payment: PaymentEntry
+    is_new: bool
+    """False if the payment had already been recorded."""
+
+
+class ReversalRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Why a payment or another entry is reversed."""
+
+    reason: ShortText
+    person: ShortText = ""
+    """Who reverses it, if the token is shared."""
+
+
+class TermsRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The payment terms with a partner, in both directions."""
+
+    days: Annotated[int, msgspec.Meta(ge=0, le=TERM_DAYS_MAX)]
+    """How many days after its last day a period is due."""
+    first_day: date | None = None
+    """The terms apply to periods that end on or after this day. Defaults to all periods."""
+    person: ShortText = ""
+    """Who sets the terms, if the token is shared."""
+
+
+def add_money(app: web.Application) -> None:
+    """Prepare an application for ``MONEY_ROUTES``."""
+    app[MONEY] = keeper = MoneyKeeper(app[SERVICE])
+    app.on_shutdown.append(keeper.close)
+
+
+def author_of(token: str, person: str) -> Author:
+    """Return who is entering something now, given the name of the token and of the person who uses it."""
+    return Author(f"{person.strip()} ({token})" if person.strip() else token, now_ms())
+
+
+def _known_partners(request: web.Request) -> list[str]:
+    service = request.app[SERVICE]
+    names = {*service.trunks.owners, *(name for chain in service.chain_facts() for name in chain.partners)}
+    books = request.app[MONEY].books.read()
+    names |= {period.partner for period in books.periods} | {entry.partner for entry in books.entries.values()}
+    return sorted(names - {service.carrier.name})
+
+
+async def get_money(request: web.Request) -> MoneyOverview:
+    """Return who owes whom, and what needs action."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    return await request.app[MONEY].overview()
+
+
+async def get_payments(request: web.Request) -> PaymentList:
+    """Return the agreed and closed periods, and their payments."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    keeper, partners, today = request.app[MONEY], _known_partners(request), now_ms() // DAY_MS
+    if partner := request.query.get("partner", ""):
+        check_partner(request, partner)
+    problems, books = await keeper.refresh(), keeper.books.read()
+    payments = sorted((each for each in books.entries.values() if each.kind == "payment"), key=lambda each: each.day)
+    balances = keeper.balances(books, today)
+    return PaymentList(
+        periods=[describe_debt(debt) for debt in reversed(balances.debts) if partner in {"", debt.partner}],
+        payments=[
+            describe_payment(books, payment) for payment in reversed(payments) if partner in {"", payment.partner}
+        ],
+        term_days={name: books.term_days(name, today) for name in partners if partner in {"", name}},
+        problems=problems,
+        on_account=[credit for credit in list_on_account(balances) if partner in {"", credit.partner}],
+    )
+
+
+def check_partner(request: web.Request, partner: str) -> None:
+    """Raise NotFound unless the carrier has, or had, an account with a partner."""
+    if partner not in (partners := _known_partners(request)):
+        raise NotFound("no such partner", where="partner", expected=" | ".join(partners), actual=partner)
+
+
+async def post_payment(request: web.Request) -> RecordedPayment:
+    """Record a payment."""
+    bearer, keeper = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY]
+    asked = await read_json(request, PaymentRequest)
+    await keeper.refresh()
+    if not asked.period:
+        check_partner(request, asked.partner)
+    author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
+    with as_invalid_input():
+        payment, is_new = keeper.books.enter(lambda books: make_payment(books, asked, author, currencies))
+    return RecordedPayment(describe_payment(keeper.books.read(), payment), is_new)
+
+
+async def reverse_entry(request: web.Request, entry: Entry, token: str) -> CarrierBooks:
+    """Reverse an entry for the reason in a request's body, and return the books."""
+    asked = await read_json(request, ReversalRequest)
+    author = author_of(token, asked.person)
+    with as_invalid_input():
+        return request.app[MONEY].books.append(lambda books: make_reversal(books, entry, asked.reason, author))
+
+
+async def post_reversal(request: web.Request) -> PaymentEntry:
+    """Reverse a payment."""
+    bearer, payment_id = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["payment_id"]
+    payment = request.app[MONEY].books.read().entries.get(payment_id)
+    if payment is None or payment.kind != "payment":
+        raise NotFound("no such payment", where="payment_id", actual=payment_id)
+    return describe_payment(await reverse_entry(request, payment, bearer.name), payment)
+
+
+async def post_terms(request: web.Request) -> TermsRequest:
+    """Set the payment terms with a partner."""
+    bearer, partner = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["partner"]
+    asked = await read_json(request, TermsRequest)
+    check_partner(request, partner)
+    first_day, (actor, time_ms) = ((asked.first_day or EPOCH) - EPOCH).days, author_of(bearer.name, asked.person)
+    term = PaymentTerm(partner=partner, days=asked.days, first_day=first_day, actor=actor, time_ms=time_ms)
+    request.app[MONEY].books.append(lambda _: [term])
+    return asked
+
+
+MONEY_ROUTES: Final = (
+    Route("GET", "/v1/money", get_money, "getMoney", "Get who owes whom", roles=["settle-read"], errors=[503]),
+    Route(
+        "GET",
+        "/v1/payments",
+        get_payments,
+        "getPayments",
+        "List agreed periods with their due dates, and payments",
+        parameters=[Parameter("partner", MemberName, "Defaults to all partners.")],
+        roles=["settle-read"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/payments",
+        post_payment,
+        "postPayment",
+        "Record a payment",
+        body=Content(
+            PaymentRequest, example={"partner": "beta", "period": "2027-01", "date": "2027-02-20", "reference": "TR-17"}
+        ),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/payments/{payment_id}/reversal",
+        post_reversal,
+        "postPaymentReversal",
+        "Reverse a payment",
+        parameters=[Parameter("payment_id", str, "The payment's `id`.")],
+        body=Content(ReversalRequest, example={"reason": "wrong period"}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/payment-terms/{partner}",
+        post_terms,
+        "postPaymentTerms",
+        "Set the payment terms with a partner",
+        parameters=[Parameter("partner", MemberName, "The partner's name.")],
+        body=Content(TermsRequest, example={"days": 15}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+)

@@ -1,0 +1,238 @@
+"""The books as the API and the page show them. Amounts are text, and not negative unless stated."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from ledgerd.carrier.books.records import Party
+
+Direction = Literal["receivable", "payable"]
+TaskKind = Literal["overdue", "payment-due", "approve", "outdated", "prepare", "claim"]
+
+
+class Owed(msgspec.Struct, frozen=True):
+    """Amounts in both directions, which are not offset against each other."""
+
+    receivable: str
+    """What partners owe you."""
+    payable: str
+    """What you owe partners."""
+
+
+class Position(msgspec.Struct, frozen=True):
+    """All open amounts in one currency. Each is in exactly one field, apart from ``balance`` and ``unstated``."""
+
+    partner: str
+    """Empty for the total of all partners."""
+    currency: str
+    overdue: Owed
+    unpaid: Owed
+    """Agreed, closed or entered in the books, and not yet overdue; and money on account."""
+    awaiting_you: Owed
+    """Statements that partners have sent."""
+    awaiting_partner: Owed
+    """Statements that you have sent."""
+    running: Owed
+    """Calls and adjustments that are not on a statement yet, by your records."""
+    in_doubt: Owed
+    """What would be added if the partner's differing records counted, or by the outcome of open claims."""
+    balance: Owed
+    """Overdue and unpaid amounts, offset for each partner: the closing balance of its statement of account."""
+    unstated: Owed
+    """The part of ``unpaid`` that is fees and notes for a statement that is not closed yet."""
+    upcoming_fees: Owed
+    """Monthly fees on the draft of the current period. They are booked once their month has ended."""
+
+
+class TaskTotal(msgspec.Struct, frozen=True):
+    """The amount to pay on the statements that a task concerns."""
+
+    direction: Direction
+    amount: str
+
+
+class MoneyTask(msgspec.Struct, frozen=True):
+    """Something to do, with the amount at stake."""
+
+    kind: TaskKind
+    partner: str
+    period: str
+    """The earliest period concerned."""
+    periods: int
+    """How many periods are concerned."""
+    direction: Direction
+    amount: str
+    currency: str
+    chain: str = ""
+    """Empty for a payment."""
+    due_date: str = ""
+    dispute_id: str = ""
+    deadline_ms: int | None = None
+    total: TaskTotal | None = None
+    """For ``prepare``, with the adjustments, fees and notes of the drafts; null if that equals ``amount``."""
+
+
+class DayTotal(msgspec.Struct, frozen=True):
+    """The charges for one day's calls with all partners, by your records."""
+
+    day: str
+    currency: str
+    revenue: str
+    cost: str
+
+
+class MoneyProblem(msgspec.Struct, frozen=True):
+    """Why the amounts of a chain are missing."""
+
+    chain: str
+    text: str
+
+
+class MoneyOverview(msgspec.Struct, frozen=True):
+    """Who owes whom, and what needs action."""
+
+    today: str
+    totals: list[Position]
+    partners: list[Position]
+    days: list[DayTotal]
+    """The last 35 days."""
+    tasks: list[MoneyTask]
+    """The largest amount first, regardless of its currency."""
+    problems: list[MoneyProblem]
+    updating: list[str]
+    """The chains whose latest changes are not included yet. Repeat the request to get them."""
+    loading: list[str]
+    """Those of ``updating`` that have not been read since they started, so that their open periods are missing."""
+
+
+class PeriodBalance(msgspec.Struct, frozen=True):
+    """An agreed or closed period in one currency."""
+
+    partner: str
+    period: str
+    currency: str
+    direction: Direction
+    amount: str
+    paid: str
+    outstanding: str
+    due_date: str
+    state: Literal["paid", "unpaid", "overdue"]
+    awaits_statement: bool = False
+    """It has only fees and notes, which will be due with the statement that lists them."""
+
+
+class PaymentEntry(msgspec.Struct, frozen=True):
+    """A recorded payment."""
+
+    id: str
+    partner: str
+    period: str
+    """Several are separated by commas. Empty for a payment on account."""
+    currency: str
+    direction: Literal["received", "sent"]
+    amount: str
+    date: str
+    reference: str
+    recorded_by: str
+    recorded_ms: int
+    reversed_by: str
+    """Empty unless the payment was reversed."""
+    reversed_on: str
+    reversal_reason: str
+    on_account: str
+    """The part that its periods did not need."""
+
+
+class OnAccount(msgspec.Struct, frozen=True):
+    """Prepayments, overpayments and credits that no period has used up yet."""
+
+    partner: str
+    currency: str
+    direction: Direction
+    """``payable`` if the partner has paid in advance."""
+    amount: str
+
+
+class PaymentList(msgspec.Struct, frozen=True):
+    """The agreed and closed periods and their payments, the latest first."""
+
+    periods: list[PeriodBalance]
+    payments: list[PaymentEntry]
+    term_days: dict[str, int]
+    """By partner, how many days after its last day the current period is due."""
+    problems: list[MoneyProblem]
+    on_account: list[OnAccount]
+
+
+class AccountLine(msgspec.Struct, frozen=True):
+    """A line of a statement of account. A debit increases what the partner owes, and a credit reduces it."""
+
+    id: str
+    date: str
+    type: str
+    """As in the journal."""
+    description: str
+    period: str
+    reference: str
+    debit: str
+    credit: str
+    balance: str
+    """What the partner owes after this line; negative if you owe it."""
+    recorded_by: str
+    is_reversible: bool
+
+
+class CurrencyStatement(msgspec.Struct, frozen=True):
+    """An account in one currency: opening balance + charges + notes - payments = closing balance.
+
+    A balance is negative if you owe it.
+    """
+
+    currency: str
+    brought_forward: str
+    """The balance before the first line."""
+    opening_balance: str
+    """The same, plus any opening balance among the lines."""
+    charges: str
+    """Calls and fees, yours less the partner's."""
+    notes: str
+    """Credit notes, debit notes and write-offs."""
+    payments: str
+    """Received, less sent."""
+    closing_balance: str
+    lines: list[AccountLine]
+
+
+class HeldAmount(msgspec.Struct, frozen=True):
+    """The disputed part of a supplier's invoice. It is not part of the balance."""
+
+    period: str
+    currency: str
+    amount: str
+
+
+class MonthlyFeeView(msgspec.Struct, frozen=True):
+    """A monthly fee."""
+
+    id: str
+    reference: str
+    creditor: Party
+    amount: str
+    currency: str
+    first_month: str
+    last_month: str
+    """Empty unless the fee has been ended."""
+    recorded_by: str
+
+
+class StatementOfAccount(msgspec.Struct, frozen=True):
+    """The books with one partner."""
+
+    partner: str
+    currencies: list[CurrencyStatement]
+    held: list[HeldAmount]
+    """As of today, whichever days the statement covers."""
+    monthly_fees: list[MonthlyFeeView]
+    problems: list[MoneyProblem]

@@ -1,0 +1,441 @@
+"""Applies the rule of ``ledgerd.carrier.duplicates.rules`` to a step's CDRs, and finds the earlier call of each.
+
+Each side is matched by itself, because one source may have a CDR for each side where another has one for the call.
+
+Source: docs/operate/duplicates.md.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final, NamedTuple
+
+from ledgerd.carrier.duplicates.call_ends import CallEnds, Holder, Holders
+from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
+from ledgerd.carrier.duplicates.doubts.doubtful_cdrs import BY_SOURCE, Claims, Fate, Suspect
+from ledgerd.carrier.duplicates.doubts.near_misses import NearMiss, pair_near_misses
+from ledgerd.carrier.duplicates.nearby_calls import NearbyCalls, keys_of_copies
+from ledgerd.carrier.duplicates.overlaps.call_search import CallSearch
+from ledgerd.carrier.duplicates.overlaps.match_check import Match
+from ledgerd.carrier.duplicates.overlaps.other_dates import OtherDates
+from ledgerd.carrier.duplicates.overlaps.source_judge import SourceJudge, SourceRows
+from ledgerd.carrier.duplicates.overlaps.twin_finder import TwinFinder
+from ledgerd.carrier.duplicates.rules.look_alikes import Call, Partners, Row, SideName
+from ledgerd.carrier.duplicates.rules.one_to_one import Distance, match_one_to_one
+from ledgerd.carrier.duplicates.rules.same_call import (
+    NEAR_MS,
+    Doubt,
+    Side,
+    Sides,
+    Verdict,
+    compare,
+    distance,
+    is_other_branch,
+    needs_generation,
+)
+from ledgerd.carrier.duplicates.sightings import CdrName, Sighting, name_of
+from ledgerd.carrier.routed_calls.examination import ReadCall
+from ledgerd.carrier.routed_calls.fingerprint import PLATFORM, UNNAMED_EXPORT, Fingerprint
+from ledgerd.carrier.routed_calls.table import Delivery
+from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
+
+_DIRECTIONS: Final = (INCOMING, OUTGOING)
+_DECIDED: Final[Distance] = ()
+"""The distance of a match that a person has made."""
+
+
+@dataclass(slots=True)
+class Finding:
+    """What is known of the call that a CDR describes."""
+
+    cdrs: list[Sighting] = field(default_factory=list)
+    """Its earlier CDRs."""
+    originals: dict[str, CdrName] = field(default_factory=dict)
+    """As in ``Sighting``."""
+    directions: set[str] = field(default_factory=set)
+    """The sides at which it was delivered."""
+    doubt: Doubt | None = None
+    """Set if the CDR may describe a further call, or an earlier one."""
+
+
+class _Candidate(NamedTuple):
+    """An earlier CDR from another source, with the CDR from which one of its sides was delivered."""
+
+    earlier: Sighting
+    original: Sighting
+    verdict: Verdict
+    distance: Distance
+
+
+class CallMatcher:
+    """Matches the CDRs of one step, given by their index. Methods block, and raise StoreError."""
+
+    def __init__(
+        self,
+        delivered: DeliveredCalls,
+        ends: CallEnds,
+        reads: Sequence[ReadCall],
+        cdrs: Sequence[Fingerprint],
+        documents_of: Callable[[int], Sequence[bytes]],
+    ) -> None:
+        self._delivered, self._ends, self._reads, self._cdrs = delivered, ends, reads, cdrs
+        self._documents_of, calls = documents_of, [read.call for read in reads]
+        self.nearby = NearbyCalls(delivered, calls, cdrs)
+        self._search = CallSearch(delivered, self.nearby, calls)
+        self._shared_ids = delivered.layouts_with_shared_call_ids() if self.nearby.has_several_sources else set()
+        self._matches = defaultdict[int, dict[str, _Candidate]](dict)
+        self._doubts: dict[int, Suspect] = {}
+        self._partners: dict[int, Partners] = {}
+        """By the identity of a route, which ``ends`` keeps."""
+        self._claims: Claims
+        """Of the writer that is being matched."""
+        self._savers: list[Callable[[sqlite3.Connection], None]] = []
+
+    def in_order(self) -> Iterator[int]:
+        """Yield the CDRs source by source. Each must be passed to ``note`` before the next one is taken."""
+        for writer, indexes in self.nearby.indexes_by_writer.items():
+            self._match(writer, indexes)
+            yield from indexes
+
+    def _match(self, writer: int, indexes: Sequence[int]) -> None:
+        self._claims = claims = Claims(self._delivered.doubts, writer, self._cdrs, indexes)
+        twins = TwinFinder(self._delivered, self.nearby, self._search, {index: self._cdrs[index] for index in indexes})
+        self._match_discarded()
+        misses = self._match_with_other_sources(indexes) if self.nearby.has_several_sources else []
+        OtherDates(self._delivered, self.nearby, writer, self._cdrs).propose(indexes, self._matches)
+        if self.nearby.slots_by_writer or writer == UNNAMED_EXPORT:
+            self._judge_as_a_whole(writer, indexes)
+        if misses:
+            is_one_to_one = not twins.is_known and writer != UNNAMED_EXPORT
+            misses = [each for each in misses if _DIRECTIONS[each.side[0]] not in self._matches.get(each.position, ())]
+            taken = {side for index in indexes for side in self._matched_sides(index)}
+            self._doubts |= pair_near_misses(misses, self._doubts, taken, claims if is_one_to_one else None)
+        if writer != UNNAMED_EXPORT and twins.is_suspected(self._partners_of, partial(self._describe, indexes[0])):
+            self._find_twins(twins, indexes)
+        if self._doubts:
+            leaders = self._leaders_among(indexes)
+            self._doubts |= {index: self._doubts[first] for index, first in leaders.items() if first in self._doubts}
+        if self._doubts or claims.has_any:
+            self._note_claims(indexes)
+
+    def _match_discarded(self) -> None:
+        """Take the CDRs for copies that a person has discarded, so that only their other side is recorded."""
+        discarded = [(index, side) for index, sides in self._claims.before.items() for side in sides]
+        discarded = [(index, side) for index, side in discarded if side.fate == Fate.MATCH]
+        if discarded:
+            self.nearby.read({side.earlier_key for _, side in discarded})
+        for index, side in discarded:
+            direction = _DIRECTIONS[side.side]
+            for earlier in self.nearby.with_key(side.earlier_key):
+                if earlier.name == side.claimed[1] and (original := self._originals_of(index, earlier).get(direction)):
+                    self._matches[index][direction] = _Candidate(earlier, original, Verdict.SAME, _DECIDED)
+
+    def _matched_sides(self, index: int) -> list[SideName]:
+        matches = self._matches.get(index, {})
+        return [(_DIRECTIONS.index(direction), match.original.name) for direction, match in matches.items()]
+
+    def _note_claims(self, indexes: Sequence[int]) -> None:
+        claims, held, taken = self._claims, {}, [side for index in indexes for side in self._matched_sides(index)]
+        for index in indexes:
+            if (suspect := self._doubts.get(index)) is None or (finding := self.find(index)) is None:
+                continue
+            if finding.doubt and not (index in claims.before and self._is_separate(index)):
+                known = finding.directions.union(_DIRECTIONS[side] for side, _ in suspect.sides)
+                has_other_side = not known.issuperset(self._ends.holders_of(self._reads[index].route))
+                held[index] = claims.rows_of(index, suspect, self._documents_of(index), has_other_side=has_other_side)
+                taken += suspect.sides if suspect.rank is not None else ()
+        self._savers.append(partial(claims.save, held=held, lapsed=claims.outranked_by(taken)))
+        # The later parts of these calls may already be recorded.
+        slots = {self._doubts[index].earlier.number_slot for index in held}
+        self._savers.append(partial(self._delivered.reviews.mark, slots=slots))
+
+    def _is_separate(self, index: int) -> bool:
+        return self._delivered.is_separate(self._documents_of(index)[0])
+
+    def _judge_as_a_whole(self, writer: int, indexes: Sequence[int]) -> None:
+        """Add the doubts that only the CDRs of a source together give rise to."""
+        judge = SourceJudge(self._delivered, self.nearby, self._search, writer)
+        if not judge.has_rivals:
+            return
+        if judge.admit(len(indexes)):
+            self._add_doubts_of(judge, indexes)
+        if judge.has_skipped:
+            slots = {self._cdrs[index].number_slot for index in indexes}
+            self._savers.append(partial(self._delivered.reviews.mark, slots=slots, is_unsearched=True))
+
+    def _add_doubts_of(self, judge: SourceJudge, indexes: Sequence[int]) -> None:
+        partners = {index: own for index in indexes if any(own := self._unmatched_partners(index))}
+        leaders = self._leaders_among([index for index in indexes if index in partners or index in self._matches])
+        matches = [
+            Match(
+                Row(index, self._cdrs[index], self._partners_of(index)), match.earlier.cdr, self._matched_sides(index)
+            )
+            for index in indexes
+            for match in [*self._matches.get(index, {}).values()][:1]
+            if match.distance != _DECIDED
+        ]
+        rows = SourceRows(
+            unmatched=[Row(index, self._cdrs[index], own) for index, own in partners.items() if index not in leaders],
+            matches=matches,
+            taken={side for index in indexes for side in self._matched_sides(index)},
+            describe=partial(self._describe, indexes[0]),
+            judged=self._claims.before.keys(),
+        )
+        self._doubts |= (doubts := judge.find_doubts(rows))
+        for match in matches:
+            if (suspect := doubts.get(match.row.position)) is not None and suspect.sides == match.sides:
+                del self._matches[match.row.position]
+        self._savers.append(judge.save)
+
+    def _find_twins(self, twins: TwinFinder, indexes: Sequence[int]) -> None:
+        """Add the doubts about CDRs that repeat another of their source under another Call-ID."""
+
+        def describe(earlier: Sighting) -> Call:
+            call = self._describe(indexes[0], earlier)
+            return call._replace(
+                is_reported=any(self._claims.is_claimed(side, BY_SOURCE) for side in enumerate(call.names))
+            )
+
+        new = [index for index in indexes if not self._find_in_own_source(index).directions]
+        leaders, own, rows = self._leaders_among(new), dict[int, Call](), list[Row]()
+        for index in (index for index in new if index not in leaders):
+            cdr, name = self._cdrs[index], name_of(self._cdrs[index])
+            names = dict(self._matched_sides(index))
+            own[index] = Call(
+                cdr, self._partners_of(index), (names.get(0, name), names.get(1, name)), is_reported=False
+            )
+            if index not in self._doubts and any(partners := self._unmatched_partners(index)):
+                rows.append(Row(index, cdr, partners))
+        self._doubts |= twins.find_doubts(rows, own, describe, self._claims.before)
+        self._savers.append(twins.save)
+
+    def _partners_of(self, index: int) -> Partners:
+        route = self._reads[index].route
+        if (partners := self._partners.get(id(route))) is None:
+            partners = self._partners[id(route)] = _partners_in(self._ends.holders_of(route))
+        return partners
+
+    def _unmatched_partners(self, index: int) -> Partners:
+        """Return a CDR's partners at the sides that no earlier CDR is known to have."""
+        with_call_id = self.nearby.with_call_id(index)
+        if not with_call_id and index not in self._matches:
+            return self._partners_of(index)
+        if self._cdrs[index].source == PLATFORM and any(earlier.cdr.source == PLATFORM for earlier in with_call_id):
+            # Between platforms, a common Call-ID decides.
+            return "", ""
+        (customer, supplier), known = self._partners_of(index), set(self._matches.get(index, ()))
+        if with_call_id:
+            known |= self._find_in_own_source(index).directions
+        return "" if INCOMING in known else customer, "" if OUTGOING in known else supplier
+
+    def _describe(self, index: int, earlier: Sighting) -> Call:
+        """Return an earlier CDR as it is compared with those that have the writer of a CDR."""
+        originals, writer = self._originals_of(index, earlier), self._cdrs[index].writer
+        names = [originals[direction].name if direction in originals else None for direction in _DIRECTIONS]
+        is_reported = any(
+            each.cdr.writer == writer and each is not earlier
+            for direction, original in originals.items()
+            for each in self.nearby.cdrs_of_side(original, direction)
+        ) or any(self._claims.is_claimed(side, BY_SOURCE) for side in enumerate(names))
+        holders = self._holders_of(index, earlier)
+        changed = [side for side, each in enumerate(_DIRECTIONS) if self._ends.has_changed(holders.get(each, ()))]
+        return Call(earlier.cdr, _partners_in(holders), (names[0], names[1]), is_reported, tuple(changed))
+
+    def _match_with_other_sources(self, indexes: Sequence[int]) -> list[NearMiss]:
+        """Match a writer's CDRs, and return the calls that they nearly match."""
+        similar = self.nearby.similar_in_other_sources(self._cdrs[indexes[0]].source, indexes)
+        leaders = self._leaders_among(list(similar))
+        self._learn_shared_call_ids(similar)
+        candidates = {index: self._candidates_of(index, similar[index]) for index in similar if index not in leaders}
+        for direction in (OUTGOING, INCOMING):
+            same = {
+                index: _closest_that_are_same(own[direction])
+                for index, own in candidates.items()
+                if direction == OUTGOING or not self._repeats_failed_attempt(index)
+            }
+            matched = match_one_to_one(
+                {index: {original: each.distance for original, each in own.items()} for index, own in same.items()}
+            )
+            for index, original in matched.items():
+                self._matches[index][direction] = same[index][original]
+        return [
+            NearMiss(
+                index, self._cdrs[index], each.earlier.cdr, (side, each.original.name), each.verdict, each.distance
+            )
+            for index, own in candidates.items()
+            for side, direction in enumerate(_DIRECTIONS)
+            for each in own[direction]
+            if each.verdict.is_doubt
+        ]
+
+    def _repeats_failed_attempt(self, index: int) -> bool:
+        """Return whether the supplier's side of a CDR shows that another CDR has the customer's call."""
+        match = self._matches.get(index, {}).get(OUTGOING)
+        return match is not None and match.earlier.cdr.is_attempt
+
+    def _learn_shared_call_ids(self, similar: Mapping[int, Sequence[Sighting]]) -> None:
+        for index, sightings in similar.items():
+            cdr = self._cdrs[index]
+            for earlier in sightings if cdr.call_id_form else ():
+                if cdr.call_id == earlier.cdr.call_id and abs(cdr.setup_ms - earlier.cdr.setup_ms) <= NEAR_MS:
+                    self._shared_ids.add(_pair_of_layouts(cdr, earlier.cdr))
+
+    def _leaders_among(self, indexes: Sequence[int]) -> dict[int, int]:
+        """Return, for each CDR that repeats another of this step and source, the first of them."""
+        leaders, by_key = dict[int, int](), defaultdict[int, list[int]](list)
+        for index in filter(self.nearby.may_repeat_in_step, indexes):
+            cdr = self._cdrs[index]
+            for other in (other for key in keys_of_copies(cdr) for other in by_key.get(key, ())):
+                holders = self._ends.holders_of(self._reads[other].route)
+                sides = self._ends.compare(self._reads[index], cdr, self._cdrs[other], holders)
+                if (
+                    compare(self.nearby.as_in_slot_of(index, self._cdrs[other]), self._cdrs[other], sides)
+                    is Verdict.SAME
+                ):
+                    leaders[index] = other
+                    break
+            else:
+                by_key[cdr.key].append(index)
+        return leaders
+
+    def _candidates_of(self, index: int, similar: Iterable[Sighting]) -> defaultdict[str, list[_Candidate]]:
+        """Return, for each side of a CDR that its own source has not delivered, the calls that it may repeat."""
+        candidates, source = defaultdict[str, list[_Candidate]](list), self._cdrs[index].source
+        known = self._find_in_own_source(index).directions.union(self._matches.get(index, ()))
+        wanted = self._ends.holders_of(self._reads[index].route).keys() - known
+        before = self._claims.before.get(index, ())
+        rejected = {side.claimed[1] for side in before} if before and self._is_separate(index) else ()
+        for earlier in similar if wanted else ():
+            cdr = self.nearby.as_in_slot_of(index, earlier.cdr)
+            share_call_ids = _pair_of_layouts(cdr, earlier.cdr) in self._shared_ids
+            verdict = compare(cdr, earlier.cdr, self._compare_sides(index, earlier), share_call_ids=share_call_ids)
+            if verdict is Verdict.DIFFERENT:
+                continue
+            for direction, original in self._originals_of(index, earlier).items():
+                is_taken = any(each.cdr.source == source for each in self.nearby.cdrs_of_side(original, direction))
+                if direction in wanted and not is_taken and original.name not in rejected:
+                    candidates[direction].append(_Candidate(earlier, original, verdict, distance(cdr, earlier.cdr)))
+        return candidates
+
+    def find(self, index: int) -> Finding | None:
+        """Return what is known of a CDR's call; None if no earlier CDR has anything to do with it."""
+        if index not in self._matches and index not in self._doubts and not self.nearby.with_call_id(index):
+            return None
+        finding, named = self._find_in_own_source(index), self._ends.holders_of(self._reads[index].route)
+        for direction, match in self._matches.get(index, {}).items():
+            self._add_side(finding, direction, match.original)
+            finding.originals[direction] = match.original.name
+            # The earlier CDR may also have a side that this one leaves open. Another CDR may still repeat that side.
+            for other, original in self._originals_of(index, match.earlier).items():
+                if other not in named:
+                    self._add_side(finding, other, original)
+        if not named.keys() - finding.directions:
+            finding.doubt = None
+        elif (suspect := self._doubts.get(index)) is not None:
+            finding.doubt = Doubt(suspect.verdict, self._cdrs[index], suspect.earlier)
+        return finding
+
+    def _find_in_own_source(self, index: int) -> Finding:
+        finding, cdr = Finding(), self._cdrs[index]
+        for earlier in self.nearby.with_call_id(index):
+            if earlier.cdr.source != cdr.source:
+                continue
+            own, sides = self.nearby.as_in_slot_of(index, earlier.cdr), self._compare_sides(index, earlier)
+            verdict = compare(own, earlier.cdr, sides)
+            if verdict.is_doubt:
+                finding.doubt = Doubt(verdict, cdr, earlier.cdr)
+            elif verdict is Verdict.SAME:
+                finding.cdrs += [] if earlier in finding.cdrs else [earlier]
+                self._add_sides(finding, index, earlier, _DIRECTIONS)
+            elif is_other_branch(own, earlier.cdr, sides):
+                shared = [direction for direction, side in zip(_DIRECTIONS, sides, strict=True) if side is Side.SAME]
+                self._add_sides(finding, index, earlier, shared)
+        return finding
+
+    def _add_sides(self, finding: Finding, index: int, earlier: Sighting, directions: Sequence[str]) -> None:
+        for direction, original in self._originals_of(index, earlier).items():
+            if direction in directions:
+                self._add_side(finding, direction, original)
+                if original.name != name_of(self._cdrs[index]):
+                    finding.originals.setdefault(direction, original.name)
+
+    def _add_side(self, finding: Finding, direction: str, original: Sighting) -> None:
+        finding.directions.add(direction)
+        finding.cdrs += [each for each in self.nearby.cdrs_of_side(original, direction) if each not in finding.cdrs]
+
+    def _originals_of(self, index: int, earlier: Sighting) -> dict[str, Sighting]:
+        """Return, for each side of an earlier CDR, the CDR from which it was first delivered."""
+        call = self._reads[index].call
+        own = {end.direction: earlier for each in earlier.passages for _, end in self._ends.routes_in(each, call)}
+        return own | self.nearby.originals_of(earlier)
+
+    def _holders_of(self, index: int, earlier: Sighting) -> Holders:
+        holders, call = defaultdict[str, list[Holder]](list), self._reads[index].call
+        for direction, original in self._originals_of(index, earlier).items():
+            for passage in (
+                passage for each in self.nearby.cdrs_of_side(original, direction) for passage in each.passages
+            ):
+                routes = self._ends.routes_in(passage, call)
+                holders[direction] += [
+                    Holder(route.partner, end.trunk) for route, end in routes if end.direction == direction
+                ]
+        return holders
+
+    def _compare_sides(self, index: int, earlier: Sighting) -> Sides:
+        return self._ends.compare(self._reads[index], self._cdrs[index], earlier.cdr, self._holders_of(index, earlier))
+
+    def generation_for(self, index: int, delivery: Delivery, finding: Finding) -> int:
+        """Return the generation that keeps a new record from being taken for that of another call."""
+        taken = []
+        # Calls without a partner are not matched, so only their record keys can show that they are repeats.
+        for earlier in self.nearby.with_call_id(index) if delivery.routes else ():
+            rivals = [each.delivery for each in earlier.passages if _have_one_account(each.delivery, delivery)]
+            if rivals and earlier not in finding.cdrs:
+                cdr = self.nearby.as_in_slot_of(index, earlier.cdr)
+                sides = self._compare_sides(index, earlier)
+                if needs_generation(cdr, earlier.cdr, sides, is_own_account=bool(delivery.account)):
+                    taken += [rival.generation for rival in rivals]
+        return max(taken, default=-1) + 1
+
+    def is_wanted_later(self, index: int) -> bool:
+        """Return whether a later CDR of the step may have to find one."""
+        nearby = self.nearby
+        return len(nearby.indexes_by_writer) > 1 or nearby.may_repeat_in_step(index)
+
+    def sighting_of(self, index: int, deliveries: Iterable[Delivery], finding: Finding | None) -> Sighting | None:
+        """Return what there is to remember of a CDR, given the deliveries that were not made for its call before."""
+        read = self._reads[index]
+        passages = [self._ends.passage_of(delivery, read) for delivery in deliveries]
+        originals = finding.originals if finding else {}
+        return Sighting(self._cdrs[index], passages, originals) if passages or originals else None
+
+    def save(self, db: sqlite3.Connection, sightings: Sequence[Sighting]) -> None:
+        """Remember CDRs, in the open transaction of ``db``."""
+        self._delivered.save(db, sightings, self._shared_ids)
+        # They refer to this object, and that cycle would keep the step's calls in memory.
+        savers, self._savers = self._savers, []
+        for save in savers:
+            save(db)
+
+
+def _partners_in(holders: Holders) -> Partners:
+    customer, supplier = (max((holder.partner for holder in holders.get(side, ())), default="") for side in _DIRECTIONS)
+    return customer, supplier
+
+
+def _closest_that_are_same(candidates: Iterable[_Candidate]) -> dict[Sighting, _Candidate]:
+    """Return the closest CDR of each earlier call that the rule takes for the same, by the call's first CDR."""
+    farthest_first = sorted(candidates, key=lambda each: each.distance, reverse=True)
+    return {each.original: each for each in farthest_first if each.verdict is Verdict.SAME}
+
+
+def _have_one_account(delivery: Delivery, other: Delivery) -> bool:
+    return delivery.chain == other.chain and not set(delivery.partners).isdisjoint(other.partners)
+
+
+def _pair_of_layouts(cdr: Fingerprint, other: Fingerprint) -> tuple[int, int]:
+    return min(cdr.layout, other.layout), max(cdr.layout, other.layout)

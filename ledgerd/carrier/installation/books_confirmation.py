@@ -1,0 +1,34 @@
+"""Records a person's confirmation that restored books are complete.
+
+Source: docs/operate/upkeep.md, "After a restore".
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ledger.storage.durable_files import store_error_of, sync_directory
+from ledgerd.base.runtime.spool_gap import GAP_FILE, read_gap
+from ledgerd.carrier.installation.activity import record_activity
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.node.backup.books_gap import BOOKS_GAP_FILE, BooksGap, read_books_gap
+
+CONFIRMATION: Final = "Confirmed that the books are complete"
+"""Begins the entry in the log. Carrier checkpoints rely on these words."""
+
+
+def confirm_books(carrier: Carrier) -> BooksGap | None:
+    """Allow periods to be closed again; return the gap that was confirmed, if there was one. Raises StoreError."""
+    gap = read_books_gap(carrier.path)
+    if gap is None:
+        return None
+    record_activity(carrier, "books", f"{CONFIRMATION} {gap.interval}")
+    try:
+        # CDRs that were lost with a damaged file are of another interval.
+        if (cdrs := read_gap(carrier.spool)) is not None and not (cdrs.lost_file or gap.is_of_trunks):
+            (carrier.spool / GAP_FILE).unlink(missing_ok=True)
+        (carrier.path / BOOKS_GAP_FILE).unlink(missing_ok=True)
+        sync_directory(carrier.path)
+    except OSError as error:
+        raise store_error_of(error, carrier.path) from None
+    return gap

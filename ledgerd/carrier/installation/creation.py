@@ -1,0 +1,102 @@
+"""Creates a carrier's directory with its keys, TLS certificate, tokens and settings.
+
+Source: docs/start/two-carriers.md, "The carrier's directory".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import tomlkit
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from ledger.crypto import PrivateKey
+from ledger.errors import ConfigError
+from ledger.storage.durable_files import replace_file, store_error_of
+from ledgerd.base.runtime.keyfile import ROLES, make_private_directory, new_secret, new_token
+from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, locked
+from ledgerd.carrier.installation.location import is_initialised
+
+CERTIFICATE_DAYS: Final = 3650
+INCOMPLETE_MARK: Final = ".incomplete"
+"""Present while the directory is being created, so that another attempt may overwrite what an interrupted one left."""
+_OPTIONAL: Final = ("other_calls", "page_url", "daily_summary", "mail", "node", "settlement")
+_COMMENTS: Final = {
+    "name": "your name on every chain; do not change it",
+    "endpoint": "the address that partners connect to; empty for outbound connections only",
+    "listen": "listen address for partners (TLS)",
+    "api": "API and web page; keep it inside your network",
+    "agent_listen": "where your platform posts CDRs",
+    "token_for_reading": "if false, anyone who can reach the API can read your chains",
+}
+
+
+def create_carrier(path: Path, settings: CarrierSettings, *, energy: Mapping[str, Any] | None = None) -> Carrier:
+    """Create a carrier in a new or empty directory. Raises ConfigError, or StoreError if the disk fails.
+
+    energy: the table ``[energy]`` of its ``agent.toml``.
+    """
+    make_private_directory(path)
+    carrier, mark = Carrier(path, settings), path / INCOMPLETE_MARK
+    try:
+        with locked(path):
+            if is_initialised(path):
+                raise ConfigError("already initialised", where=str(path), hint="Choose another directory with --home")
+            if not mark.exists() and any(each.name != "lost+found" for each in path.iterdir()):
+                raise ConfigError(
+                    "the directory is not empty", where=str(path), hint="Choose another directory with --home"
+                )
+            mark.touch()
+            path.chmod(0o700)
+            for folder in (carrier.chains_path, carrier.invitations_path):
+                make_private_directory(folder)
+            carrier.agent_config.unlink(missing_ok=True)
+            if energy:
+                replace_file(carrier.agent_config, tomlkit.dumps({"energy": energy}).encode())
+            for file, data in _initial_files(carrier).items():
+                replace_file(file, data)
+            mark.unlink()
+    except OSError as error:
+        raise store_error_of(error, path) from None
+    return carrier
+
+
+def _initial_files(carrier: Carrier) -> dict[Path, bytes]:
+    """Return the contents of each file. The settings come last, because they mark the directory as complete."""
+    govern = PrivateKey.generate()
+    certificate, tls_key = _self_signed_certificate()
+    admin_text, admin = new_token("admin", list(ROLES))
+    platform_text, platform = new_token("platform", ["cdr"])
+    document = tomlkit.document()
+    for name, comment in _COMMENTS.items():
+        document[name] = tomlkit.item(getattr(carrier.settings, name)).comment(comment)
+    document.update({name: value for name in _OPTIONAL if (value := getattr(carrier.settings, name))})
+    return {
+        carrier.govern_key: govern.to_pem(),
+        carrier.govern_public_key: govern.public_key.hex().encode() + b"\n",
+        carrier.tls_certificate: certificate,
+        carrier.tls_key: tls_key,
+        carrier.secret: new_secret().hex().encode() + b"\n",
+        carrier.tokens: msgspec.json.format(msgspec.json.encode([admin, platform]), indent=2) + b"\n",
+        carrier.admin_token: admin_text.encode() + b"\n",
+        carrier.platform_token: platform_text.encode() + b"\n",
+        carrier.settings_file: tomlkit.dumps(document).encode(),
+    }
+
+
+def _self_signed_certificate() -> tuple[bytes, bytes]:
+    """Return a certificate and its key as PEM. Partners trust it by an invitation's pin and by the node keys."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ledgerd")])
+    start = datetime.now(UTC) - timedelta(days=1)
+    end = start + timedelta(days=CERTIFICATE_DAYS)
+    builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), start, end)
+    certificate = builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+    return certificate, key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())

@@ -1,0 +1,45 @@
+"""What a standby and a worker have in common: a code to join the service with, and a file on each side."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+from cryptography import x509
+
+from ledger.errors import ConfigError, StoreDamaged
+from ledger.storage.durable_files import store_error_of
+from ledger.util.time_units import HOUR_MS
+from ledgerd.base.http.certificates import read_certificate
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
+
+CODE_LIFETIME_MS: Final = HOUR_MS
+S = TypeVar("S")
+
+
+def new_code(carrier: Carrier, endpoint: str) -> Code:
+    """Return a code with a new secret. Raises ConfigError."""
+    certificate = x509.load_der_x509_certificate(read_certificate(carrier.tls_certificate, carrier.tls_key).der)
+    return Code(endpoint, pin_of(certificate), secrets.token_bytes(SECRET_BYTES))
+
+
+def check_owner(home: Path) -> None:
+    """Raise ConfigError if the service could not read the files that this user creates."""
+    if home.stat().st_uid != os.geteuid():
+        raise ConfigError("the directory belongs to another user", where=str(home), hint="Run the command as that user")
+
+
+def read_link_file(path: Path, kind: type[S], hint: str) -> S | None:
+    """Return a file's contents, None if it is missing. hint: what to do if it is damaged. Raises StoreError."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=kind)
+    except FileNotFoundError:
+        return None
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        raise StoreDamaged("the file is damaged", where=str(path), hint=hint) from None
+    except OSError as error:
+        raise store_error_of(error, path) from None

@@ -1,0 +1,1 @@
+"""The routes that add, invite and change partners, and that preview their rates."""

@@ -1,0 +1,1 @@
+"""Collects the counts and open questions of the running service for the reconciliation."""

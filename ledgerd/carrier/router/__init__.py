@@ -1,0 +1,1 @@
+"""The router's steps: reads CDRs from the spool, and passes each call to the chains of its partners."""

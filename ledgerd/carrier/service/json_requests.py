@@ -1,0 +1,42 @@
+"""Reads the JSON bodies of requests to the service, and reports invalid input as such."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, TypeVar
+
+import msgspec
+from aiohttp import web
+
+from ledger.errors import ConfigError, FieldError, PeerError
+from ledgerd.base.http.access import read_body
+
+BODY_BYTES_MAX: Final = 4096
+T = TypeVar("T")
+
+
+async def read_json(request: web.Request, kind: type[T], *, bytes_max: int = BODY_BYTES_MAX) -> T:
+    """Return the body of a request. Raises FieldError."""
+    body = await read_body(request, content_type="application/json", bytes_max=bytes_max)
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise FieldError(f"invalid request: {error}", where="body") from None
+
+
+def read_query(request: web.Request, kind: type[T]) -> T:
+    """Return the query parameters of a request. Raises FieldError."""
+    try:
+        return msgspec.convert(dict(request.query), kind, strict=False)
+    except msgspec.ValidationError as error:
+        raise FieldError(f"invalid request: {error}", where="query") from None
+
+
+@contextmanager
+def as_invalid_input() -> Iterator[None]:
+    """Turn a refusal into a FieldError, which has status 400."""
+    try:
+        yield
+    except (ConfigError, PeerError) as error:
+        raise FieldError.from_error(error) from None

@@ -1,0 +1,44 @@
+"""Lists who took each step of the disputes and notes that a statement bills, for its PDF and workbook.
+
+Source: docs/operate/settlement-service.md, "Documents".
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ledgerd.carrier.billing.postings.views import StatementReview
+from ledgerd.carrier.settlement.disputes.disputes import disputes_with
+from ledgerd.carrier.settlement.history.note_history import read_notes
+from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.carrier.statements.files.statement_rows import (
+    SignedRow,
+    describe_payments,
+    statement_signatures,
+)
+
+_STEPS: Final = {
+    "open": "Opened",
+    "accept": "Accepted",
+    "reject": "Rejected",
+    "counter": "Made an offer in",
+    "withdraw": "Withdrew",
+    "refer": "Requested arbitration of",
+    "decide": "Submitted the award in",
+    "propose": "Proposed",
+}
+
+
+def read_signatures(settlement: SharedAccounts, review: StatementReview) -> list[SignedRow]:
+    """Return the signed steps of the disputes and notes on a statement, followed by those of the statement itself."""
+    references, rows = {line.reference for line in review.lines} - {""}, list[SignedRow]()
+    for dispute in disputes_with(settlement, review.partner) if references else ():
+        for step in dispute.course if dispute.id in references else ():
+            amount = dispute.result if step.step == "accept" else step.amount
+            text, money = f"{_STEPS[step.step]} dispute {dispute.id[:8]}", f"{amount} {dispute.currency}"
+            rows.append(SignedRow(step.time_ms, step.by, step.actor, text, money if amount else "", []))
+    for note in read_notes(settlement, review.partner) if references else ():
+        for each in note.signatures if note.id in references else ():
+            text = f"{_STEPS[each.step]} note {note.id[:8]}"
+            rows.append(SignedRow(each.time_ms, each.member, each.actor, text, describe_payments([note.payment]), []))
+    return [*rows, *statement_signatures(review)]

@@ -1,0 +1,100 @@
+"""The accounts with the other members of a chain, whose steps are their messages and transactions.
+
+Source: docs/settle/partners.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+
+from msgspec.structs import replace
+
+from ledger.partner_references import ReferenceSecret
+from ledger.state.agreements import pair_of
+from ledgerd.carrier.billing.formats.account_parts import Correction, CorrectionKind, TimeShift
+from ledgerd.carrier.billing.journal.own_journal import OwnJournal
+from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+from ledgerd.carrier.billing.legs.partner_records import ChainEvent
+from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
+from ledgerd.carrier.billing.terms.correction_history import CorrectionHistory
+from ledgerd.carrier.settlement.agreements.terms_reader import read_agreed_terms, update_keys_and_read_terms
+from ledgerd.carrier.settlement.history.shared_corrections import SharedCorrections
+from ledgerd.carrier.settlement.history.shared_statements import SharedStatements
+from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents
+from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from ledgerd.carrier.settlement.messages.steps import step_not_allowed
+from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
+from ledgerd.carrier.statements.account_log import AccountLog, open_account
+from ledgerd.carrier.statements.account_state import AccountState
+from ledgerd.carrier.statements.statement_history import StatementHistory
+from ledgerd.carrier.statements.unshifted_calls import refuse_held_calls
+
+
+class SharedAccounts(SettlementClient, AccountLog):
+    """A settlement client that also reads its accounts for billing."""
+
+    def read_terms(self, links: Sequence[ReferenceSecret], events: Sequence[ChainEvent] = ()) -> AgreedTerms:
+        """Return the terms of the agreements whose link keys are in ``links``."""
+        return read_agreed_terms(self, links, events)
+
+    def refresh_terms(self, events: Sequence[ChainEvent]) -> tuple[list[ReferenceSecret], AgreedTerms]:
+        """Derive the link keys of new agreements; return all link keys, and their terms."""
+        return update_keys_and_read_terms(self, events)
+
+    def read_statements(self, partner: str, events: Sequence[ChainEvent] = ()) -> StatementHistory:
+        """Return the statements of both carriers. events: for those that the chain's state no longer has."""
+        periods = self.statements_with(partner)
+        return SharedStatements(pair_of(self.member_id, partner), self.correspondence(partner), periods, events)
+
+    def read_corrections(self, partner: str) -> CorrectionHistory:
+        """Return the corrections of both carriers."""
+        return SharedCorrections(self.member_id, partner, self.correspondence(partner))
+
+    def add_corrections(self, partner: str, corrections: Sequence[Correction]) -> list[bytes]:
+        """Send corrections to a partner, and return their IDs once they are final."""
+        return self.send_messages(partner, [MessageContents(account=_as_sent(each)) for each in corrections])
+
+    def add_shift(self, partner: str, shift: TimeShift) -> bytes:
+        """Send a shift to a partner, and return its ID once it is final. It applies when the partner confirms it.
+
+        Raises ConfigError while calls of its span are held, because it would miss them.
+        """
+        if shift.minutes:
+            refuse_held_calls(self.read_open_items(partner, (shift.from_ms, shift.until_ms)))
+        (tx_id,) = self.send_messages(partner, [MessageContents(account=shift)])
+        return tx_id
+
+    def open_state(self, tables: DatabaseReader, partner: str, final_height: int) -> AccountState:
+        """Return an account with its final messages, and the calls of a snapshot."""
+        return SharedAccountState(self, tables, partner, final_height)
+
+    def changing(self, partner: str) -> AbstractContextManager[None]:  # noqa: ARG002
+        """Return no lock, because the chain orders the steps."""
+        return nullcontext()
+
+    def revisions(self) -> dict[str, int]:
+        """Return nothing, because the chain has all steps."""
+        return {}
+
+    def journal_of(self, partner: str) -> OwnJournal | None:  # noqa: ARG002
+        """Return None."""
+        return None
+
+
+def _as_sent(correction: Correction) -> Correction:
+    """Return a correction for a partner. The protocol requires 0 where a journal keeps a withdrawn call's duration."""
+    if correction.kind is not CorrectionKind.WITHDRAW:
+        return correction
+    return replace(correction, records=[replace(record, value=0) for record in correction.records])
+
+
+@contextmanager
+def open_shared_account(
+    settlement: SharedAccounts, tables: DatabaseReader, partner: str
+) -> Iterator[SharedAccountState]:
+    """Like ``open_account``, for a step that needs the partner. Raises ConfigError for an own account."""
+    with open_account(settlement, tables, partner) as account:
+        if not isinstance(account, SharedAccountState):
+            raise step_not_allowed(partner)
+        yield account

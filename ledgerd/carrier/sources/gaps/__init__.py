@@ -1,0 +1,1 @@
+"""Finds the files, record numbers, hours and days that a source may lack. No I/O."""

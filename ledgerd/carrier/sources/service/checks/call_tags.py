@@ -1,0 +1,25 @@
+"""Replaces the Call-IDs of waiting charges with tags, which tell apart recorded calls with the same times."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.sources.service.checks.source_messages import UnpricedCharge
+from ledgerd.carrier.sources.waiting_charges import WaitingCharge
+from ledgerd.intake.cdr.call_ids import SECRET_PURPOSE, derive_call_ids
+from ledgerd.intake.vault.key_files import derive_key
+
+TAGS: Final = 1 << 16
+"""Too few to identify a call. A tag is the remainder of the ID that the call's legs have."""
+
+
+def tag_charges(carrier: Carrier, charges: Sequence[UnpricedCharge]) -> list[WaitingCharge]:
+    """Return the charges as they are kept. Blocks; raises LedgerError."""
+    if not charges:
+        return []
+    calls = [(call_id.encode("utf-8", "surrogatepass"), charge.setup_ms) for call_id, charge in charges]
+    ids = derive_call_ids(derive_key(read_secret(carrier.secret), SECRET_PURPOSE), calls)
+    return [charge._replace(tag=(own or 0) % TAGS) for (_, charge), own in zip(charges, ids, strict=True)]

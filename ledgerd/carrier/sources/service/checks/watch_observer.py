@@ -1,0 +1,68 @@
+"""Accounts for what the watches read: the names of their exports, their skipped rows, doubts and failed files.
+
+Source: docs/connect/import.md, "Sources".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.routed_calls.manifests import RowSource
+from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.service.partner_rates import ChainHost
+from ledgerd.carrier.sources.file_log import WatchedFile, without_numbers
+from ledgerd.carrier.sources.service.checks.call_tags import tag_charges
+from ledgerd.carrier.sources.service.checks.charge_comparison import check_charges, list_notes
+from ledgerd.carrier.sources.service.checks.removed_files import note_moved_files
+from ledgerd.carrier.sources.service.checks.stated_charges import route_charges
+from ledgerd.carrier.sources.source_counts import source_name
+from ledgerd.intake.agent.inputs.file_summary import FileSummary, MovedFile
+from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
+
+
+class WatchObserver:
+    """The service's ``FileObserver``. Methods block, and raise StoreError."""
+
+    def __init__(self, router: Router, accounts: ChainHost, carrier: Carrier, region: str) -> None:
+        self._router, self._accounts, self._carrier, self._region = router, accounts, carrier, region
+
+    def note_read(self, adapter: Adapter, name: str, summary: FileSummary) -> None:
+        """Account for a file whose documents are stored."""
+        sources, number, doubts = self._router.sources, summary.export, summary.doubts
+        mapping = adapter.name.partition("@")[0] if adapter.kind is DocumentKind.MAPPED else ""
+        source = source_name(RowSource(int(adapter.kind), number, mapping))
+        check = None
+        if summary.stated is not None:
+            check = check_charges(self._accounts, route_charges(summary.stated, self._router.table, self._region))
+            doubts = [*doubts, *check.doubts]
+        notes = list_notes(check, is_talk_time_assumed=summary.is_talk_time_assumed)
+        waiting = tag_charges(self._carrier, check.waiting if check else [])
+        shown = without_numbers(name.encode(errors="replace").decode()) if number else ""
+        if number and any(known.name != shown for known in sources.files.watched(number)):
+            # The same content keeps its first name.
+            sources.files.note_without_calls([name], now_ms(), is_empty=False)
+        with self._router.vault.transaction() as db:
+            sources.files.add_watched(db, WatchedFile(number, source, shown, summary.skipped, now_ms()))
+            if not summary.is_continued:
+                sources.doubts.forget(db, number)
+            sources.doubts.add(db, number, source, doubts)
+            if number and not summary.is_talk_time_assumed:
+                sources.doubts.settle_talk_time(db, source, doubts, calls=summary.calls)
+            sources.charges.save(db, number, source, waiting)
+            sources.numbers.save(db, number, source, summary.numbers, has_grown=summary.is_continued)
+            sources.notes.save(db, number, source, notes, read_ms=now_ms())
+
+    def note_empty(self, name: str) -> None:
+        """Account for an export that has column names, but no calls."""
+        self._router.sources.files.note_without_calls([name], now_ms(), is_empty=True)
+
+    def note_moved(self, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:
+        """Account for files that have left a watched directory."""
+        log = self._router.sources.files
+        note_moved_files(log, watch, directory, files)
+        # These have questions of their own, and are not missing from a sequence.
+        unread = (file.name for file in files if file.failed_path or not file.size)
+        log.note_without_calls(unread, now_ms(), is_empty=False)

@@ -1,0 +1,282 @@
+"""Running sums of the manifests by source and file, and the calls of each source by hour. They have no personal data.
+
+Source: docs/connect/import.md, "Sources".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from hashlib import sha256
+from operator import add
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ledger.util.time_units import HOUR_MS
+from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
+from ledgerd.carrier.routed_calls.held_calls import RoutedCall
+from ledgerd.carrier.routed_calls.manifests import ManifestLog, RowCount, RowFate, RowSource
+from ledgerd.carrier.routed_calls.table import RoutingTable
+from ledgerd.intake.agent.call_counts import read_received_by_day
+from ledgerd.intake.agent.dead_letters.queue import kind_name
+from ledgerd.intake.cdr.call_routes import talk_seconds
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
+from ledgerd.intake.vault.vault import Vault
+
+HOUR_SLOTS: Final = 12
+SLOT_MS: Final = HOUR_MS // HOUR_SLOTS
+Slots = Mapping[int, int]
+"""By hour, a bit for each five minutes in which any call was set up; the lowest is the first."""
+_SCHEMA: Final = (
+    """CREATE TABLE IF NOT EXISTS source_rows (
+        file INTEGER, source TEXT, fate TEXT, rows INTEGER, read_ms INTEGER,
+        PRIMARY KEY (file, source, fate)
+    ) WITHOUT ROWID""",
+    """CREATE TABLE IF NOT EXISTS switch_hour (
+        source TEXT, hour INTEGER, file INTEGER,
+        switch TEXT,    -- its name and its sender, as far as they are known
+        rows INTEGER, calls INTEGER, seconds INTEGER, slots INTEGER,
+        PRIMARY KEY (source, hour, file, switch)
+    ) WITHOUT ROWID""",
+    """CREATE TABLE IF NOT EXISTS source_partner (
+        source TEXT, partner TEXT,
+        trunks BLOB,    -- a digest of all assignments at its latest call
+        PRIMARY KEY (source, partner)
+    ) WITHOUT ROWID""",
+)
+_ADD_ROWS: Final = """INSERT INTO source_rows VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
+    SET rows = rows + excluded.rows, read_ms = max(read_ms, excluded.read_ms)"""
+_ADD_HOUR: Final = """INSERT INTO switch_hour VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
+    rows = rows + excluded.rows, calls = calls + excluded.calls, seconds = seconds + excluded.seconds,
+    slots = slots | excluded.slots"""
+
+
+class HourCount(NamedTuple):
+    """What a source has reported of the calls that were set up in one hour."""
+
+    rows: int
+    """All calls, also unanswered and repeated ones."""
+    calls: int
+    """The answered ones that were new, and may have a partner."""
+    seconds: int
+
+
+class Coverage(NamedTuple):
+    """When a source, a switch or a file has calls."""
+
+    hours: dict[int, HourCount]
+    slots: dict[int, int]
+
+    def add(self, hour: int, count: HourCount, slots: int) -> None:
+        """Count further calls of an hour."""
+        self.hours[hour] = HourCount(*map(add, self.hours[hour], count)) if hour in self.hours else count
+        self.slots[hour] = self.slots.get(hour, 0) | slots
+
+    @classmethod
+    def sum_of(cls, parts: Iterable[Coverage]) -> Coverage:
+        """Return the coverage of several together."""
+        total = cls({}, {})
+        for part in parts:
+            for hour, count in part.hours.items():
+                total.add(hour, count, part.slots[hour])
+        return total
+
+
+class FileRows(NamedTuple):
+    """The rows of a source that had one fate."""
+
+    file: int
+    """0 for those from no export or import."""
+    source: str
+    fate: RowFate
+    rows: int
+    read_ms: int
+
+
+def source_name(source: RowSource) -> str:
+    """Return the name of a source: a platform, a mapping, or all exports with the same columns."""
+    layout = source.export >> FILE_BITS
+    return f"export-{layout:04x}" if layout else source.mapping or kind_name(source.kind)
+
+
+class SourceCounts:
+    """The sums in the router's vault. Methods block, and raise StoreError. Those with ``db`` use its transaction.
+
+    Attributes:
+        hours_since_ms: when the hours began to be counted, if calls had arrived before; else 0.
+    """
+
+    def __init__(self, vault: Vault, manifests: ManifestLog, now_ms: int) -> None:
+        self._vault = vault
+        self._cached: tuple[int, dict[str, dict[int, HourCount]]] = 0, {}
+        """The last result of ``read_hours`` with its hour, because a closing asks once for each partner."""
+        with vault.transaction() as db:
+            for statement in _SCHEMA:
+                db.execute(statement)
+            since = db.execute("SELECT value FROM routing WHERE name = 'hours since'").fetchone()
+        self.hours_since_ms: int = since[0] if since else now_ms * bool(read_received_by_day(vault))
+        if since is None:
+            earlier = [count for manifest in manifests for count in manifest.counts]
+            with vault.transaction() as db:
+                self.add_rows(db, earlier, now_ms)
+                db.execute("INSERT INTO routing VALUES ('hours since', ?)", (self.hours_since_ms,))
+
+    @staticmethod
+    def add_rows(db: sqlite3.Connection, counts: Iterable[RowCount], read_ms: int) -> None:
+        """Add the counts of a manifest. read_ms: 0 if they only move held rows to their later fates."""
+        rows = [(count.source.export, source_name(count.source), count.fate, count.rows, read_ms) for count in counts]
+        db.executemany(_ADD_ROWS, rows)
+
+    @staticmethod
+    def count_held(db: sqlite3.Connection, source: RowSource) -> int:
+        """Return how many rows of a source's file count as held."""
+        query = "SELECT total(rows) FROM source_rows WHERE file = ? AND source = ? AND fate = 'held' AND rows > 0"
+        return int(db.execute(query, (source.export, source_name(source))).fetchone()[0])
+
+    def add_hours(self, db: sqlite3.Connection, source: RowSource, switch: str, calls: Sequence[RoutedCall]) -> None:
+        """Count the calls of a source that a step has read for the first time. switch: empty if unknown."""
+        times = []
+        for call in calls:
+            is_billable = (call.routes or call.is_open) and not (call.is_repeat or call.is_held_twice)
+            times.append((call.setup_ms, call.seconds if is_billable else 0))
+        self._add_times(db, source_name(source), times, file=source.export, switch=switch)
+
+    def restore_hours(self, db: sqlite3.Connection, calls: Iterable[tuple[RowSource, SourceCall]]) -> None:
+        """Count recorded calls that this vault has lost, if it knows their source, but not by file or switch."""
+        times_by_source = defaultdict[str, list[tuple[int, int]]](list)
+        for source, call in calls:
+            times_by_source[source_name(source)].append((call.setup_ms or call.end_ms, talk_seconds(call)))
+        for name, times in times_by_source.items():
+            if db.execute("SELECT 1 FROM switch_hour WHERE source = ?", (name,)).fetchone():
+                self._add_times(db, name, times, file=0, switch="")
+
+    def _add_times(
+        self, db: sqlite3.Connection, name: str, times: Sequence[tuple[int, int]], *, file: int, switch: str
+    ) -> None:
+        """times: the setup of each call, and its billable seconds."""
+        seconds_by_hour, slots = defaultdict[int, list[int]](list), defaultdict[int, int](int)
+        for setup_ms, seconds in times:
+            seconds_by_hour[setup_ms // HOUR_MS].append(seconds)
+        for slot in {setup_ms // SLOT_MS for setup_ms, _ in times}:
+            slots[slot // HOUR_SLOTS] |= 1 << slot % HOUR_SLOTS
+        rows = [
+            (name, hour, file, switch, len(own), len(own) - own.count(0), sum(own), slots[hour])
+            for hour, own in seconds_by_hour.items()
+        ]
+        db.executemany(_ADD_HOUR, rows)
+        self._cached = 0, {}
+
+    @staticmethod
+    def add_partners(
+        db: sqlite3.Connection, source: RowSource, calls: Iterable[RoutedCall], table: RoutingTable
+    ) -> None:
+        """Note whose calls a source has."""
+        name, partners = source_name(source), {route.partner for call in calls for route in call.routes}
+        trunks = sha256(table.assignments).digest()
+        db.executemany("REPLACE INTO source_partner VALUES (?, ?, ?)", [(name, each, trunks) for each in partners])
+
+    def read_unrelated(self, partner: str, table: RoutingTable) -> set[str]:
+        """Return the sources that have only other partners' calls, on trunks that cannot have passed to this one."""
+        if any(rule.since_ms for rule in table.references.matcher.rules if rule.partner == partner):
+            return set()
+        # A partner that no source has had may get its calls from any.
+        query = """SELECT source FROM source_partner WHERE :partner IN (SELECT partner FROM source_partner)
+            GROUP BY source HAVING max(trunks = :trunks) AND NOT max(partner = :partner)"""
+        values = {"partner": partner, "trunks": sha256(table.assignments).digest()}
+        with self._vault.read_connection() as db:
+            return {source for (source,) in db.execute(query, values)}
+
+    def read_partners(self) -> defaultdict[str, set[str]]:
+        """Return by source the partners whose calls it has ever had."""
+        partners = defaultdict[str, set[str]](set)
+        with self._vault.read_connection() as db:
+            for source, partner in db.execute("SELECT source, partner FROM source_partner"):
+                partners[source].add(partner)
+        return partners
+
+    def read_exports(self) -> set[str]:
+        """Return the sources that are exports."""
+        query = """SELECT source FROM source_rows WHERE file >= ?1
+            UNION SELECT source FROM watched_file WHERE number >= ?1"""
+        with self._vault.read_connection() as db:
+            return {source for (source,) in db.execute(query, (1 << FILE_BITS,))}
+
+    def read_switch(self, source: str) -> str:
+        """Return the first switch of a source, preferably one behind a watch; empty if it is unknown."""
+        query = "SELECT switch FROM switch_hour WHERE source = ? ORDER BY switch NOT LIKE '%the watch %', hour LIMIT 1"
+        with self._vault.read_connection() as db:
+            row = db.execute(query, (source,)).fetchone()
+        return str(row[0]) if row else ""
+
+    def read_rows(self, file: int | None = None) -> list[FileRows]:
+        """Return the sums of one file, or all."""
+        query = "SELECT * FROM source_rows WHERE file >= ? AND file <= ?"
+        with self._vault.read_connection() as db:
+            return list(map(FileRows._make, db.execute(query, (0, 1 << 62) if file is None else (file, file))))
+
+    def read_hours(self, now_ms: int) -> dict[str, dict[int, HourCount]]:
+        """Return by source the hours in which it has any call, as far back as calls are remembered."""
+        query = """SELECT json_group_array(json_array(source, hour, rows, calls, seconds)) FROM (
+            SELECT source, hour, sum(rows) AS rows, sum(calls) AS calls, sum(seconds) AS seconds FROM switch_hour
+            WHERE hour BETWEEN ? AND ? GROUP BY source, hour)"""
+        now_hour, hours = now_ms // HOUR_MS, dict[str, dict[int, HourCount]]()
+        with self._vault.read_connection() as db:
+            if self._cached[0] != now_hour:
+                (encoded,) = db.execute(query, (now_hour - KEEP_MS // HOUR_MS, now_hour)).fetchone()
+                for source, hour, *count in msgspec.json.decode(encoded):
+                    hours.setdefault(source, {})[hour] = HourCount(*count)
+                self._cached = now_hour, hours
+            return self._cached[1]
+
+    def read_coverage(self, since_hour: int, span_hours_min: int) -> dict[str, dict[tuple[str, int], Coverage]]:
+        """Return by source the coverage of each switch and file. The files that span fewer hours count as file 0."""
+        any_slots = " | ".join(f"max(slots & {1 << bit})" for bit in range(HOUR_SLOTS))
+        query = f"""SELECT json_group_array(json_array(source, switch, part, hour, slots, rows, calls, seconds)) FROM (
+            SELECT source, switch, hour, {any_slots} AS slots, sum(rows) AS rows, sum(calls) AS calls,
+                sum(seconds) AS seconds, file * (file IN (SELECT file FROM switch_hour WHERE hour >= :since
+                    GROUP BY file HAVING max(hour) - min(hour) + 1 >= :span)) AS part
+            FROM switch_hour WHERE hour >= :since GROUP BY source, hour, switch, part)"""  # noqa: S608 - numbers
+        with self._vault.read_connection() as db:
+            (encoded,) = db.execute(query, {"since": since_hour, "span": span_hours_min}).fetchone()
+        parts = defaultdict[str, dict[tuple[str, int], Coverage]](lambda: defaultdict(lambda: Coverage({}, {})))
+        for source, switch, file, hour, slots, *count in msgspec.json.decode(encoded):
+            parts[source][switch, file].add(hour, HourCount(*count), slots)
+        return dict(parts)
+
+    def read_file_hours(self, source: str) -> dict[int, dict[int, HourCount]]:
+        """Return the hours of each file of a source."""
+        query = """SELECT file, hour, sum(rows), sum(calls), sum(seconds) FROM switch_hour WHERE source = ? AND file
+            GROUP BY hour, file"""
+        files = defaultdict[int, dict[int, HourCount]](dict)
+        with self._vault.read_connection() as db:
+            for file, hour, *count in db.execute(query, (source,)):
+                files[file][hour] = HourCount(*count)
+        return files
+
+    def read_spans(self) -> dict[int, tuple[int, int]]:
+        """Return for each file from when, and until before when, its calls were set up, in whole hours."""
+        query = "SELECT file, min(hour), max(hour) + 1 FROM switch_hour WHERE file GROUP BY file"
+        with self._vault.read_connection() as db:
+            return {file: (first * HOUR_MS, end * HOUR_MS) for file, first, end in db.execute(query)}
+
+    def count_calls(self, file: int) -> HourCount:
+        """Return the sum of a file's hours."""
+        query = "SELECT total(rows), total(calls), total(seconds) FROM switch_hour WHERE file = ?"
+        with self._vault.read_connection() as db:
+            return HourCount(*map(int, db.execute(query, (file,)).fetchone()))
+
+    def forget(self, db: sqlite3.Connection, file: int) -> None:
+        """Forget a file whose import was undone."""
+        self._cached = 0, {}
+        for table in ("source_rows", "switch_hour"):
+            db.execute(f"DELETE FROM {table} WHERE file = ?", (file,))  # noqa: S608 - constants
+
+    @staticmethod
+    def prune(db: sqlite3.Connection, before_ms: int) -> None:
+        """Forget old hours and files."""
+        db.execute("DELETE FROM switch_hour WHERE hour < ?", (before_ms // HOUR_MS,))
+        old_files = "SELECT file FROM source_rows WHERE file GROUP BY file HAVING max(read_ms) < ?"
+        db.execute(f"DELETE FROM source_rows WHERE file IN ({old_files})", (before_ms,))  # noqa: S608 - a constant

@@ -1,0 +1,84 @@
+"""Turns a standby's copy into the carrier's directory, once the primary can no longer sign.
+
+Source: docs/operate/availability.md, "Take over".
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.errors import PeerError
+from ledger.storage.durable_files import sync_directory
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.location import PRIMARY_LINK_FILE, SETTINGS_FILE, STANDBY_COPY
+from ledgerd.carrier.installation.machine_links import check_owner
+from ledgerd.carrier.standby.connection import PrimaryBusy, PrimaryOutdated, PrimaryUnreachable, ask_primary
+from ledgerd.carrier.standby.follower import check_is_complete, locked_standby, update_copy
+from ledgerd.carrier.standby.link import PrimaryLink, write_link
+from ledgerd.node.backup.backup import finish_store
+from ledgerd.node.backup.whole_backup import mark_as_restored
+
+STOP_TIMEOUT_S: Final = 120.0
+POLL_S: Final = 0.2
+
+
+def promote(home: Path, *, is_primary_off: bool) -> None:
+    """Take over from the primary. It can be repeated after an interruption. Raises LedgerError.
+
+    is_primary_off: a person has made sure that a primary which does not answer is not running.
+    """
+    copy = home / STANDBY_COPY
+    with locked_standby(home) as stored:
+        check_owner(home)
+        check_is_complete(stored)
+        link = stored if stored.promotion else _end_primary(home, stored, is_primary_off=is_primary_off)
+        if link.promotion == "marking":
+            for store in copy.glob("chains/*/data/FORMAT"):
+                finish_store(store.parent)
+            mark_as_restored(copy, link.copied_ms, now_ms())
+            write_link(home, replace(link, promotion="moving"))
+        if copy.exists():
+            for entry in sorted(copy.iterdir(), key=lambda entry: entry.name == SETTINGS_FILE):
+                entry.rename(home / entry.name)
+            copy.rmdir()
+        sync_directory(home)
+        (home / PRIMARY_LINK_FILE).unlink()
+        sync_directory(home)
+
+
+def _end_primary(home: Path, link: PrimaryLink, *, is_primary_off: bool) -> PrimaryLink:
+    """Stop the primary and fetch its last changes, if it answers. Afterwards, nothing lets it start again."""
+    is_reachable, is_copy_final = _stop_primary(link, is_primary_off=is_primary_off), False
+    if is_reachable:
+        with suppress(PrimaryOutdated):
+            link, is_copy_final = update_copy(home, link), True
+    write_link(home, link := replace(link, promotion="moving" if is_copy_final else "marking"))
+    if is_reachable:
+        with suppress(PeerError), ask_primary(link, "exit"):
+            pass
+    return link
+
+
+def _stop_primary(link: PrimaryLink, *, is_primary_off: bool) -> bool:
+    """Return True once the primary reports that its service has stopped, or False if it is off. Raises PeerError."""
+    deadline_s, has_answered = time.monotonic() + STOP_TIMEOUT_S, False
+    while time.monotonic() < deadline_s:
+        try:
+            with ask_primary(link, "stop"):
+                return True
+        except PrimaryBusy:
+            has_answered = True
+        except PrimaryUnreachable as error:
+            # A primary that has answered reopens its port after its service has stopped.
+            if not has_answered:
+                if is_primary_off:
+                    return False
+                hint = "It may still be signing. Make sure that it is off, and then add --primary-is-off"
+                raise PeerError(error.what, where=link.endpoint, hint=hint) from None
+        time.sleep(POLL_S)
+    raise PeerError("the primary has not stopped", where=link.endpoint, hint="Check its log, and retry")

@@ -1,0 +1,383 @@
+"""Reads an account, a statement, or the calls of a statement, for the commands and the page.
+
+Source: docs/settle/balances.md, "See the account".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache, lru_cache
+from itertools import chain, takewhile
+from typing import Any, Final, Literal
+
+import msgspec
+
+from ledger.errors import ConfigError, StoreError
+from ledger.state.agreements import pair_of
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.billing.formats.balance import (
+    statement_gaps,
+    statement_lines,
+    statement_payments,
+    statement_places,
+)
+from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+from ledgerd.carrier.billing.postings.books import Basis, Books, CallGroup
+from ledgerd.carrier.billing.postings.entries import SIDES, Cause, Entry, Side, make_entry, member_index, other_side
+from ledgerd.carrier.billing.postings.lines import UNREAD_GAP, make_gap, make_lines, make_payments
+from ledgerd.carrier.billing.postings.obstacles import known_differences, tolerated_differences
+from ledgerd.carrier.billing.postings.posting import Draft, draft_statement
+from ledgerd.carrier.billing.postings.views import (
+    Account,
+    AccountPeriod,
+    BilledCalls,
+    EarlierDraft,
+    Gap,
+    Line,
+    Obstacle,
+    Payment,
+    PostedCall,
+    StatementReview,
+)
+from ledgerd.carrier.billing.sums.account_calls import iter_calls, read_events, read_left_out
+from ledgerd.carrier.billing.sums.call_sums import make_gaps
+from ledgerd.carrier.statements.account_log import AccountLog, open_account, open_period
+from ledgerd.carrier.statements.account_state import AccountState, find_unfinished
+from ledgerd.carrier.statements.statement_history import SentStatement, StatementHistory
+from ledgerd.carrier.statements.statements import draft_digest
+from ledgerd.rating.money import format_price, to_call_units
+from ledgerd.rating.periods import Days, format_day, format_period, overlaps, parse_period_days, period_of
+
+VIEW_WAIT_S: Final = 3.0
+"""Time to wait for the service to read the latest final block, before an account is shown with that gap."""
+PeriodState = Literal["running", "due", "sent", "received", "agreed", "superseded"]
+
+
+def read_account(log: AccountLog, tables: DatabaseReader, partner: str) -> Account:
+    """Return the account with a partner. Raises LedgerError."""
+    with open_account(log, tables, partner, wait_s=VIEW_WAIT_S) as account:
+        return describe_account(account)
+
+
+def describe_account(account: AccountState) -> Account:
+    """Return an account as users see it. Raises LedgerError."""
+    today = account.calendar.day_of(now_ms())
+    first_day = min((terms.first_day for terms in account.terms), default=today)
+    days = first_day - 1, today + 1
+    gaps = [*account.find_doubts(), *make_gaps(account.sums, days), *read_left_out(account.tables, days)]
+    if (frozen := account.books.frozen_calls(account.list_deletion_reports())).calls:
+        gaps.append(make_gap("frozen", frozen.calls, frozen.seconds))
+    common = Account(
+        partner=account.partner,
+        cycle=account.billing_on(today).cycle,
+        time_zone=account.calendar.zone_on(today),
+        periods=sorted(list_periods(account), key=lambda one: (one.last_day, one.first_day), reverse=True),
+        adjustments=list_adjustments(account),
+        gaps=gaps if account.is_synced else [UNREAD_GAP, *gaps],
+        notes=[],
+        corrections=[],
+    )
+    return account.describe(common)
+
+
+def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
+    """Yield the periods that have a statement or calls."""
+
+    def make(days: Days, state: PeriodState, digest: bytes, payments: list[Payment]) -> AccountPeriod:
+        return AccountPeriod(
+            format_period(days), format_day(days[0]), format_day(days[1]), state, digest.hex(), payments
+        )
+
+    books, history = account.books, account.history
+    in_force = {statement.digest for statement in books.in_force}
+    for agreed in history.agreed:
+        sent = history.find(agreed.digest)
+        payments = [] if sent is None else statement_payments(sent.statement, sent.details)
+        yield make(agreed.days, "agreed" if agreed.digest in in_force else "superseded", agreed.digest, payments)
+    pending, latest = _find_pending(account), history.latest_pending()
+    for days in pending:
+        sent = latest[days]
+        state: PeriodState = "sent" if sent.basis.sender == account.own else "received"
+        yield make(days, state, sent.digest, statement_payments(sent.statement, sent.details))
+    unbilled = _group_unbilled(account, pending)
+    next_days = min([*pending, *unbilled], default=None)
+    for days, groups in unbilled.items():
+        ours = _draft_calls(books, groups, days, Basis(account.own, is_one_sided=True))
+        stated = [*_draft_calls(books, groups, days, Basis(account.own))]
+        stated += account.adjustments if days == next_days else ()
+        payments, total = (make_payments(each, account.members, account.places_of) for each in (ours, stated))
+        state = "running" if any(find_unfinished(account.calendar, days)) else "due"
+        yield msgspec.structs.replace(make(days, state, b"", payments), total=[] if total == payments else total)
+
+
+def list_adjustments(account: AccountState) -> list[Line]:
+    """Return the open adjustments, rounded as on the next statement: together with the calls of its period."""
+    if not account.adjustments:
+        return []
+    unbilled = _group_unbilled(account, pending := _find_pending(account))
+    days = min([*pending, *unbilled], default=None)
+    calls = _draft_calls(account.books, unbilled[days], days, Basis(account.own)) if days and days in unbilled else []
+    return make_lines([*calls, *account.adjustments], account.members, account.places_of)[len(calls) :]
+
+
+def _find_pending(account: AccountState) -> list[Days]:
+    """Return the periods whose statements await a signature."""
+    return [days for days in account.history.latest_pending() if account.books.open_parts(days) == [days]]
+
+
+def _group_unbilled(account: AccountState, pending: Sequence[Days]) -> dict[Days, list[CallGroup]]:
+    """Return the calls of each period that has no statement."""
+    books, unbilled = account.books, dict[Days, list[CallGroup]]()
+    open_parts = cache(books.open_parts)
+    for group in books.groups:
+        if group.day not in books.closed_by and not any(first <= group.day <= last for first, last in pending):
+            parts = open_parts(period_of(group.day, account.billing_on(group.day).cycle))
+            unbilled.setdefault(next(part for part in parts if part[0] <= group.day <= part[1]), []).append(group)
+    return unbilled
+
+
+def _draft_calls(books: Books, groups: Sequence[CallGroup], days: Days, basis: Basis) -> list[Entry]:
+    """Return the lines of an open period without the adjustments to others."""
+    if rulings := [one for one in books.rulings if days[0] <= one.day <= days[1]]:
+        alone = replace(books, groups=groups, statements=(), notes=(), rulings=rulings)
+        return draft_statement(alone, days, basis).entries
+    return _undisputed_entries(basis, tuple(groups), days)
+
+
+@lru_cache(maxsize=8_192)
+def _undisputed_entries(basis: Basis, groups: tuple[CallGroup, ...], days: Days) -> list[Entry]:
+    return draft_statement(Books(basis.sender, groups), days, basis).entries
+
+
+def review_statement(
+    log: AccountLog, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False, in_order: bool = False
+) -> StatementReview:
+    """Return the agreed statement of a period, else the last one sent, else the one that we would send.
+
+    ours: return the one that we would send, even if one was sent. in_order: return a draft as it will be once the
+    earlier open periods are closed, as in ``list_periods``. Raises LedgerError.
+    """
+    with open_period(log, tables, partner, days, wait_s=VIEW_WAIT_S) as account:
+        left_out = read_left_out(account.tables, days)
+        if (agreed := _review_agreed(account.history, account.closed, partner, days, left_out)) is not None:
+            return agreed
+        if not account.terms:
+            raise ConfigError("there is no agreement with this partner", where=partner)
+        sent = None if ours else account.history.latest_pending().get(days)
+        is_received = sent is not None and sent.basis.sender != account.own
+        draft = account.draft(days, Basis(account.own) if sent is None else sent.basis)
+        compared = account.draft(days, Basis(account.own, is_one_sided=True)).entries
+        obstacles = [*account.find_damage(), *account.find_obstacles(days, draft, sent)]
+        earlier = list(_list_earlier_drafts(account, days)) if sent is None and in_order else []
+        if earlier and (order := _find_order_obstacle(account, days, draft, earlier[0].period)) is not None:
+            obstacles.append(order)
+            draft, compared = draft._replace(entries=_of_period(draft.entries, days)), _of_period(compared, days)
+        if sent is None:
+            review = _review_draft(account, days, draft)
+        else:
+            review = _review_sent(account.history, partner, sent, "received" if is_received else "sent")
+        places_of = account.places_of if sent is None else statement_places(sent.details)
+        our_payments = make_payments(compared, account.members, places_of)
+        if not is_received and our_payments == make_payments(draft.entries, account.members, places_of):
+            compared, our_payments = [], []
+        return msgspec.structs.replace(
+            review,
+            our_lines=make_lines(compared, account.members, places_of),
+            our_payments=our_payments,
+            differences=known_differences(draft, account.threshold_on(days[1])),
+            tolerated=list(tolerated_differences(draft)),
+            gaps=[*account.find_doubts(days), *_draft_gaps(account, draft), *left_out],
+            obstacles=[each for each in obstacles if review.state != "sent" or not each.accept],
+            earlier_drafts=earlier,
+            notices=account.notices.get(days, []),
+        )
+
+
+def _of_period(entries: Sequence[Entry], days: Days) -> list[Entry]:
+    """Return the lines of a draft without its adjustments."""
+    return [entry for entry in entries if entry.days == days and entry.causes != Cause.NOTE]
+
+
+def _list_earlier_drafts(account: AccountState, days: Days) -> Iterator[EarlierDraft]:
+    """Yield the open periods before some days, with the lines that they will have if they are closed in order."""
+    unbilled = _group_unbilled(account, pending := _find_pending(account))
+    periods, latest = [*pending, *unbilled], account.history.latest_pending()
+    # Damaged books are an obstacle of their own.
+    with suppress(StoreError):
+        periods += account.list_fee_periods(periods)
+    for place, period in enumerate(sorted(each for each in periods if each[1] < days[0])):
+        if period in pending:
+            sent = latest[period]
+            yield EarlierDraft(format_period(period), sent.digest.hex(), statement_lines(sent.statement, sent.details))
+            continue
+        currencies = account.billing_on(period[1]).currencies
+        calls = _draft_calls(account.books, unbilled.get(period, []), period, Basis(account.own))
+        entries = [*(calls or (make_entry(period, Cause.CALLS, side, currencies[side]) for side in SIDES))]
+        entries += account.adjustments if place == 0 else ()
+        yield EarlierDraft(format_period(period), "", make_lines(entries, account.members, account.places_of))
+
+
+def _find_order_obstacle(account: AccountState, days: Days, draft: Draft, earliest: str) -> Obstacle | None:
+    """Return the obstacle for a draft whose adjustments or late fees belong on the earliest open period."""
+    has_adjustments = _of_period(draft.entries, days) != draft.entries
+    with suppress(StoreError):
+        has_adjustments = has_adjustments or account.has_late_fees(days)
+    if not has_adjustments:
+        return None
+    text = f"the adjustments to closed periods belong on the statement for {earliest}, which is still open"
+    return Obstacle("order", text, "Settle that period first")
+
+
+def _draft_gaps(account: AccountState, draft: Draft) -> Iterator[Gap]:
+    if not account.is_synced:
+        yield UNREAD_GAP
+    if draft.waiting.calls:
+        yield make_gap("waiting", draft.waiting.calls, draft.waiting.seconds)
+    if draft.unpriced.calls:
+        yield make_gap("unpriced", draft.unpriced.calls, draft.unpriced.seconds)
+    if draft.unknown.calls:
+        yield make_gap("unknown", draft.unknown.calls, draft.unknown.seconds)
+
+
+def _new_review(partner: str, days: Days, zone: str, made_by: str, digest: str) -> StatementReview:
+    first, last = map(format_day, days)
+    return StatementReview(
+        partner, format_period(days), first, last, zone, "draft", made_by, digest, [], [], [], [], [], [], [], []
+    )
+
+
+def _review_draft(account: AccountState, days: Days, draft: Draft) -> StatementReview:
+    zone, members = account.calendar.zone_on(days[1]), account.members
+    return msgspec.structs.replace(
+        _new_review(account.partner, days, zone, members[account.own], draft_digest(draft)),
+        lines=make_lines(draft.entries, members, account.places_of),
+        is_own_records=account.history.is_own_records,
+        payments=make_payments(draft.entries, members, account.places_of),
+    )
+
+
+def _review_sent(history: StatementHistory, partner: str, sent: SentStatement, state: str) -> StatementReview:
+    period, zone = sent.statement.period, "UTC" if sent.details is None else sent.details.zone
+    return msgspec.structs.replace(
+        _new_review(partner, sent.days, zone, period.members[period.made_by], sent.digest.hex()),
+        state=state,
+        is_own_records=history.is_own_records,
+        lines=statement_lines(sent.statement, sent.details),
+        payments=statement_payments(sent.statement, sent.details),
+        gaps=statement_gaps(sent.details),
+        signatures=history.signatures(sent, is_agreed=state == "agreed"),
+    )
+
+
+def last_agreed(history: StatementHistory, days: Days) -> SentStatement | None:
+    """Return the last statement that was agreed for exactly this period; None if there is none or it is unreadable."""
+    digests = [statement.digest for statement in history.agreed if statement.days == days]
+    return history.find(digests[-1]) if digests else None
+
+
+def _review_agreed(
+    history: StatementHistory, closed: Books, partner: str, days: Days, left_out: Sequence[Gap]
+) -> StatementReview | None:
+    """Return the agreed statement of a period. If it supersedes another, or the reverse, that is its obstacle."""
+    sent = last_agreed(history, days)
+    if sent is None:
+        return None
+    review = _review_sent(history, partner, sent, "agreed")
+    wider = [each.days for each in closed.in_force if overlaps(each.days, days) and each.days != days]
+    texts = [f"the agreed statement for {format_period(other)} supersedes this one" for other in wider]
+    obstacles = [Obstacle("overlap", text, "Pay only that statement") for text in texts]
+    replaced = [
+        each.days
+        for each in closed.statements
+        if not wider and overlaps(each.days, days) and each.digest != sent.digest and each not in closed.in_force
+    ]
+    if replaced:
+        text = f"this statement supersedes what was agreed for {', '.join(map(format_period, sorted(set(replaced))))}"
+        obstacles.append(Obstacle("supersedes", text, "Deduct earlier payments"))
+    return msgspec.structs.replace(review, gaps=[*review.gaps, *left_out], obstacles=obstacles)
+
+
+def read_history(log: AccountLog, partner: str, tables: DatabaseReader | None) -> StatementHistory:
+    """Return the statements with a partner. tables: for those that the chain's state no longer has."""
+    log.check_member(partner)
+    return log.read_statements(partner, [] if tables is None else read_events(tables, partner))
+
+
+def find_agreed(
+    log: AccountLog, partner: str, days: Days, tables: DatabaseReader | None = None
+) -> StatementReview | None:
+    """Return the agreed statement of a period, None if there is none.
+
+    tables: for the records that were left out, and for statements that the chain's state no longer has.
+    """
+    history = read_history(log, partner, tables)
+    closed = Books(member_index(log.member_id, partner), statements=history.agreed)
+    return _review_agreed(history, closed, partner, days, [] if tables is None else read_left_out(tables, days))
+
+
+def iter_posted_calls(
+    log: AccountLog, tables: DatabaseReader, review: StatementReview
+) -> Iterator[PostedCall | BilledCalls]:
+    """Yield the answered calls of a statement's period, priced as on the statement.
+
+    They are followed by all calls of each closed period that it adjusts, and by what was billed for them before.
+    """
+    partner, history = review.partner, read_history(log, review.partner, tables)
+    own, members = member_index(log.member_id, partner), pair_of(log.member_id, partner)
+    sent = None if review.state == "draft" else history.find(bytes.fromhex(review.digest))
+    basis = Basis(own) if sent is None else sent.basis
+    in_force = Books(own, statements=history.agreed).in_force
+    earlier = Books(own, statements=list(takewhile(lambda each: each.digest.hex() != review.digest, in_force)))
+
+    def read_calls(days: Days, adjusted_period: str) -> Iterator[PostedCall]:
+        for height, *row in iter_calls(tables, partner, days):
+            billed = earlier.billed_on(days[0], height) if adjusted_period else None
+            is_late = billed is None and sent is not None and height > sent.cut_off
+            call = _make_posted_call(row, members, own, basis if billed is None else billed.basis, is_late=is_late)
+            yield call._replace(adjusted_period=adjusted_period) if adjusted_period else call
+
+    yield from read_calls(parse_period_days(review.period), "")
+    lines = [line for line in review.lines if not line.reference and line.period != review.period]
+    for days in sorted(each.days for each in earlier.in_force):
+        period = format_period(days)
+        if adjusted := {(line.charged_by, line.currency) for line in lines if line.period == period}:
+            rows: Iterator[PostedCall | BilledCalls] = chain(
+                read_calls(days, period), _iter_billed(earlier, members, days)
+            )
+            yield from (row for row in rows if (row.charged_by, row.currency) in adjusted)
+
+
+def _make_posted_call(
+    row: Sequence[Any], members: Sequence[str], own: Side, basis: Basis, *, is_late: bool
+) -> PostedCall:
+    start_ms, is_incoming, destination, outcome, currency, *sides = row
+    charged_by = own if is_incoming else other_side(own)
+    record, seconds, price = sides[:3] if basis.counts(charged_by, outcome) == own else sides[3:]
+    prices = [None if each is None else format_price(to_call_units(each)) for each in (sides[2], sides[5], price)]
+    return PostedCall(
+        start_ms=start_ms,
+        charged_by=members[charged_by],
+        destination=destination,
+        outcome=outcome,
+        record_ours=sides[0],
+        record_theirs=sides[3],
+        seconds_ours=sides[1],
+        seconds_theirs=sides[4],
+        price_ours=prices[0],
+        price_theirs=prices[1],
+        currency=currency,
+        seconds=seconds or 0,
+        price=prices[2] if record and (seconds or price is not None) else format_price(0),
+        is_late=is_late,
+    )
+
+
+def _iter_billed(books: Books, members: Sequence[str], days: Days) -> Iterator[BilledCalls]:
+    """Yield the lines of the agreed statements for the calls of a closed period."""
+    for statement in books.in_force:
+        for entry in statement.entries:
+            if entry.reference is None and days[0] <= entry.first_day <= days[1]:
+                names = format_period(days), members[entry.charged_by], entry.currency, format_period(statement.days)
+                yield BilledCalls(*names, entry.seconds, format_price(entry.amount))

@@ -1,0 +1,415 @@
+"""Adds the fees, notes and payments in the books to a statement.
+
+Source: docs/settle/own-statements.md, "The PDF".
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from ledger.errors import StoreError
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.billing.formats.balance import statement_lines, statement_places
+from ledgerd.carrier.billing.journal.logged_steps import home_of_account
+from ledgerd.carrier.billing.journal.own_journal import OwnJournal
+from ledgerd.carrier.billing.postings.books import Books
+from ledgerd.carrier.billing.postings.earlier_costs import find_earlier_costs
+from ledgerd.carrier.billing.postings.lines import make_lines
+from ledgerd.carrier.billing.postings.views import Line, Payment, StatementReview
+from ledgerd.carrier.books.balances import compute_balances, usable_part
+from ledgerd.carrier.books.books import CarrierBooks
+from ledgerd.carrier.books.books_file import BooksFile
+from ledgerd.carrier.books.facts import BilledPeriod
+from ledgerd.carrier.books.invoice_offsets import due_offsets
+from ledgerd.carrier.books.movements import REVERSAL_SUFFIX, Movement, format_periods, list_movements
+from ledgerd.carrier.books.records import Entry, PaymentTerm, Record
+from ledgerd.carrier.statements.account_state import NO_CURRENCY
+from ledgerd.carrier.statements.billed_entries import (
+    ClosedAt,
+    find_billed_entries,
+    list_closings,
+    list_fees_and_notes,
+    with_due_fees,
+)
+from ledgerd.carrier.statements.letterhead import read_title
+from ledgerd.carrier.statements.statement_history import StatementHistory
+from ledgerd.rating.currencies import format_money
+from ledgerd.rating.money import to_call_units
+from ledgerd.rating.periods import Cycle, Days, format_day, overlaps, parse_period_days, period_of
+
+ENTRY: Final = "entry"
+"""The cause of a line that comes from the books."""
+
+
+class AccountRow(NamedTuple):
+    """A row of the account's summary. Its amount is positive if the partner owes it."""
+
+    date: str
+    text: str
+    amount: str
+
+
+class BookedStatement(NamedTuple):
+    """A statement with what the books have for its days."""
+
+    review: StatementReview
+    """Its lines and payments include the period's fees and notes."""
+    due_date: str = ""
+    accounts: Mapping[str, list[AccountRow]] = {}
+    """By currency, from the balance before the period to that after it."""
+    amounts_due: Mapping[str, str] = {}
+    """By currency, what is left of the amount to pay after any prepayment or other money on account."""
+    titles: Mapping[str, str] = {}
+    """By short name, the name of each company that has another."""
+
+    def title_of(self, member: str) -> str:
+        """Return the name by which the statement addresses a carrier."""
+        return self.titles.get(member, member)
+
+
+def add_booked_amounts(review: StatementReview, journal: OwnJournal | None) -> BookedStatement:
+    """Return a statement with its entries; unchanged for a partner on a chain, or for days that are closed otherwise.
+
+    A closed statement has what was entered before its closing. Raises StoreError.
+    """
+    if journal is None or home_of_account(journal.path.parent) is None:
+        return BookedStatement(review)
+    books = with_closings(read_books_of(journal), journal, review.made_by, review.partner)
+    return _book(review, books, list_closings(journal), read_title(journal, review.digest))
+
+
+def add_shared_account(
+    review: StatementReview, books: CarrierBooks, history: StatementHistory, signings: Sequence[ClosedAt]
+) -> BookedStatement:
+    """Return a statement on a chain with its due date and account. Its amount to pay stays the signed one."""
+    if review.state == "agreed" and review.obstacles:
+        # It supersedes another statement, or the reverse, so the account has no single row for these days.
+        return BookedStatement(review)
+    known, periods = {period.digest for period in books.periods}, list(books.periods)
+    in_force = Books(0, statements=history.agreed).in_force
+    # The service copies a period to the books only when it next reads the account.
+    for sent in filter(None, (history.find(each.digest) for each in in_force if each.digest.hex() not in known)):
+        billed = _periods_of(statement_lines(sent.statement, sent.details), sent.days, review.partner)
+        periods += (replace(period, digest=sent.digest.hex()) for period in billed)
+    return _book(review, replace(books, periods=tuple(periods)), signings, "")
+
+
+def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[ClosedAt], title: str) -> BookedStatement:
+    """present: the books, with the periods of all closings. title: the partner's display name, if it has one."""
+    days, partner = parse_period_days(review.period), review.partner
+    if review.state != "agreed":
+        if any(each.partner == partner and overlaps(each.days, days) for each in present.periods_in_force):
+            return BookedStatement(review)
+        present, closings = _close_earlier_drafts(review, present, closings)
+        present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, partner)))
+    digests = [closing.digest for closing in closings]
+    place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
+    books = books_at(present, closings, place, days[1])
+    entries = find_stated_entries(books, closings, place, partner, days) if review.is_own_records else []
+    movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
+    entries, movements, previous = (
+        _with_title(entries, title),
+        _with_title(movements, title),
+        previous and _with_title(previous, title),
+    )
+    lines = [*review.lines, *(_line_of(each, review) for each in entries)]
+    payments = {payment.currency: payment for payment in review.payments}
+    payments |= {each.currency: _payment_of(lines, each.currency, review) for each in entries}
+    currencies = sorted({each.currency for each in (*movements, *(previous or ()))})
+    unpaid = _find_unpaid(books, partner, days, entries)
+    return BookedStatement(
+        review=replace(review, lines=lines, payments=list(payments.values())),
+        due_date=format_day(books.due_day(partner, days)),
+        accounts={name: list(_account_rows(movements, previous, entries, name, days)) for name in currencies},
+        amounts_due={name: _amount_due(payment, partner, unpaid[name]) for name, payment in payments.items()},
+        titles={partner: title} if title else {},
+    )
+
+
+def _close_earlier_drafts(
+    review: StatementReview, books: CarrierBooks, closings: Sequence[ClosedAt]
+) -> tuple[CarrierBooks, Sequence[ClosedAt]]:
+    """Return the books and the closings as they would be if the periods before a draft were closed now, in order."""
+    if not review.earlier_drafts:
+        return books, closings
+    partner, periods, closings = review.partner, list(books.periods), list(closings)
+    books = with_due_fees(books, parse_period_days(review.earlier_drafts[-1].period)[1])
+    for draft in review.earlier_drafts:
+        days, digest = parse_period_days(draft.period), draft.digest or draft.period
+        entries = find_billed_entries(books, partner, days, closings) if review.is_own_records else []
+        entry_ids = tuple(entry.id for entry in list_fees_and_notes(books, entries))
+        periods += (
+            replace(each, digest=digest, entry_ids=entry_ids) for each in _periods_of(draft.lines, days, partner)
+        )
+        if all(closing.digest != digest for closing in closings):
+            closings.append(ClosedAt(digest, days, now_ms(), len(books.log), frozenset(entry_ids)))
+    return replace(books, periods=tuple(periods)), closings
+
+
+def follows_open_period(review: StatementReview) -> bool:
+    """Return whether a draft leaves the adjustments and late fees to an earlier period."""
+    return any(obstacle.code == "order" for obstacle in review.obstacles)
+
+
+def find_stated_entries(
+    books: CarrierBooks, closings: Sequence[ClosedAt], place: int, partner: str, days: Days
+) -> list[Movement]:
+    """Return the entries on the statement at ``place``. books: as ``books_at`` returns them."""
+    is_of_earlier_release = place < len(closings) and closings[place].position is None
+    return find_billed_entries(books, partner, days, [] if is_of_earlier_release else closings[:place])
+
+
+def _find_unpaid(books: CarrierBooks, partner: str, days: Days, entries: Sequence[Movement]) -> Counter[str]:
+    """Return by currency what the books leave to pay for a period, once its entries are due with it."""
+    entry_ids = tuple(entry.id for entry in list_fees_and_notes(books, entries))
+    periods = tuple(
+        replace(each, entry_ids=entry_ids) if each.days == days else each
+        for each in books.periods
+        if each.partner == partner
+    )
+    debts = compute_balances(replace(books, periods=periods), days[1]).debts
+    return Counter({debt.currency: debt.outstanding for debt in debts if (debt.partner, debt.days) == (partner, days)})
+
+
+def _amount_due(payment: Payment, partner: str, unpaid: int) -> str:
+    amount = to_call_units(Decimal(payment.amount))
+    return format_money(abs(usable_part(unpaid, amount if payment.pays == partner else -amount)), payment.currency)
+
+
+def books_at(books: CarrierBooks, closings: Sequence[ClosedAt], place: int, last_day: int) -> CarrierBooks:
+    """Return the books as they were at the closing at ``place``, or else now, with all entries that were due."""
+    time_ms = now_ms()
+    if place < len(closings):
+        time_ms, later = closings[place].time_ms, {closing.digest for closing in closings[place + 1 :]}
+        listed = {name for closing in closings[: place + 1] for name in closing.entry_ids}
+        log = (
+            record
+            for index, record in enumerate(books.log)
+            if closings[place].knows(index, record)
+            or _is_first_term(record)
+            or (isinstance(record, Entry) and record.id in listed)
+        )
+        books = replace(
+            books, periods=tuple(each for each in books.periods if each.digest not in later), log=tuple(log)
+        )
+    books = with_due_fees(books, last_day)
+    return replace(books, log=(*books.log, *due_offsets(books, time_ms)))
+
+
+def _is_first_term(record: Record) -> bool:
+    """The terms with which a partner was added may be copied to the books after a closing."""
+    return isinstance(record, PaymentTerm) and record.is_initial
+
+
+def _find_previous(
+    books: CarrierBooks, closings: Sequence[ClosedAt], place: int, review: StatementReview
+) -> list[Movement] | None:
+    """Return the movements in the balance of the statement before the one at ``place``; None if it is the first."""
+    first_day, _ = parse_period_days(review.period)
+    earlier = [(each.days[1], index) for index, each in enumerate(closings[:place]) if each.days[1] < first_day]
+    if not earlier:
+        return None
+    last_day, index = max(earlier)
+    return _movements_until(books_at(books, closings, index, last_day), review.partner, last_day)
+
+
+def with_total(review: StatementReview, journal: OwnJournal | None) -> StatementReview:
+    """Return a statement with its fields ``total`` and ``entry_lines``. Damaged books are among its obstacles."""
+    with suppress(StoreError):
+        booked = add_booked_amounts(review, journal).review
+        if len(booked.lines) > len(review.lines):
+            return replace(review, total=booked.payments, entry_lines=booked.lines[len(review.lines) :])
+    return review
+
+
+def after_drafts(review: StatementReview, earlier: Sequence[StatementReview], books: CarrierBooks) -> StatementReview:
+    """Return an own account's draft with the amounts that it will have once some earlier drafts are closed.
+
+    Those bill the adjustments, the late fees, and the offsets for accepted invoices, which are not in the books yet.
+    """
+    if not (earlier and review.is_own_records):
+        return review
+    billed = {line.reference for draft in earlier for line in draft.entry_lines}
+    unbilled = with_due_fees(books, parse_period_days(review.period)[1]).entries.keys() - billed
+    lines = [line for line in review.lines if line.period == review.period]
+    entry_lines = [line for line in review.entry_lines if line.reference in unbilled]
+    if (lines, entry_lines) == (review.lines, review.entry_lines):
+        return review
+    payments = [_payment_of(lines, each.currency, review) for each in review.payments]
+    total = [_payment_of(lines + entry_lines, each.currency, review) for each in review.total] if entry_lines else []
+    return replace(review, lines=lines, entry_lines=entry_lines, payments=payments, total=total)
+
+
+def find_fee_days(books: CarrierBooks, partner: str, cycle: Cycle) -> set[int]:
+    """Return the days on which our fees and notes to a partner count, up to the end of the current period."""
+    _, last_day = period_of(now_ms() // DAY_MS, cycle)
+    entries = find_billed_entries(with_due_fees(books, last_day), partner, (0, last_day), ())
+    return {each.effective_day for each in entries if is_ours(each)}
+
+
+def is_ours(movement: Movement) -> bool:
+    """Return whether we have issued a fee or note."""
+    return movement.contra in {"revenue", "fee_revenue"}
+
+
+def read_payment_days(journal: OwnJournal, partner: str, last_day: int) -> int:
+    """Return the number of days within which a period is to be paid. Raises StoreError."""
+    return _with_first_term(read_books_of(journal), journal, partner).term_days(partner, last_day)
+
+
+def read_books_of(journal: OwnJournal) -> CarrierBooks:
+    """Return the books of the carrier that has an account; empty ones outside a carrier. Raises StoreError."""
+    home = home_of_account(journal.path.parent)
+    return CarrierBooks() if home is None else BooksFile(home).read()
+
+
+def with_closings(books: CarrierBooks, journal: OwnJournal, own: str, partner: str) -> CarrierBooks:
+    """Add what the service copies to the books only when it next reads the account."""
+    members = sorted((own, partner))
+    known, periods = {period.digest for period in books.periods}, list(books.periods)
+    for closing in journal.closings:
+        if closing.digest.hex() not in known:
+            lines = make_lines(closing.details.entries, members, statement_places(closing.details))
+            days = closing.statement.period.first_day, closing.statement.period.last_day
+            entry_ids = tuple(entry.id for entry in closing.fees_and_notes)
+            periods += (
+                replace(period, digest=closing.digest.hex(), entry_ids=entry_ids)
+                for period in _periods_of(lines, days, partner)
+            )
+    log = *books.log, *books.lacking(entry for closing in journal.closings for entry in closing.fees_and_notes)
+    return _with_first_term(replace(books, periods=tuple(periods), log=log), journal, partner)
+
+
+def _with_first_term(books: CarrierBooks, journal: OwnJournal, partner: str) -> CarrierBooks:
+    if journal.payment_days is None:
+        return books
+    term = PaymentTerm(partner=partner, days=journal.payment_days, first_day=0, actor="", time_ms=0)
+    return replace(books, log=(*books.log, term))
+
+
+def _periods_of(lines: Sequence[Line], days: Days, partner: str) -> Iterator[BilledPeriod]:
+    for currency in sorted({line.currency for line in lines} - {NO_CURRENCY}):
+        revenue, cost = _sum_charges(lines, currency, partner)
+        yield BilledPeriod(
+            partner=partner,
+            days=days,
+            digest="",
+            currency=currency,
+            revenue=revenue,
+            cost=cost,
+            booked_day=now_ms() // DAY_MS,
+            earlier_costs=find_earlier_costs(lines, days, partner, currency),
+        )
+
+
+def _sum_charges(lines: Sequence[Line], currency: str, partner: str) -> tuple[int, int]:
+    """Return what we charge, and what the partner charges."""
+    by_partner = Counter[bool]()
+    for line in lines:
+        if line.currency == currency:
+            by_partner[line.charged_by == partner] += to_call_units(Decimal(line.amount))
+    return by_partner[False], by_partner[True]
+
+
+def _movements_until(books: CarrierBooks, partner: str, last_day: int) -> list[Movement]:
+    """Return the movements of an account in order, without the entries that were wrong from the start."""
+    mistakes = {name for name, entry in books.entries.items() if name in books.reversals and entry.kind != "payment"}
+    movements = (
+        each
+        for each in list_movements(books)
+        if each.partner == partner and each.effective_day <= last_day and each.amount
+    )
+    valid = (each for each in movements if each.id.removesuffix(REVERSAL_SUFFIX) not in mistakes)
+    return sorted(valid, key=lambda each: each.effective_day)
+
+
+def _with_title(movements: Sequence[Movement], title: str) -> list[Movement]:
+    """Return movements whose texts have the partner's display name. Their references are not in these texts."""
+
+    def retitle(each: Movement) -> Movement:
+        name = rf"\b(to|from|by) {re.escape(each.partner)}(?= for |$)"
+        return each._replace(text=re.sub(name, lambda match: f"{match[1]} {title}", each.text))
+
+    return list(map(retitle, movements) if title else movements)
+
+
+def _text_of(movement: Movement) -> str:
+    """Return what the partner reads. The reasons for write-offs and reversals are internal."""
+    if movement.contra in {"write_offs", "bank_charges"}:
+        return "Adjustment"
+    has_reference = movement.reference and not movement.type.endswith(("_reversal", "revenue", "cost"))
+    return f"{movement.text}: {movement.reference}" if has_reference else movement.text
+
+
+def _line_of(movement: Movement, review: StatementReview) -> Line:
+    text = _text_of(movement)
+    if movement.effective_day < parse_period_days(review.period)[0]:
+        text = f"{text}, for {format_periods(movement.periods)}"
+    return Line(
+        period=review.period,
+        causes=[ENTRY],
+        reference=movement.id,
+        text=text,
+        charged_by=review.made_by if is_ours(movement) else review.partner,
+        currency=movement.currency,
+        calls=0,
+        seconds=0,
+        amount=format_money(movement.amount if is_ours(movement) else -movement.amount, movement.currency),
+    )
+
+
+def _payment_of(lines: Sequence[Line], currency: str, review: StatementReview) -> Payment:
+    revenue, cost = _sum_charges(lines, currency, review.partner)
+    pays, to = (review.partner, review.made_by) if revenue >= cost else (review.made_by, review.partner)
+    return Payment(pays, to, format_money(abs(revenue - cost), currency), currency)
+
+
+def _account_rows(
+    movements: Sequence[Movement],
+    previous: Sequence[Movement] | None,
+    entries: Sequence[Movement],
+    currency: str,
+    days: Days,
+) -> Iterator[AccountRow]:
+    """Yield the rows that lead from the balance on the previous statement to the balance on this one.
+
+    entries: those in this statement's amount to pay.
+    """
+
+    def row(day: int, text: str, amount: int) -> AccountRow:
+        return AccountRow(format_day(day), text, format_money(amount, currency))
+
+    own = [each for each in movements if each.currency == currency]
+    before = [each for each in own if each.effective_day < days[0]]
+    stated = before if previous is None else [each for each in previous if each.currency == currency]
+    carried = [each for each in entries if each.currency == currency and each.effective_day < days[0]]
+    yield row(days[0], "Balance brought forward", sum(each.amount for each in stated))
+    amounts_now, amounts_stated, amounts_carried = map(_sum_by_day_and_text, (before, stated, carried))
+    for key in sorted({*amounts_now, *amounts_stated, *amounts_carried}):
+        if change := amounts_now[key] - amounts_stated[key] - amounts_carried[key]:
+            title = "Not on the previous statement" if key in amounts_now else "Cancelled"
+            yield row(key[0], f"{'Moved to this statement' if key in amounts_carried else title}: {key[1]}", change)
+    total, entry_ids = sum(each.amount for each in carried), {each.id for each in entries}
+    for each in (each for each in own if each.effective_day >= days[0]):
+        if each.id in entry_ids or each.type in {"revenue", "cost"}:
+            total += each.amount
+        else:
+            yield row(each.effective_day, _text_of(each), each.amount)
+    yield row(days[1], "This statement", total)
+    yield row(days[1], "Balance", sum(each.amount for each in own))
+
+
+def _sum_by_day_and_text(movements: Sequence[Movement]) -> Counter[tuple[int, str]]:
+    """An offset that is not in the books yet has no lasting ID, so movements are compared as the partner reads them."""
+    sums = Counter[tuple[int, str]]()
+    for each in movements:
+        sums[each.effective_day, _text_of(each)] += each.amount
+    return sums

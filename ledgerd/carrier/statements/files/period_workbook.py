@@ -1,0 +1,212 @@
+"""Writes the statement and the differences of a period as an Excel workbook, with real dates and numbers.
+
+Source: docs/operate/settlement-service.md, "In the browser".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import UTC, datetime
+from decimal import Decimal
+from io import BytesIO
+from typing import Any, Final
+
+from ledgerd.base.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
+from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+from ledgerd.carrier.billing.postings.lines import count_calls
+from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, StatementReview
+from ledgerd.carrier.billing.sums.billing_totals import line_amounts, read_destination_lines
+from ledgerd.carrier.billing.sums.difference_totals import PeriodBalance, read_balances_by_partner
+from ledgerd.carrier.billing.sums.overview import CallQuery, read_differences
+from ledgerd.carrier.statements.account_log import AccountLog
+from ledgerd.carrier.statements.booked_amounts import add_booked_amounts
+from ledgerd.carrier.statements.closed_charges import DestinationCharge
+from ledgerd.carrier.statements.files.statement_rows import (
+    SignedRow,
+    comparison_texts,
+    describe_payments,
+    describe_state,
+    line_rows,
+    minutes_of,
+)
+from ledgerd.carrier.statements.shared_particulars import read_closed_destinations
+from ledgerd.rating.periods import Days
+from ledgerd.rating.schedule.rates import INCOMING
+
+CALLS_MAX: Final = 100_000
+"""Number of calls in the workbook, those with the largest differences. More would make it slow to open."""
+UNKNOWN: Final = "unknown"
+CURRENT: Final = "current records"
+CURRENT_AFTER_CLOSING: Final = "current records, which may differ from the signed statement"
+CLOSED: Final = "closed statement"
+AGREED: Final = "statement agreed by both carriers"
+LINES: Final = ("partner", "period", "state", "line", "charged_by", "calls", "minutes", "amount", "currency")
+SIGNATURES: Final = ("partner", "time_utc", "member", "signed_by", "step", "amount", "overrides", "digest")
+SignedStatement = tuple[StatementReview, Sequence[SignedRow]]
+BALANCE: Final = ("partner", "currency", "", "by your records", "by the partner's", "difference")
+STATEMENT: Final = (
+    *("partner", "direction", "destination", "calls_ours", "calls_theirs", "seconds_ours", "seconds_theirs"),
+    *("amount_ours", "amount_theirs", "currency"),
+)
+CALLS: Final = (
+    *("start", "partner", "outcome", "why", "direction", "destination", "prefix", "trunk", "seconds_ours"),
+    *("seconds_theirs", "price_ours", "price_theirs", "difference", "currency", "record_ours", "record_theirs"),
+)
+
+
+def render_period_workbook(
+    log: AccountLog, tables: DatabaseReader, days: Days, partner: str = "", statements: Sequence[SignedStatement] = ()
+) -> bytes:
+    """Return a workbook with the statements, charges and differing calls of a period. partner: empty for all.
+
+    A closed or agreed period has its balance and calls as they were billed.
+    """
+    import xlsxwriter
+
+    balances, file = read_balances_by_partner(tables, days, partner), BytesIO()
+    is_own_records = any(review.is_own_records for review, _ in statements)
+    booked = [add_booked_amounts(review, log.journal_of(review.partner)).review for review, _ in statements]
+    charges = {review.partner: read_closed_destinations(log, review) for review, _ in statements}
+    closed = {name: own for name, own in charges.items() if own is not None}
+    agreed = {review.partner for review in booked if review.state == "agreed"}
+    stated = {review.partner: review for review in booked if review.partner in agreed or _has_own_adjustments(review)}
+    with xlsxwriter.Workbook(file, {**TEXT_STAYS_TEXT, "remove_timezone": True, "in_memory": True}) as book:
+        if statements:
+            write_sheet(book, "Amount to pay", LINES, (row for review in booked for row in _line_rows(review)))
+            book.worksheets()[0].set_column(3, 3, 50)
+            write_sheet(book, "Signatures", SIGNATURES, _signature_rows(statements))
+        balance_rows, statement_rows = list[Sequence[Any]](), list[Sequence[Any]]()
+        for name in sorted({*stated, *(balance.partner for balance in balances)}):
+            if name in stated:
+                balance_rows += _stated_balance_rows(stated[name])
+            else:
+                balance_rows += [row for each in balances if each.partner == name for row in _balance_rows(each)]
+            if name in closed:
+                statement_rows += _closed_statement_rows(name, closed[name])
+            else:
+                statement_rows += _statement_rows(tables, name, days)
+        calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
+        for title, columns, rows, fixed in (
+            ("Balance", BALANCE, balance_rows, agreed),
+            ("Statement", STATEMENT, statement_rows, set(closed)),
+            ("Differences", CALLS, map(_call_row, calls.differences), set[str]()),
+        ):
+            bases = dict.fromkeys(agreed, CURRENT_AFTER_CLOSING)
+            bases |= dict.fromkeys(fixed, CLOSED if is_own_records else AGREED)
+            shown = _without_partner_cells(columns, rows) if is_own_records else rows
+            write_sheet(book, title, (*columns, "basis"), _with_basis(columns, shown, bases))
+            book.worksheets()[-1].set_column(len(columns), len(columns), len(CURRENT_AFTER_CLOSING))
+    return file.getvalue()
+
+
+def _with_basis(
+    columns: Sequence[str], rows: Iterable[Sequence[Any]], bases: Mapping[str, str]
+) -> Iterable[Sequence[Any]]:
+    """Yield rows with a further cell that says where their figures come from. bases: by partner."""
+    place = columns.index("partner")
+    for row in rows:
+        yield *row, *[None] * (len(columns) - len(row)), bases.get(row[place], CURRENT)
+
+
+def _without_partner_cells(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> Iterable[Sequence[Any]]:
+    """Yield rows with nothing in the columns that require the partner's records."""
+    omitted = {name for name in columns if name.endswith("_theirs")} | {"by the partner's", "difference"}
+    for row in rows:
+        yield [None if name in omitted else cell for name, cell in zip(columns, row, strict=False)]
+
+
+def _line_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
+    """Yield the rows that the PDF of a statement has: its lines, the total in each currency, and the gaps."""
+    names = review.partner, review.period, describe_state(review)
+    for payment in review.payments:
+        for line, amount in line_rows(review, payment):
+            yield *names, line.text, line.charged_by, line.calls, float(minutes_of(line.seconds)), amount, line.currency
+        yield (
+            *names,
+            f"Total: {describe_payments([payment])}",
+            None,
+            None,
+            None,
+            Decimal(payment.amount),
+            payment.currency,
+        )
+    for text in comparison_texts(review):
+        yield *names, text
+    for gap in review.gaps:
+        text = gap.text if gap.kind in DOUBT_KINDS else f"Not included: {gap.text}"
+        yield *names, text, None, gap.calls, float(minutes_of(gap.seconds))
+
+
+def _signature_rows(statements: Sequence[SignedStatement]) -> Iterable[Sequence[Any]]:
+    for review, signatures in statements:
+        for row in signatures:
+            time = datetime.fromtimestamp(row.time_ms // 1000, UTC) if row.time_ms else None
+            yield (
+                review.partner,
+                time,
+                row.member,
+                row.actor,
+                row.step,
+                row.amount,
+                "; ".join(row.overrides),
+                review.digest,
+            )
+
+
+def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:
+    """Yield the rows of a balance: the amounts by both carriers' records, and the reasons for their difference."""
+    names = balance.partner, balance.currency
+    unpriced = sum(reason.unpriced for reason in balance.reasons)
+    for text, name in (("you charge", "we_charge"), ("they charge", "they_charge"), ("owed to you", "owed_to_us")):
+        ours, theirs = (Decimal(getattr(side, name)) for side in (balance.ours, balance.theirs))
+        yield *names, text, ours, theirs, _known(ours - theirs, unpriced)
+    for reason in balance.reasons:
+        yield *names, f"of which: {reason.reason}", None, None, _known(Decimal(reason.amount), reason.unpriced)
+    if unpriced:
+        yield *names, f"not included: {count_calls(unpriced)} whose price is unknown"
+
+
+def _has_own_adjustments(review: StatementReview) -> bool:
+    return review.is_own_records and any(line.causes != ["calls"] for line in review.lines)
+
+
+def _stated_balance_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
+    """Yield the rows that lead from the period's calls to the amount to pay."""
+    partner = review.partner
+    for payment in review.payments:
+        calls = [line for line in review.lines if (line.currency, line.causes) == (payment.currency, ["calls"])]
+        revenue = sum(Decimal(line.amount) for line in calls if line.charged_by != partner)
+        cost = sum(Decimal(line.amount) for line in calls if line.charged_by == partner)
+        owed = Decimal(payment.amount) if payment.pays == partner else -Decimal(payment.amount)
+        rows = [("you charge", revenue), ("they charge", cost)]
+        if further := owed - (revenue - cost):
+            rows.append(("adjustments, fees and notes", further))
+        if further or any(line.calls for line in calls):
+            for text, amount in (*rows, ("owed to you", owed)):
+                yield partner, payment.currency, text, Decimal(amount)
+
+
+def _closed_statement_rows(partner: str, charges: Sequence[DestinationCharge]) -> Iterable[Sequence[Any]]:
+    for charge in charges:
+        counts = charge.calls, None, charge.seconds, None
+        yield partner, charge.direction, charge.destination, *counts, Decimal(charge.amount), None, charge.currency
+
+
+def _known(amount: Decimal, unpriced: int) -> Decimal | str:
+    """Return an amount for a cell, unless it is zero only because calls have no price."""
+    return UNKNOWN if unpriced and not amount else amount
+
+
+def _statement_rows(tables: DatabaseReader, partner: str, days: Days) -> Iterable[Sequence[Any]]:
+    lines = read_destination_lines(tables, partner, *days)
+    for line, ours, theirs in zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True):
+        counts = line.ours.calls, line.theirs.calls, line.ours.seconds, line.theirs.seconds
+        amounts = _known(Decimal(ours), line.ours.unpriced), _known(Decimal(theirs), line.theirs.unpriced)
+        yield partner, line.direction, line.destination, *counts, *amounts, line.currency
+
+
+def _call_row(call: dict[str, Any]) -> Sequence[Any]:
+    worth = call["worth"]
+    gain = -worth if worth is not None and call["direction"] == INCOMING else worth
+    gain = UNKNOWN if gain is None and call["outcome"] != "duplicate" else gain
+    return [gain if name == "difference" else call[name] for name in CALLS]

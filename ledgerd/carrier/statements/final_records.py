@@ -1,0 +1,164 @@
+"""Reads the records of own accounts from the final blocks, without the settlement database.
+
+Every block has the records of many partners. One pass sorts them into a temporary file without a name, so that closing
+all accounts reads the chain once.
+
+Source: docs/operate/carrier-chain.md, "Before a statement is signed".
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import threading
+import weakref
+import zlib
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from ledger.codec import decode
+from ledger.errors import StoreDamaged
+from ledger.genesis import Genesis
+from ledger.storage.durable_files import store_error_of, write_all
+from ledger.util.time_units import HOUR_MS, MINUTE_MS
+from ledgerd.base.runtime.clock import steady_ms
+from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
+from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
+from ledgerd.carrier.billing.legs.called_numbers import HashedCalledNumber
+from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch
+from ledgerd.carrier.billing.member_client import MemberClient
+from ledgerd.carrier.billing.terms.own_account_terms import read_own_terms
+from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
+from ledgerd.remote.exported_chain import height_since, open_export
+
+BUFFERED_RECORDS: Final = 50_000
+KEPT_MS: Final = 10 * MINUTE_MS
+"""For how long the file waits for the next closing."""
+_decode: Final = msgspec.msgpack.Decoder(list[RecordToMatch]).decode
+
+
+class SortedRecords:
+    """The records of consecutive blocks, by partner and by the hour of their start. Methods raise LedgerError.
+
+    Attributes:
+        versions: by partner, what has decided which records are its own.
+        last_answered: by partner and hour, the last block with an answered call.
+    """
+
+    def __init__(self, client: MemberClient, accounts: OwnAccounts) -> None:
+        self.versions = {partner: _version_of(client, accounts, partner) for partner in accounts.read()}
+        self._client, self._links = client, client.key_store.read_reference_keys()
+        self._agreed = read_own_terms(accounts, self._links)
+        for partner in self._agreed.unreadable:
+            del self.versions[partner]
+        self.last_answered = defaultdict[str, dict[int, int]](dict)
+        self._parts = defaultdict[tuple[str, int], list[tuple[int, int]]](list)
+        self._heights, self._size = range(0), 0
+        with _storing(client.folder), tempfile.TemporaryFile(dir=client.folder) as file:
+            self._file = os.dup(file.fileno())
+        weakref.finalize(self, os.close, self._file)
+
+    def cover(self, first_height: int, last_height: int) -> None:
+        """Read those of some final blocks that have not been read yet."""
+        known = self._heights or range(first_height, first_height)
+        for heights in (range(first_height, known.start), range(known.stop, last_height + 1)):
+            if heights:
+                self._read_blocks(heights)
+        self._heights = range(min(first_height, known.start), max(last_height + 1, known.stop))
+
+    def cover_since(self, time_ms: int, last_height: int) -> None:
+        """Read the blocks from a time on."""
+        self.cover(height_since(self._client.signer.clients[0], time_ms), last_height)
+
+    def read_hour(self, partner: str, hour: int) -> Iterator[RecordToMatch]:
+        """Yield the records of the calls with a partner that began in an hour since 1970."""
+        for offset, size in self._parts.get((partner, hour), ()):
+            with _storing(self._client.folder):
+                packed = os.pread(self._file, size, offset)
+            yield from _decode(zlib.decompress(packed))
+
+    def _read_blocks(self, heights: range) -> None:
+        node, agreed, records = self._client.signer.clients[0], self._agreed, list[RecordToMatch]()
+        with open_export(node, heights.start) as source:
+            genesis, starts = decode(source.genesis() or b"", Genesis), agreed.starts(self._links)
+            reader = RecordsToMatchReader(self._client.member_id, self._links, genesis, agreed.reassigned, starts)
+            for block in source.blocks():
+                records += reader.read(block).records if block.transactions else ()
+                if block.height == heights[-1]:
+                    self._store(records)
+                    return
+                if len(records) >= BUFFERED_RECORDS:
+                    self._store(records)
+                    records = []
+        raise StoreDamaged("the node is missing blocks that the service has already read", actual=heights[-1])
+
+    def _store(self, records: Sequence[RecordToMatch]) -> None:
+        groups = defaultdict[tuple[str, int], list[RecordToMatch]](list)
+        for record in records:
+            if record.partner:
+                groups[record.partner, record.start_ms // HOUR_MS].append(record)
+        for (partner, hour), own in groups.items():
+            packed, answered = zlib.compress(msgspec.msgpack.encode(own), 1), self.last_answered[partner]
+            with _storing(self._client.folder):
+                write_all(self._file, packed, self._size)
+            self._parts[partner, hour].append((self._size, len(packed)))
+            self._size += len(packed)
+            answered[hour] = max([answered.get(hour, 0), *(record.height for record in own if record.answer_ms)])
+
+
+class FinalRecords:
+    """Keeps the sorted records between closings. Any thread can use it.
+
+    Attributes:
+        agents: has the numbers of calls; None in a command, which asks the carrier's service.
+    """
+
+    def __init__(self, client: MemberClient, accounts: OwnAccounts) -> None:
+        self._client, self._accounts = client, accounts
+        self.agents: AgentQueries | None = None
+        self._lock = threading.Lock()
+        self._sorted: SortedRecords | None = None
+        self._used_ms = 0
+
+    @contextmanager
+    def reading(self, partner: str) -> Iterator[SortedRecords]:
+        """Yield records that were sorted by the present steps of an account. Raises LedgerError."""
+        with self._lock:
+            # If the block fails, they may be incomplete.
+            records, self._sorted = self._sorted, None
+            if records is None or records.versions.get(partner) != _version_of(self._client, self._accounts, partner):
+                records = SortedRecords(self._client, self._accounts)
+            yield records
+            self._sorted, self._used_ms = records, steady_ms()
+
+    def release_if_unused(self) -> None:
+        """Free the temporary file if no period has been closed for a while."""
+        with self._lock:
+            if steady_ms() > self._used_ms + KEPT_MS:
+                self._sorted = None
+
+    def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
+        """Return what the vault has about some records. Raises LedgerError."""
+        if self.agents is None:
+            self.agents = AgentQueries([self._client.signer.clients[0].for_agent()])
+        return self.agents.look_up_numbers(terms, records)
+
+
+def _version_of(client: MemberClient, accounts: OwnAccounts, partner: str) -> object:
+    if accounts.find_damage(partner) is not None:
+        return None
+    links = [link for link in client.key_store.read_reference_keys() if link.member_id == partner]
+    return links, sum(bool(entry.terms or entry.corrections) for entry in accounts.of(partner).journal.entries())
+
+
+@contextmanager
+def _storing(folder: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise store_error_of(error, folder) from None

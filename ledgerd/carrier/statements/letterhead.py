@@ -1,0 +1,32 @@
+"""The names and addresses on a statement. A signed statement keeps those of its time.
+
+Source: docs/settle/own-statements.md, "The PDF".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from ledgerd.carrier.billing.journal.own_journal import Listing, OwnJournal
+from ledgerd.carrier.installation.contacts import Contact, read_by_name
+from ledgerd.carrier.installation.directory import CONTACTS_FILE
+
+
+def read_addresses(home: Path | None, members: Iterable[str]) -> dict[str, str]:
+    """Return the present name, address and bank details of the companies that have any. Raises StoreError.
+
+    home: the carrier's directory; None outside a carrier.
+    """
+    contacts = {} if home is None else read_by_name(home / CONTACTS_FILE, Contact)
+    return {member: text for member in members if (text := contacts.get(member, Contact()).postal_address)}
+
+
+def read_title(journal: OwnJournal, digest: str) -> str:
+    """Return the partner's display name when a statement was closed; for a draft, the present one."""
+    listing = Listing()
+    for step in journal.entries():
+        if step.closing is not None and step.closing.digest.hex() == digest:
+            break
+        listing = step.listing or listing
+    return listing.title

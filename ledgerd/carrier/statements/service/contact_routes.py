@@ -1,0 +1,89 @@
+"""The routes for the details of the carrier and its partners.
+
+Source: docs/settle/many-partners.md, "Send the statements".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+import msgspec
+from aiohttp import web
+
+from ledgerd.base.http.routes import Content, Parameter, Route
+from ledgerd.base.schemas.types import MemberName
+from ledgerd.carrier.books.service.money_routes import check_partner
+from ledgerd.carrier.installation.activity import record_activity
+from ledgerd.carrier.installation.contacts import Contact, parse_recipients, read_contacts, save_contacts
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.service import SERVICE
+from ledgerd.carrier.statements.files.balance_pdf import normalize_name_and_address
+
+
+class Contacts(msgspec.Struct, frozen=True):
+    """The details of the carrier and of its partners."""
+
+    own: Contact
+    partners: dict[str, Contact]
+
+
+class ContactChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A company's new details."""
+
+    postal_address: str = ""
+    """Its name, address and bank details, on several lines."""
+    email: str = ""
+    """Addresses, separated by commas."""
+
+
+async def get_contacts(request: web.Request) -> Contacts:
+    """Return the details of all companies that have any."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle-read")
+    contacts = await asyncio.to_thread(read_contacts, service.carrier)
+    return Contacts(contacts.pop(service.carrier.name, Contact()), contacts)
+
+
+async def put_contact(request: web.Request) -> Contacts:
+    """Replace the details of the carrier or of a partner."""
+    service, name = request.app[SERVICE], request.match_info["member"]
+    service.tokens.require(request, "settle")
+    asked = await read_json(request, ContactChange)
+    if name != service.carrier.name:
+        check_partner(request, name)
+    with as_invalid_input():
+        contact = Contact(normalize_name_and_address(asked.postal_address).strip(), parse_recipients(asked.email))
+    await asyncio.to_thread(_save, service.carrier, name, contact)
+    return await get_contacts(request)
+
+
+def _save(carrier: Carrier, name: str, contact: Contact) -> None:
+    if read_contacts(carrier).get(name, Contact()) != contact:
+        save_contacts(carrier, {name: contact})
+        # Changed bank details are the usual way to divert a payment.
+        record_activity(carrier, "books", "Changed the company details", "" if name == carrier.name else name)
+
+
+CONTACT_ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/contacts",
+        get_contacts,
+        "getContacts",
+        "List the company details for statements",
+        roles=["settle-read"],
+    ),
+    Route(
+        "PUT",
+        "/v1/contacts/{member}",
+        put_contact,
+        "putContact",
+        "Set a company's details",
+        parameters=[Parameter("member", MemberName, "A partner, or the carrier itself.")],
+        body=Content(ContactChange, example={"postal_address": "Beta Ltd\nLondon", "email": "billing@example.net"}),
+        roles=["settle"],
+        errors=[404],
+    ),
+)

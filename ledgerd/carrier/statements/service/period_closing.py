@@ -1,0 +1,245 @@
+"""Closes the ended periods of all partners, and lists those that have obstacles. It never overrides one.
+
+Source: docs/settle/books.md, "Close the period for all partners".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from datetime import date
+from typing import Final, Literal, TypeVar, cast
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from ledger.errors import LedgerError
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.http.routes import Content, Route
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.account_pages.page_requests import BalanceRequest, WebPageRequest
+from ledgerd.carrier.account_pages.page_service import PageService
+from ledgerd.carrier.account_pages.stated_balances import StatedBalance
+from ledgerd.carrier.billing.postings.lines import UNREAD_GAP
+from ledgerd.carrier.billing.postings.views import Account, AccountPeriod, Payment, StatementReview
+from ledgerd.carrier.books.books import CarrierBooks
+from ledgerd.carrier.books.books_file import BooksFile
+from ledgerd.carrier.books.requests import ShortText
+from ledgerd.carrier.books.service.money_routes import author_of, check_partner
+from ledgerd.carrier.books.views import MoneyProblem
+from ledgerd.carrier.installation.directory import Chain
+from ledgerd.carrier.installation.reconciliation import OpenItem
+from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
+from ledgerd.carrier.service.json_requests import read_json
+from ledgerd.carrier.service.service import SERVICE, CarrierService
+from ledgerd.carrier.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
+from ledgerd.carrier.statements.booked_amounts import after_drafts, follows_open_period
+from ledgerd.carrier.statements.period_totals import find_further_periods
+from ledgerd.carrier.workers.open_items import find_missing_messages
+from ledgerd.rating.periods import EPOCH, Cycle, parse_period_days, period_of
+
+T = TypeVar("T")
+_EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
+"""The open items whose calls should still reach their partner's account."""
+REVIEWS_MAX: Final = 6
+"""A review waits only as long as a page would for the accounts to catch up. After a closing, they may need longer."""
+
+
+class ClosingRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Which periods to close. Each partner keeps its own billing cycle."""
+
+    last_day: date
+    """Close the periods that end on or before this day."""
+    partner: str = ""
+    """Defaults to all partners."""
+    is_preview: bool = False
+    """Only list the periods."""
+    person: ShortText = ""
+    """Who closes the periods, if the token is shared."""
+
+
+class PeriodOutcome(msgspec.Struct, frozen=True):
+    """What became of one partner's period."""
+
+    partner: str
+    chain: str
+    period: str
+    state: Literal["ready", "closed", "sent", "blocked"]
+    """``ready`` occurs only in a preview. ``sent``: the statement awaits the partner's approval."""
+    payments: list[Payment]
+    obstacles: list[str]
+    total: list[Payment] = []
+    """``payments`` with the period's fees and notes, as on the PDF; empty if it has none."""
+
+
+class ClosingReport(msgspec.Struct, frozen=True):
+    """The periods that were open."""
+
+    periods: list[PeriodOutcome]
+    problems: list[MoneyProblem]
+    """The chains whose periods may be missing from the list."""
+
+
+class _ChainCloser:
+    """Closes the periods of one chain, as a user would on each statement's page."""
+
+    def __init__(self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str) -> None:
+        self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
+        self._previewed = defaultdict[str, list[StatementReview]](list)
+        self._is_behind = False
+
+    def add_to(self, report: ClosingReport, removed: set[str], books: CarrierBooks) -> None:
+        """Close the periods of each partner that was not removed, the earliest first. Raises LedgerError."""
+        overview, last_day = self._pages.read_chain_overview(), self._request.last_day.isoformat()
+        report.problems.extend(
+            MoneyProblem(self._chain.name_for(each.partner), f"{each.partner}: {each.text}")
+            for each in overview.problems
+        )
+        for account in overview.accounts:
+            if account.partner in removed or self._request.partner not in {"", account.partner}:
+                continue
+            if UNREAD_GAP in account.gaps:
+                report.problems.append(
+                    MoneyProblem(self._chain.name_for(account.partner), "the latest calls have not been read yet")
+                )
+            is_awaiting_partner, periods = False, sorted(account.periods, key=lambda each: each.first_day)
+            due = [each for each in periods if each.last_day <= last_day and each.state not in {"agreed", "superseded"}]
+            for period in due or _find_period_for_late_items(account, books, last_day):
+                outcome = self._close(account.partner, period, books, is_awaiting_partner=is_awaiting_partner)
+                would_be_sent = outcome.state == "ready" and not account.is_own_records
+                is_awaiting_partner |= outcome.state == "sent" or would_be_sent
+                if due or outcome.obstacles != [EMPTY_PERIOD]:
+                    report.periods.append(outcome)
+
+    def _close(
+        self, partner: str, period: AccountPeriod, books: CarrierBooks, *, is_awaiting_partner: bool
+    ) -> PeriodOutcome:
+        blocked = PeriodOutcome(
+            partner=partner,
+            chain=self._chain.name_for(partner),
+            period=period.period,
+            state="blocked",
+            payments=period.payments,
+            obstacles=[],
+        )
+        try:
+            review = self._review(partner, period, is_in_order=True)
+            blocked = replace(blocked, total=review.total)
+            if follows_open_period(review):
+                # If the earlier period is blocked, this one bills the adjustments.
+                review = self._review(partner, period)
+            review = after_drafts(review, self._previewed[partner], books)
+            if obstacles := _list_obstacles(review, is_awaiting_partner=is_awaiting_partner):
+                return replace(blocked, obstacles=obstacles)
+            blocked = replace(blocked, total=review.total)
+            if review.state == "draft":
+                if self._request.is_preview:
+                    self._previewed[partner].append(review)
+                    return replace(blocked, state="ready", payments=review.payments)
+                step = BalanceRequest(partner, period.period, "send", review.digest)
+                self._ask(WebPageRequest("state", balance=step, actor=self._actor), StatedBalance)
+        except LedgerError as error:
+            return replace(blocked, obstacles=[error.what])
+        return replace(blocked, state="closed" if review.is_own_records else "sent", payments=review.payments)
+
+    def _review(self, partner: str, period: AccountPeriod, *, is_in_order: bool = False) -> StatementReview:
+        """Return a statement once the accounts have caught up. If they do not, further periods do not wait again."""
+        request = WebPageRequest("review", partner, parse_period_days(period.period), is_in_order=is_in_order)
+        for _ in range(1 if self._is_behind else REVIEWS_MAX):
+            review = self._ask(request, StatementReview)
+            self._is_behind = any(obstacle.text == NOT_SYNCED for obstacle in review.obstacles)
+            if not self._is_behind:
+                break
+        return review
+
+    def _ask(self, request: WebPageRequest, kind: type[T]) -> T:
+        response = self._pages.answer(request)
+        while response.task_id:
+            response = self._pages.answer(WebPageRequest("task", task_id=response.task_id))
+        if response.fault is not None:
+            fault = response.fault
+            # The preview does not show why a signature is refused, so the report must have the repair.
+            raise LedgerError(f"{fault.what}. {fault.hint}" if request.balance and fault.hint else fault.what)
+        return msgspec.json.decode(response.document, type=kind)
+
+
+def _find_period_for_late_items(account: Account, books: CarrierBooks, last_day: str) -> list[AccountPeriod]:
+    """Return the last period that has ended, if it has no calls but may bill changes to closed periods."""
+    issued = (entry for entry in books.entries.values() if (entry.partner, entry.creditor) == (account.partner, "us"))
+    if not account.adjustments and not (account.is_own_records and any(issued)):
+        return []
+    following_day = min(parse_period_days(last_day)[0] + 1, now_ms() // DAY_MS)
+    first_day, _ = period_of(following_day, cast("Cycle", account.cycle))
+    return find_further_periods(account, [first_day - 1])
+
+
+def _list_obstacles(review: StatementReview, *, is_awaiting_partner: bool) -> list[str]:
+    # Other obstacles have their remedy on the statement's page. Damage is repaired elsewhere.
+    obstacles = [f"{each.text}. {each.hint}" if each.code == "damaged" else each.text for each in review.obstacles]
+    if review.state == "received":
+        obstacles.append("the partner's statement awaits your approval")
+    has_adjustments = any(line.period != review.period or line.causes == ["note"] for line in review.lines)
+    if review.state == "draft" and is_awaiting_partner and has_adjustments:
+        obstacles.append("an earlier statement, which may bill the same adjustments, awaits the partner's approval")
+    return obstacles
+
+
+async def _read_expected_calls(service: CarrierService, request: ClosingRequest) -> list[OpenItem]:
+    """Return the calls up to the last day that the accounts still lack. No account lists a period of only these."""
+    end_ms = ((request.last_day - EPOCH).days + 1) * DAY_MS
+    items = (await reconcile(service, Scope(request.partner))).items
+    return [item for item in items if item.kind in _EXPECTED_KINDS and item.first_ms < end_ms]
+
+
+async def post_closing(request: web.Request) -> ClosingReport:
+    """Close the periods that have no obstacles, or only list them."""
+    service = request.app[SERVICE]
+    bearer = service.tokens.require(request, "settle")
+    asked = await read_json(request, ClosingRequest)
+    if asked.partner:
+        check_partner(request, asked.partner)
+    actor = author_of(bearer.name, asked.person).actor
+    async with service.intake.workers.checking_once() as read:
+        report = await _close_all(service, asked, actor)
+    # A period whose calls are all unread is not in the list.
+    missing = (item for topic in read.topics for item in find_missing_messages(topic))
+    report.problems.extend(MoneyProblem(service.carrier.name, f"{item.text}. {item.remedy}") for item in missing)
+    return report
+
+
+async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str) -> ClosingReport:
+    report = ClosingReport([], [])
+    # Read first, so that a call that arrives meanwhile is either here or in its account.
+    expected = await _read_expected_calls(service, asked)
+    for name, runner in sorted(service.chains.items()):
+        if name in service.closed or asked.partner not in {"", *runner.partners}:
+            continue
+        if runner.running is None or (pages := runner.settlement.pages) is None:
+            report.problems.append(MoneyProblem(name, "the chain is stopped or still starting"))
+            continue
+        removed = runner.listings.keys() - runner.partners
+        try:
+            books = await asyncio.to_thread(BooksFile(service.carrier.path).read)
+            await asyncio.to_thread(_ChainCloser(runner.chain, pages, asked, actor).add_to, report, removed, books)
+        except LedgerError as error:
+            report.problems.append(MoneyProblem(name, error.what))
+        blocked_partners = {period.partner for period in report.periods if period.obstacles}
+        report.problems.extend(
+            MoneyProblem(runner.chain.name_for(item.partner), f"{item.text}. {item.remedy}")
+            for item in expected
+            if item.partner in runner.partners and item.partner not in blocked_partners
+        )
+    return report
+
+
+CLOSING_ROUTE: Final = Route(
+    "POST",
+    "/v1/books/closing",
+    post_closing,
+    "postPeriodClosing",
+    "Close the period for all partners",
+    body=Content(ClosingRequest, example={"last_day": "2027-01-31"}),
+    roles=["settle"],
+    errors=[404, 503],
+)

@@ -1,0 +1,69 @@
+"""Finds the calls that a time shift may have missed, because their CDRs were held when it was made.
+
+Such a call has its right times if its CDR was read again with a corrected time zone, so a person decides.
+
+Source: docs/settle/balances.md, "Shift your times".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from ledger.errors import ConfigError
+from ledger.texts import Command
+from ledger.util.time_units import MINUTE_MS
+from ledgerd.carrier.billing.journal.own_journal import OwnJournal
+from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+from ledgerd.carrier.installation.reconciliation import OpenItem, Size
+
+_IN_ACCOUNTS: Final = frozenset({"rate_by", "recorded_twice", "parallel_sources"})
+_HELD: Final = frozenset({
+    "unassigned", "no_customer", "no_supplier", "number_format", "no_agreement", "waiting", "dead_letters",
+})  # fmt: skip
+_UNSHIFTED: Final = """SELECT count(*), sum(ceil(talk_ms / 1000))::BIGINT, min(start_ms) FROM book.seen
+    WHERE partner = $partner AND shift_ms IS NULL AND talk_ms > 0 AND NOT is_duplicate
+        AND start_ms >= $first AND start_ms < $after AND EXISTS (
+            FROM (SELECT unnest($froms) AS from_ms, unnest($untils) AS until_ms)
+            WHERE start_ms >= from_ms AND start_ms < until_ms)"""
+
+
+def may_arrive_later(items: Iterable[OpenItem]) -> bool:
+    """Return whether any calls that the service has received may still reach an account."""
+    return any(item.size.calls > 0 and item.kind not in _IN_ACCOUNTS for item in items)
+
+
+def refuse_held_calls(items: Iterable[OpenItem]) -> None:
+    """Raise ConfigError if any calls are held. This is for a chain, which cannot note that a shift has missed them."""
+    for item in items:
+        if item.size.calls > 0 and item.kind in _HELD:
+            raise ConfigError(f"the shift would miss {item.text}", hint=f"{item.remedy}, and then shift the times")
+
+
+def find_unshifted(
+    journal: OwnJournal, tables: DatabaseReader, partner: str, span_ms: tuple[int, int]
+) -> Iterator[OpenItem]:
+    """Yield the item for such calls that are in a span of time, or would be once shifted. Raises StoreError."""
+    spans = set[tuple[int, int]]()
+    for entry in journal.entries():
+        if entry.shift is not None and entry.shift.has_held_calls and (shift := entry.shift.shift).minutes:
+            shift_ms = shift.minutes * MINUTE_MS
+            # A call that really began after the shift was not held then.
+            until_ms = min(shift.until_ms, entry.time_ms - shift_ms, span_ms[1] - min(shift_ms, 0))
+            spans.add((max(shift.from_ms, span_ms[0] - max(shift_ms, 0)), until_ms))
+    if not spans:
+        return
+    froms, untils = map(list, zip(*spans, strict=True))
+    values = {"partner": partner, "first": min(froms), "after": max(untils), "froms": froms, "untils": untils}
+    ((calls, seconds, first_ms),) = tables.fetch_rows(_UNSHIFTED, values)
+    if calls:
+        yield OpenItem(
+            kind="unshifted",
+            partner=partner,
+            size=(size := Size(calls, seconds)),
+            first_ms=first_ms,
+            worth=None,
+            text=f"{size} that reached the account after its times were shifted",
+            remedy="If their times are wrong too, repeat the shift",
+            command=str(Command(f"ledgerctl correction shift {partner} PERIOD --by SHIFT --reason TEXT")),
+        )

@@ -1,0 +1,199 @@
+"""Counts the calls of each trunk, so that an operator can choose a partner's trunks from a list.
+
+A trunk may be the address or extension of a person, so it is stored encrypted, and deleted once it has been unused for
+some weeks. Its field and its network remain, so that a new trunk can be ruled out for earlier calls.
+
+Source: docs/operate/service.md, "Assign trunks".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Annotated, Final
+
+import msgspec
+
+from ledger.errors import StoreDamaged
+from ledger.util.time_units import DAY_MS
+from ledgerd.carrier.routed_calls.table import HOLD_MS
+from ledgerd.intake.cdr.call_routes import CallRoute
+from ledgerd.intake.cdr.mentions import MentionFinder
+from ledgerd.intake.cdr.trunks.assigned import Direction, Trunk
+from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
+from ledgerd.intake.vault.vault import Vault
+
+TRUNKS_MAX: Final = 1_000
+"""The most trunks that are kept. Those with the fewest calls are deleted first."""
+FORMER_TRUNKS_MAX: Final = 10_000
+"""The most networks and fields of deleted trunks that are kept. Any further calls may have had any trunk."""
+
+_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS seen_trunk (
+    name BLOB PRIMARY KEY,      -- keyed hash of the trunk
+    trunk BLOB NOT NULL,        -- encrypted
+    calls INTEGER NOT NULL,
+    first_ms INTEGER NOT NULL,
+    last_ms INTEGER NOT NULL
+) WITHOUT ROWID"""
+_MATCHED_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS matched_trunk (
+    partner TEXT NOT NULL,
+    trunk TEXT NOT NULL,        -- as it is assigned
+    day INTEGER NOT NULL,       -- on which a call last matched it
+    PRIMARY KEY (partner, trunk)
+) WITHOUT ROWID"""
+_CHANGES_SCHEMA: Final = "CREATE TABLE IF NOT EXISTS trunk_change (state BLOB NOT NULL)"
+"""The service writes its one encrypted row. It has to exist before the router puts back the copies of its tables."""
+_FORMER_SCHEMA: Final = """CREATE TABLE former_trunk (
+    name BLOB PRIMARY KEY,      -- keyed hash of the trunk; empty if that is unknown
+    trunk BLOB NOT NULL,        -- encrypted
+    calls INTEGER NOT NULL,
+    last_ms INTEGER NOT NULL
+) WITHOUT ROWID"""
+_ADD_DELETED_EARLIER: Final = f"""INSERT INTO former_trunk SELECT x'', x'', {ANY_NUMBER}, last_ms FROM (
+    SELECT min(first_ms) AS first_ms, max(last_ms) - {HOLD_MS} AS last_ms FROM seen_trunk
+) WHERE first_ms < last_ms"""  # noqa: S608 - constants
+_ADD_FORMER: Final = """INSERT INTO former_trunk VALUES (?, ?, ?, ?)
+    ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, last_ms = max(last_ms, excluded.last_ms)"""
+_MATCH: Final = (
+    "INSERT INTO matched_trunk VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET day = excluded.day WHERE day < excluded.day"
+)
+_ADD: Final = """INSERT INTO seen_trunk VALUES (?, ?, ?, ?, ?)
+    ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, last_ms = excluded.last_ms"""
+_ORDER: Final = "ORDER BY calls DESC, last_ms DESC"
+_decode_trunk: Final = msgspec.json.Decoder(Trunk | TrunkUse).decode
+
+
+class SeenTrunk(msgspec.Struct, frozen=True):
+    """A trunk, its number of calls, and the times of its first and last call."""
+
+    field: str
+    value: str
+    direction: Direction
+    calls: int
+    first_ms: int
+    last_ms: int
+    partner: str = ""
+    """Empty if the trunk is not assigned."""
+
+
+class PartnerTrunks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """All trunks of one partner."""
+
+    trunks: Annotated[list[Trunk], msgspec.Meta(max_length=TRUNKS_MAX)]
+
+
+class Assignment(PartnerTrunks, frozen=True):
+    """Replaces the trunks of a partner. The carrier's own name marks trunks that belong to no partner."""
+
+    partner: str
+
+
+class TrunkList(msgspec.Struct, frozen=True):
+    """The trunks of each partner and the trunks seen in recent calls, busiest first."""
+
+    assigned: dict[str, list[Trunk]]
+    seen: list[SeenTrunk]
+
+
+class SeenTrunks:
+    """The trunks of recent calls, in a vault's database. Methods raise StoreError."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+        with vault.transaction() as db:
+            db.execute(_SCHEMA)
+            db.execute(_MATCHED_SCHEMA)
+            db.execute(_CHANGES_SCHEMA)
+            if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'former_trunk'").fetchone() is None:
+                db.execute(_FORMER_SCHEMA)
+                db.execute(_ADD_DELETED_EARLIER)
+
+    @staticmethod
+    def exist_in(vault: Vault) -> bool:
+        """Return whether trunks were ever counted in the vault."""
+        with vault.read_connection() as db:
+            return db.execute("SELECT 1 FROM sqlite_master WHERE name = 'seen_trunk'").fetchone() is not None
+
+    def note_gap(self, now_ms: int) -> None:
+        """Note that the calls so far may have had any trunk, because the vault lacks some of them."""
+        with self._vault.transaction() as db:
+            db.execute(_ADD_FORMER, (b"", b"", ANY_NUMBER, now_ms))
+
+    def names_with(self, finder: MentionFinder) -> list[bytes]:
+        """Return the names of the trunks that contain a person's number or address."""
+        with self._vault.read_connection() as db:
+            rows = db.execute("SELECT name, trunk FROM seen_trunk").fetchall()
+        return [name for name, sealed in rows if finder.find(self._vault.decrypt_with_member_secret(sealed, name))]
+
+    def delete(self, names: Iterable[bytes]) -> None:
+        """Delete trunks by their names."""
+        with self._vault.transaction() as db:
+            self._retire(db, names)
+
+    def _retire(self, db: sqlite3.Connection, names: Iterable[bytes]) -> None:
+        """Delete trunks, and keep what identifies nobody."""
+        for name in names:
+            for row in db.execute("SELECT name, trunk, calls, last_ms FROM seen_trunk WHERE name = ?", (name,)):
+                use = self._as_use(*row).without_personal_data()
+                data = msgspec.json.encode(use._replace(calls=0, last_ms=0))
+                former = self._vault.content_hash(b"former trunk/" + data)
+                sealed = self._vault.encrypt_with_member_secret(data, former)
+                db.execute(_ADD_FORMER, (former, sealed, use.calls, use.last_ms))
+            db.execute("DELETE FROM seen_trunk WHERE name = ?", (name,))
+
+    def _as_use(self, name: bytes, sealed: bytes, calls: int, last_ms: int) -> TrunkUse:
+        """Return a row of either table. If its trunk is unknown or damaged, it may have been any."""
+        trunk: Trunk | TrunkUse = TrunkUse(calls, last_ms)
+        if name:
+            with suppress(StoreDamaged):
+                trunk = _decode_trunk(self._vault.decrypt_with_member_secret(sealed, name))
+        if isinstance(trunk, Trunk):
+            return TrunkUse.of(trunk.field, trunk.value, calls, last_ms)
+        return trunk._replace(calls=calls, last_ms=last_ms)
+
+    def read_uses(self) -> list[TrunkUse]:
+        """Return what is known of the trunks of all calls so far."""
+        query = "SELECT name, trunk, calls, last_ms FROM seen_trunk UNION ALL SELECT * FROM former_trunk"
+        with self._vault.read_connection() as db:
+            rows = db.execute(query).fetchall()
+        return [self._as_use(*row) for row in rows]
+
+    def add(self, db: sqlite3.Connection, calls: Mapping[Trunk, int], now_ms: int) -> None:
+        """Add the number of new calls of each trunk, in the open transaction of ``db``."""
+        for trunk, count in calls.items():
+            data = msgspec.json.encode(trunk)
+            name = self._vault.content_hash(b"trunk/" + data)
+            db.execute(_ADD, (name, self._vault.encrypt_with_member_secret(data, name), count, now_ms, now_ms))
+
+    def mark_matched(self, db: sqlite3.Connection, routes: Iterable[CallRoute], now_ms: int) -> None:
+        """Note that calls have matched the assigned trunks of these routes, in the open transaction of ``db``."""
+        db.executemany(_MATCH, [(route.partner, route.trunk, now_ms // DAY_MS) for route in routes])
+
+    def matched(self) -> set[tuple[str, str]]:
+        """Return the assigned trunks that recent calls have matched, each after its partner."""
+        with self._vault.read_connection() as db:
+            return set(db.execute("SELECT partner, trunk FROM matched_trunk"))
+
+    def prune(self, before_ms: int) -> None:
+        """Delete the trunks without calls since ``before_ms``, and those beyond ``TRUNKS_MAX``."""
+        with self._vault.transaction() as db:
+            db.execute("DELETE FROM matched_trunk WHERE day < ?", (before_ms // DAY_MS,))
+            unused = db.execute("SELECT name FROM seen_trunk WHERE last_ms < ?", (before_ms,))
+            self._retire(db, [name for (name,) in unused])
+            rarest = db.execute(f"SELECT name FROM seen_trunk {_ORDER} LIMIT -1 OFFSET ?", (TRUNKS_MAX,))  # noqa: S608 - a constant
+            self._retire(db, [name for (name,) in rarest])
+            oldest = "SELECT name, calls, last_ms FROM former_trunk WHERE name != x'' ORDER BY 3 DESC LIMIT -1 OFFSET ?"
+            for name, *figures in db.execute(oldest, (FORMER_TRUNKS_MAX,)).fetchall():
+                db.execute("DELETE FROM former_trunk WHERE name = ?", (name,))
+                db.execute(_ADD_FORMER, (b"", b"", *figures))
+
+    def read(self) -> list[SeenTrunk]:
+        """Return the trunks, those with the most calls first."""
+        with self._vault.read_connection() as db:
+            rows = db.execute(f"SELECT * FROM seen_trunk {_ORDER} LIMIT ?", (TRUNKS_MAX,)).fetchall()  # noqa: S608 - constants only
+        seen = []
+        for name, sealed, *figures in rows:
+            trunk = msgspec.json.decode(self._vault.decrypt_with_member_secret(sealed, name), type=Trunk)
+            seen.append(SeenTrunk(trunk.field, trunk.value, trunk.direction, *figures))
+        return seen

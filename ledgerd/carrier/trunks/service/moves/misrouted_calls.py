@@ -1,0 +1,332 @@
+"""Compares the recorded calls of a quarter of an hour with the present trunks.
+
+Source: docs/operate/trunks.md, "Correct earlier calls".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from typing import Final, Literal, NamedTuple
+
+from ledger.errors import LedgerError
+from ledger.util.time_units import QUARTER_HOUR_MS
+from ledgerd.carrier.duplicates.rules.one_to_one import match_one_to_one
+from ledgerd.carrier.duplicates.rules.same_call import START_TOLERANCE_MS
+from ledgerd.carrier.installation.reconciliation import Size
+from ledgerd.carrier.routed_calls.quotes import Quote, QuotedCall, without_rates
+from ledgerd.carrier.router.route_corrections import correct_route
+from ledgerd.carrier.router.trunk_changes import TrunkChange, hash_name
+from ledgerd.carrier.service.chain_runner import ChainRunner
+from ledgerd.carrier.service.partner_rates import quote_calls
+from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.trunks.service.moves.erased_calls import ErasedCalls
+from ledgerd.carrier.trunks.service.moves.recorded_sides import CallKey, RecordedSide, read_records
+from ledgerd.carrier.trunks.service.moves.unknown_sides import UnknownSides
+from ledgerd.intake.cdr.call_routes import CallRoute
+from ledgerd.intake.cdr.numbers import DIGITS_MIN
+from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
+from ledgerd.intake.cdr.trunks.call_sides import CallSides
+from ledgerd.intake.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
+
+_Kind = Literal["misrouted", "unbilled_side", "uncomparable"]
+_UNITS: Final = 10_000
+MARGIN_MS: Final = 3 * START_TOLERANCE_MS
+"""Includes the records that a call may pair with, and the other calls that may need them."""
+
+
+class Difference(NamedTuple):
+    """What the calls have in common that the present trunks would bill differently."""
+
+    kind: _Kind
+    partner: str
+    is_lacking: bool
+    """Whether the partner's account lacks them. Otherwise it has them wrongly."""
+    slot_ms: int
+    currency: str
+    change: TrunkChange
+    """The latest one that concerns them."""
+    is_unknown_side: bool = False
+    """Whether the partner rightly has them, and their other side has no trunk."""
+
+
+class Total(NamedTuple):
+    """The size and the price of some calls."""
+
+    size: Size = Size()
+    units: int = 0
+
+
+class _Record(NamedTuple):
+    """A record with those of its private fields that were not erased."""
+
+    side: RecordedSide
+    fields: Mapping[str, bytes]
+    route: CallRoute | None
+    cdr: CallSides | None
+    """None if it was erased."""
+    matched: MatchedTrunks
+
+
+class _Need(NamedTuple):
+    """A call for which the present trunks give a partner a record."""
+
+    call: CallKey
+    partner: str
+    direction: str
+
+
+class SlotComparison:
+    """The calls that were set up in one quarter of an hour. Methods block, and raise LedgerError."""
+
+    def __init__(
+        self, service: CarrierService, runners: Mapping[str, ChainRunner], slot_ms: int, sides: Sequence[RecordedSide]
+    ) -> None:
+        """sides: the records that were set up in it, or within ``MARGIN_MS`` of it."""
+        self._service, self._runners, self._router = service, runners, service.router
+        self._table, self._hash_name = self._router.table, cache(partial(hash_name, self._router.vault))
+        self._slot = range(slot_ms, slot_ms + QUARTER_HOUR_MS)
+        self._sides = sides
+        self._by_call = defaultdict[CallKey, list[RecordedSide]](list)
+        self._by_second = defaultdict[tuple[str, str, int], list[RecordedSide]](list)
+        for side in self._sides:
+            self._by_call[side.call].append(side)
+            self._by_second[side.partner, side.direction, side.setup_ms // 1000].append(side)
+        self._erased = ErasedCalls(self._table, self._hash_name)
+        self._unknown_sides = UnknownSides(self._table, self._by_call, self._read_called)
+        self._totals = defaultdict[Difference, Total](Total)
+        self._lacking: list[tuple[Difference, QuotedCall]] = []
+        """The sides that partners lack, until they are priced."""
+
+    def compare(self, changes: Sequence[TrunkChange]) -> dict[Difference, Total]:
+        """Return the differences that some changes may have caused. changes: the earliest first."""
+        sides = (
+            side
+            for side in self._sides
+            if side.setup_ms in self._slot
+            and any(change.may_concern(side.partner, side.setup_ms) for change in changes)
+            and (side.seconds or self._has_moved_out(side))
+        )
+        needs = dict[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]()
+        for record in self._read(sides):
+            side = record.side
+            own = [change for change in reversed(changes) if change.may_concern(side.partner, side.setup_ms)]
+            if side.seconds:
+                self._compare_record(record, own)
+                self._count_unknown_side(record, own)
+            for need, trunk in self._unmet_needs(record):
+                if (change := self._change_of([trunk], own)) is not None:
+                    needs[need] = side, _as_quoted(record, trunk, self._service.platform.region), change
+        self._lacking += self._find_lacking(needs)
+        self._count_lacking()
+        return dict(self._totals)
+
+    def _read(self, sides: Iterable[RecordedSide]) -> Iterator[_Record]:
+        accounts, unmatched = defaultdict[tuple[str, str], list[RecordedSide]](list), MatchedTrunks()
+        for side in sides:
+            accounts[side.chain, side.partner].append(side)
+        for (chain, partner), own in accounts.items():
+            for side, fields, route in read_records(self._runners[chain], partner, own):
+                cdr = CallSides.of_record(fields, side.setup_ms) if "raw" in fields and "callee" in fields else None
+                yield _Record(side, fields, route, cdr, unmatched if cdr is None else self._table.references.match(cdr))
+
+    def _read_called(self, sides: Sequence[RecordedSide]) -> dict[RecordedSide, bytes]:
+        return {record.side: _called_digits(record) for record in self._read(sides)}
+
+    def _count(self, difference: Difference, seconds: int, quote: Quote | None) -> None:
+        units, currency, _ = quote or Quote(0, "")
+        total = self._totals[key := difference._replace(currency=currency)]
+        self._totals[key] = Total(total.size + Size(1, seconds), total.units + units)
+
+    def _count_wrong(self, kind: _Kind, side: RecordedSide, change: TrunkChange) -> None:
+        self._count(_difference(kind, side.partner, side, change, is_lacking=False), side.seconds, _price_of(side))
+
+    def _has_moved_out(self, side: RecordedSide) -> bool:
+        """Return whether a record was withdrawn because of its trunk, and not by a user."""
+        withdrawn_from = self._router.earlier.delivered.withdrawn_from
+        return not side.seconds and side.partner in withdrawn_from(side.setup_ms, -(-side.talk_ms // 1000))
+
+    def _compare_record(self, record: _Record, changes: Sequence[TrunkChange]) -> None:
+        """Count a record that its account should not have as it is."""
+        side = record.side
+        if record.cdr is None:
+            others = [other for other in self._by_call[side.call] if other.direction != side.direction]
+            if concerning := [each for each in changes if self._erased.may_differ(side, others, each)]:
+                self._count_wrong("uncomparable", side, concerning[0])
+            gains = {
+                call.partner: (_difference("uncomparable", call.partner, side, each, is_lacking=True), call)
+                for each in reversed(concerning)
+                for call in self._erased.find_gains(side, others, each)
+            }
+            self._lacking += gains.values()
+            return
+        change = self._change_of(record.matched.trunks, changes)
+        if change is None or not self._is_wrong(record):
+            change = _find_removal(record, changes)
+        if change is not None:
+            self._count_wrong("misrouted", side, change)
+
+    def _count_unknown_side(self, record: _Record, changes: Sequence[TrunkChange]) -> None:
+        """Count a record whose other side has no trunk, if the router may have no task for it."""
+        side, change = record.side, next((each for each in changes if each.trunks is None), None)
+        if change and record.cdr and self._unknown_sides.may_lack_side(side, record.cdr, record.matched):
+            difference = _difference("unbilled_side", side.partner, side, change, is_lacking=True)
+            self._count(difference._replace(is_unknown_side=True), side.seconds, _price_of(side))
+
+    def _change_of(self, trunks: Sequence[MatchedTrunk], changes: Sequence[TrunkChange]) -> TrunkChange | None:
+        """Return the first change by which one of some trunks may have gained calls."""
+        names = {self._hash_name(trunk.rule.name) for trunk in trunks}
+        return next((change for change in changes if change.trunks is None or names & change.trunks), None)
+
+    def _is_wrong(self, record: _Record) -> bool:
+        """Return whether applying the trunks would withdraw a record, turn it round, or price it again."""
+        side, fields, route, _, matched = record
+        if (trunk := matched.of_partner(side.partner, side.direction)) is None:
+            ends = {side.direction, *(route.ends & {""} if route else ())}
+            return any(other.shown_side in ends and not other.rivals for other in matched.trunks)
+        if _is_decided(trunk) and trunk.side != side.direction:
+            return True
+        references, region = self._table.references, self._service.platform.region
+        return route is not None and route != correct_route(
+            route, fields, setup_ms=side.setup_ms, direction=side.direction, linking=references, region=region
+        )
+
+    def _unmet_needs(self, record: _Record) -> Iterator[tuple[_Need, MatchedTrunk]]:
+        """Yield the sides that the trunks give to partners who have no record from the same CDR."""
+        side, matched = record.side, record.matched
+        for trunk in filter(_is_decided, matched.trunks):
+            need = _Need(side.call, trunk.rule.partner, trunk.side)
+            # A partner that is at both sides has one record, unless the call has used two declared trunks.
+            is_own_side = need.partner == side.partner and bool(side.seconds)
+            needs_record = matched.is_loop or (trunk is matched.of_partner(need.partner) and not is_own_side)
+            if (
+                needs_record
+                and need.partner != self._table.carrier
+                and not any(
+                    (other.partner, other.direction) == (need.partner, need.direction)
+                    and not self._has_moved_out(other)
+                    for other in self._by_call[side.call]
+                )
+            ):
+                yield need, trunk
+
+    def _billed_directions(self, call: CallKey) -> frozenset[str]:
+        return frozenset(side.direction for side in self._by_call[call] if side.seconds)
+
+    def _records_near(self, need: _Need) -> list[RecordedSide]:
+        """Return the partner's records that began with a call, except those whose CDR is billed at the same side."""
+        second, reach, billed = need.call[0] // 1000, START_TOLERANCE_MS // 1000, self._billed_directions(need.call)
+        return [
+            other
+            for near in range(second - reach, second + reach + 1)
+            for other in self._by_second.get((need.partner, need.direction, near), ())
+            if other.call != need.call and billed.isdisjoint(self._billed_directions(other.call))
+        ]
+
+    def _pair_with_other_sources(self, wanted: Mapping[_Need, object]) -> dict[_Need, RecordedSide]:
+        """Return the records from other CDRs that meet some needs. Calls that no change concerns may need them too."""
+        if not (near := {other for need in wanted for other in self._records_near(need)}):
+            return {}
+        reach = MARGIN_MS // 1000
+        seconds = {other.setup_ms // 1000 + step for other in near for step in range(-reach, reach + 1)}
+        records = {
+            # A busy quarter of an hour has too many CDRs to keep them in memory.
+            record.side: record._replace(fields={"callee": record.fields.get("callee", b"")}, cdr=None)
+            for record in self._read(side for side in self._sides if side.setup_ms // 1000 in seconds)
+        }
+        candidates = dict[_Need, dict[tuple[RecordedSide, frozenset[str]], tuple[int, ...]]]()
+        for record in records.values():
+            for need, _ in self._unmet_needs(record):
+                others = (records[other] for other in self._records_near(need) if other in records)
+                distances = ((_distance(record, other), other.side) for other in others)
+                # A record may stand for a call's billed side and for one that has moved out, if two sources had them.
+                billed = self._billed_directions(need.call)
+                candidates[need] = {
+                    (other, billed): (self._has_moved_out(other), *each) for each, other in distances if each
+                }
+        # If two calls fit a record equally well, the one that a change concerns goes without, and is reported.
+        needs = sorted(candidates, key=lambda need: (need in wanted, need.call[:2]))
+        paired = match_one_to_one(dict(enumerate(candidates[need] for need in needs)))
+        return {needs[position]: other for position, (other, _) in paired.items()}
+
+    def _find_lacking(
+        self, needs: Mapping[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]
+    ) -> Iterator[tuple[Difference, QuotedCall]]:
+        """Yield the sides that the trunks give to partners who do not have them."""
+        paired = self._pair_with_other_sources(needs)
+        for need, (side, call, change) in needs.items():
+            if need in paired and not self._has_moved_out(paired[need]):
+                continue
+            has_record = need in paired or any(each.direction == need.direction for each in self._by_call[need.call])
+            kind: _Kind = "misrouted" if has_record else "unbilled_side"
+            yield _difference(kind, need.partner, side, change, is_lacking=True), call
+
+    def _count_lacking(self) -> None:
+        calls = [call for _, call in self._lacking]
+        quotes: Sequence[Quote | None] = without_rates(calls)
+        # An account reports its own damaged rates.
+        with suppress(LedgerError):
+            quotes = quote_calls(self._service, calls)
+        for (difference, call), quote in zip(self._lacking, quotes, strict=True):
+            self._count(difference, call.talk_ms // 1000, quote)
+
+
+def _price_of(side: RecordedSide) -> Quote | None:
+    return None if side.price is None else Quote(int(side.price * _UNITS), side.currency or "")
+
+
+def _find_removal(record: _Record, changes: Sequence[TrunkChange]) -> TrunkChange | None:
+    """Return the first change that has left a record's side without a trunk of its partner."""
+    side, trunk = record.side, record.matched.of_partner(record.side.partner, record.side.direction)
+    if record.cdr is None or (trunk is not None and not (_is_decided(trunk) and trunk.side != side.direction)):
+        return None
+    for change in changes:
+        lost = (old for old in change.lost if old.partner == side.partner)
+        if side.trunk_name if change.trunks is None else any(old.may_match(record.cdr, side.direction) for old in lost):
+            return change
+    return None
+
+
+def _called_digits(record: _Record) -> bytes:
+    """Return the part of the called number that is the same in any format."""
+    return record.fields.get("callee", b"")[-DIGITS_MIN:]
+
+
+def _distance(record: _Record, other: _Record) -> tuple[int, int] | None:
+    """Return how much two records differ that began together; None if they cannot be of one call."""
+    talk_ms = abs(other.side.talk_ms - record.side.talk_ms)
+    mismatches = (talk_ms > START_TOLERANCE_MS) + (_called_digits(record) != _called_digits(other))
+    # The CDRs may name different carriers at one side, as when the call has passed two of the carrier's switches.
+    owners = {
+        (trunk.side, trunk.rule.partner) for each in (record, other) for trunk in each.matched.trunks if trunk.side
+    }
+    mismatches += len(owners) > len(dict(owners))
+    return (mismatches, talk_ms + abs(other.side.setup_ms - record.side.setup_ms)) if mismatches < 2 else None
+
+
+def _as_quoted(record: _Record, trunk: MatchedTrunk, region: str) -> QuotedCall:
+    """Return the side of a record's call that is on a trunk."""
+    assert record.cdr is not None
+    side, numbers = record.side, NumberReader(region).read_called(record.cdr, record.matched)
+    called, caller = (record.fields.get(name, b"").decode("utf-8", "replace") for name in ("callee", "caller"))
+    return QuotedCall(
+        partner=trunk.rule.partner,
+        direction=trunk.side,
+        product=trunk.rule.product,
+        called=numbers[trunk.side].number or called,
+        caller=caller,
+        answer_ms=side.start_ms,
+        talk_ms=1000 * (side.seconds or -(-side.talk_ms // 1000)),
+    )
+
+
+def _is_decided(trunk: MatchedTrunk) -> bool:
+    """Return whether a trunk confirms both its partner and its direction."""
+    return bool(trunk.side) and trunk.side == trunk.shown_side and not trunk.rivals
+
+
+def _difference(kind: _Kind, partner: str, side: RecordedSide, change: TrunkChange, *, is_lacking: bool) -> Difference:
+    slot_ms = side.start_ms // QUARTER_HOUR_MS * QUARTER_HOUR_MS
+    return Difference(kind=kind, partner=partner, is_lacking=is_lacking, slot_ms=slot_ms, currency="", change=change)

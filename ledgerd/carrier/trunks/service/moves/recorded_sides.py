@@ -1,0 +1,171 @@
+"""Reads the answered records in the accounts, and their CDRs, for the comparison with the present trunks."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from decimal import Decimal
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ledger.errors import StoreError
+from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.carrier.accounts.former_vaults import vaults_of
+from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
+from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.carrier.billing.legs.leg_table import PLACE
+from ledgerd.carrier.billing.legs.moved_calls import read_moved_records
+from ledgerd.carrier.installation.reconciliation import Size
+from ledgerd.carrier.service.chain_runner import ChainRunner
+from ledgerd.carrier.service.recorded_parties import locate_records, query_calls
+from ledgerd.carrier.statements.own_calls import OwnCalls
+from ledgerd.intake.agent.call_counts import DELIVERED, CallCount
+from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
+
+CallKey = tuple[int, int, int | None]
+_BATCH_SIZE: Final = 500
+"""Records that are read at once. New calls wait for the vault meanwhile."""
+_QUERY_RECORDS_MAX: Final = 5_000
+"""Unless one quarter of an hour has more."""
+_SETUP_MS: Final = attrgetter("setup_ms")
+_OWN_SIDES: Final = f"""SELECT partner, {PLACE} AS place, start_ms, start_ms - coalesce(shift_ms, 0) AS setup_ms,
+        recorded_talk_ms AS talk_ms, (coalesce(corrected_talk_ms, recorded_talk_ms) + 999) // 1000 AS seconds,
+        direction, trunk, product, price, currency, call_id, prefix
+    FROM book.leg WHERE outcome <> 'duplicate' AND start_ms BETWEEN $low AND $high"""  # noqa: S608 - a constant
+_SHARED_SIDES: Final = """SELECT seen.partner, place, seen.start_ms, seen.start_ms - coalesce(shift_ms, 0) AS setup_ms,
+        talk_ms, seconds_ours AS seconds, direction, trunk, product, price_ours AS price, currency, call_id,
+        prefix
+    FROM book.seen seen JOIN book.call_row calls ON calls.partner = seen.partner AND record_ours = place
+    WHERE is_ours AND outcome <> 'duplicate'
+        AND seen.start_ms BETWEEN $low AND $high AND calls.start_ms BETWEEN $low AND $high"""
+_ANSWERED: Final = """(SELECT * REPLACE (coalesce(talk_ms, 0) AS talk_ms, coalesce(seconds, 0) AS seconds,
+        coalesce(trunk, '') AS trunk, coalesce(product, '') AS product)
+    FROM ({sides}) WHERE (talk_ms > 0 OR seconds > 0) AND setup_ms >= $from_ms AND setup_ms < $until_ms)"""
+_ROWS: Final = "SELECT * FROM {answered}"
+_CHECKSUMS: Final = f"""SELECT setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS} AS slot,
+        bit_xor(hash(partner, place, start_ms, seconds, direction, product, price)), list(DISTINCT partner), count(*)
+    FROM {{answered}} GROUP BY slot"""  # noqa: S608 - a constant
+
+
+class RecordedSide(NamedTuple):
+    """An answered record in an account."""
+
+    chain: str
+    partner: str
+    place: str
+    start_ms: int
+    """As it is billed. Trunks apply to ``setup_ms``, the recorded time."""
+    setup_ms: int
+    talk_ms: int
+    seconds: int
+    """As it is billed; 0 if it was withdrawn."""
+    direction: str
+    trunk: str
+    product: str
+    price: Decimal | None
+    currency: str | None
+    call_id: int | None
+    prefix: str | None
+    """The first digits of the called number, which an erasure keeps."""
+
+    @property
+    def call(self) -> CallKey:
+        """What the records have in common that were made from one CDR."""
+        return self.setup_ms, self.talk_ms, self.call_id
+
+    @property
+    def trunk_name(self) -> str:
+        """The trunk that it was recorded with; empty if that is unknown."""
+        return self.trunk.removeprefix(ASSUMED_MARK).strip()
+
+
+def _query(runner: ChainRunner, query: str, from_ms: int, until_ms: int) -> list[Any]:
+    if (follower := runner.settlement.follower) is None:
+        raise StoreError("the chain is not running", where=runner.chain.name)
+    answered = _ANSWERED.format(sides=_OWN_SIDES if runner.accounts is not None else _SHARED_SIDES)
+    margin_ms = SHIFT_DAYS * DAY_MS
+    values = {"from_ms": from_ms, "until_ms": until_ms, "low": from_ms - margin_ms, "high": until_ms + margin_ms}
+    return query_calls(follower, runner.chain.name, query.format(answered=answered), values)
+
+
+def read_checksums(runner: ChainRunner, from_ms: int, until_ms: int) -> list[tuple[int, int, list[str], int]]:
+    """Return each quarter of an hour with a checksum of its records, their partners and their count.
+
+    Blocks; raises StoreError.
+    """
+    return _query(runner, _CHECKSUMS, from_ms, until_ms)
+
+
+def read_slots(
+    runners: Mapping[str, ChainRunner], slots_ms: Collection[int], counts: Mapping[int, int], margin_ms: int
+) -> Iterator[tuple[int, list[RecordedSide]]]:
+    """Yield quarters of an hour, the latest first, with the records that were set up in or around each.
+
+    counts: the records of every quarter. A query costs as much as a thousand records, so quiet ones share one.
+    Blocks; raises StoreError.
+    """
+    runs, size = list[list[int]](), 0
+    for slot_ms in sorted(counts, reverse=True):
+        size += counts[slot_ms]
+        if slot_ms in slots_ms:
+            if not runs or size > _QUERY_RECORDS_MAX:
+                runs.append([])
+                size = counts[slot_ms]
+            runs[-1].append(slot_ms)
+    for run in runs:
+        span_ms = run[-1] - margin_ms, run[0] + QUARTER_HOUR_MS + margin_ms
+        sides = [
+            RecordedSide(name, *row) for name, runner in runners.items() for row in _query(runner, _ROWS, *span_ms)
+        ]
+        sides.sort(key=_SETUP_MS)
+        for slot_ms in run:
+            first = bisect_left(sides, slot_ms - margin_ms, key=_SETUP_MS)
+            end = bisect_left(sides, slot_ms + QUARTER_HOUR_MS + margin_ms, key=_SETUP_MS)
+            yield slot_ms, sides[first:end]
+
+
+def read_dropped(runner: ChainRunner, first_day: int) -> Iterator[CallCount]:
+    """Yield the records that ``keep_days`` has dropped, from a day on. Blocks; raises StoreError."""
+    if runner.accounts is None:
+        return
+    if (follower := runner.settlement.follower) is None:
+        raise StoreError("the chain is not running", where=runner.chain.name)
+    query = "SELECT * FROM book.dropped_day WHERE day >= $day"
+    for partner, day, counts in query_calls(follower, runner.chain.name, query, {"day": first_day}):
+        for calls in msgspec.msgpack.decode(counts, type=list[OwnCalls]):
+            size = sum((size for outcome, size in calls.outcomes.items() if outcome != "duplicates"), Size())
+            yield CallCount(
+                day=day,
+                outcome=DELIVERED,
+                partner=partner,
+                chain=runner.chain.name,
+                calls=size.calls,
+                seconds=size.seconds,
+                changed_ms=(day + 1) * DAY_MS,
+            )
+
+
+def read_records(
+    runner: ChainRunner, partner: str, sides: Sequence[RecordedSide]
+) -> Iterator[tuple[RecordedSide, Mapping[str, bytes], CallRoute | None]]:
+    """Yield each side with those of its private fields that were not erased, and its stored route."""
+    running, agent, follower = runner.running, runner.agent, runner.settlement.follower
+    if running is None or agent is None or follower is None:
+        raise StoreError("the chain is not running", where=runner.chain.name)
+    keys = {place: at.record_key for place, at in locate_records(running, (side.place for side in sides)).items()}
+    if len(keys) < len(sides) and partner in runner.moves:
+        days = (sides[0].setup_ms // DAY_MS,) * 2
+        keys |= {
+            each.place: each.record_key for each in read_moved_records(follower.settlement.journal_of(partner), days)
+        }
+    with vaults_of(runner, agent.vault, partner) as vaults:
+        for first in range(0, len(sides), _BATCH_SIZE):
+            batch, stored = sides[first : first + _BATCH_SIZE], dict[bytes, tuple[str, dict[str, bytes]]]()
+            for vault in vaults:
+                wanted = {keys[side.place] for side in batch if side.place in keys} - stored.keys()
+                stored |= vault.routes_and_values(list(wanted))
+            for side in batch:
+                routes, fields = stored.get(keys.get(side.place, b""), ("", {}))
+                yield side, fields, next((route for route in decode_routes(routes) if route.partner == partner), None)

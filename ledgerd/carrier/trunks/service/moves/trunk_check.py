@@ -1,0 +1,331 @@
+"""Finds the recorded calls that a change of the trunks would bill differently, and that nobody has decided on.
+
+A difference ends when the trunks are applied, when a person keeps the calls as they are, or when its account closes
+a period in spite of it. The result for each quarter of an hour is reused until its calls or the trunks change.
+
+Source: docs/operate/trunks.md, "Correct earlier calls".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from itertools import chain
+from typing import Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+from ledger.errors import LedgerError
+from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.logs import get_log
+from ledgerd.carrier.billing.sums.account_calls import read_calendar
+from ledgerd.carrier.installation.reconciliation import Size
+from ledgerd.carrier.reconciliation.call_flow import SYNC_WAIT_S, Missing
+from ledgerd.carrier.routed_calls.quotes import Quote
+from ledgerd.carrier.routed_calls.table import RoutingTable
+from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.router.trunk_changes import TrunkChange
+from ledgerd.carrier.service.chain_runner import ChainRunner
+from ledgerd.carrier.service.recorded_parties import has_caught_up
+from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.trunks.service.moves.misrouted_calls import MARGIN_MS, Difference, SlotComparison, Total
+from ledgerd.carrier.trunks.service.moves.recorded_sides import read_checksums, read_slots
+from ledgerd.carrier.trunks.service.moves.retried_calls import RetriedCalls
+from ledgerd.carrier.trunks.service.moves.unread_calls import find_uncounted, find_unread
+from ledgerd.intake.agent.call_counts import DELIVERED, DELIVERED_AGAIN, DUPLICATE, CallCount, read_counts_since
+
+CLOSING_WAIT_S: Final = 10.0
+"""How long a statement waits for the comparison, which then continues in the background."""
+SETTLED_MS: Final = HOUR_MS
+"""After this time, no call with the former trunks is still in the router."""
+ALWAYS_COMPARED_MS: Final = 62 * DAY_MS
+"""If the former trunks are unknown, calls up to this age are compared even if no partner has an open period."""
+_ON_THEIR_WAY: Final = frozenset({"waiting", "moving", "no_agreement", "number_format"})
+_NEIGHBOURS_MS: Final = (-QUARTER_HOUR_MS, 0, QUARTER_HOUR_MS)
+
+
+class _ClosedPeriod(NamedTuple):
+    from_ms: int
+    until_ms: int
+    signed_ms: int
+
+
+class _Result(NamedTuple):
+    undecided: list[tuple[Missing, bool]]
+    """Each with whether its account lacks the calls."""
+    settled: list[TrunkChange]
+    is_complete: bool
+
+
+class _Comparisons:
+    """The results so far, by the start of their quarter of an hour, each with what it depends on."""
+
+    def __init__(self) -> None:
+        self.lock, self.due = threading.Lock(), asyncio.Event()
+        self.version: Hashable = None
+        self.by_slot: dict[int, tuple[Hashable, dict[Difference, Total]]] = {}
+
+
+_COMPARISONS: Final = WeakKeyDictionary[CarrierService, _Comparisons]()
+
+
+def _comparisons_of(service: CarrierService) -> _Comparisons:
+    return _COMPARISONS.setdefault(service, _Comparisons())
+
+
+async def find_misrouted(service: CarrierService, known: Sequence[Missing], *, is_period: bool) -> list[Missing]:
+    """Return the calls that need a decision. Raises StoreError.
+
+    known: the other open items, which may already explain why an account lacks a call.
+    is_period: the result is for a statement, which must wait until all calls are compared.
+    """
+    try:
+        result = await _check(service, CLOSING_WAIT_S if is_period else SYNC_WAIT_S)
+    except LedgerError as error:
+        get_log("service").warning("moving calls failed", error=error.sentence())
+        result = _Result([], [], is_complete=False)
+    spans = defaultdict[str, set[tuple[int, int]]](set)
+    for calls in (calls for calls in known if calls.kind in _ON_THEIR_WAY and calls.size.calls > 0):
+        spans[calls.partner].add((calls.from_ms, calls.until_ms))
+    # While a decision is being carried out, its calls are in no particular partner's items.
+    decided = {
+        (calls.from_ms, calls.until_ms)
+        for calls in known
+        if calls.kind == "waiting" and calls.from_ms and not calls.partner
+    }
+    # The router has its own task for an unknown side of a call that it holds, or has read from a chain again.
+    asked = {(calls.other_partner, calls.from_ms, calls.until_ms) for calls in known if calls.other_partner}
+    missing = [
+        calls
+        for calls, is_lacking in result.undecided
+        if (calls.other_partner, calls.from_ms, calls.until_ms) not in asked
+        and not any(
+            first <= calls.from_ms and calls.until_ms <= after
+            for first, after in chain(decided, spans[calls.partner] if is_lacking else ())
+        )
+    ]
+    if is_period and not result.is_complete:
+        missing.append(Missing("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
+    return missing
+
+
+async def keep_comparing(service: CarrierService) -> None:
+    """Continue each comparison that a request has left unfinished, until cancelled."""
+    due = _comparisons_of(service).due
+    while True:
+        await due.wait()
+        due.clear()
+        # The next request reports the error.
+        with suppress(LedgerError):
+            await _check(service, SYNC_WAIT_S)
+
+
+async def _check(service: CarrierService, wait_s: float) -> _Result:
+    comparisons = _comparisons_of(service)
+    if not (changes := await service.read_trunk_changes()):
+        comparisons.by_slot = {}
+        return _Result([], [], is_complete=True)
+    result = await asyncio.to_thread(_find_undecided, service, comparisons, changes, time.monotonic() + wait_s)
+    if not result.is_complete:
+        comparisons.due.set()
+    elif result.settled:
+        with suppress(LedgerError):
+            await service.read_router(partial(service.trunk_changes.finish, result.settled))
+    return result
+
+
+def _find_undecided(
+    service: CarrierService, comparisons: _Comparisons, changes: Sequence[TrunkChange], deadline_s: float
+) -> _Result:
+    chains = {name: runner for name, runner in dict(service.chains).items() if name not in service.closed}
+    # A chain that does not run must not stop the statements of all others.
+    runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
+    stopped = {partner for name, runner in chains.items() if name not in runners for partner in runner.partners}
+    retried = RetriedCalls(service, runners.values())
+    delivered = _read_deliveries_after_removals(service.router, changes)
+    old = _find_old(service.router, chains.values(), changes, retried, delivered) if len(runners) == len(chains) else []
+    delivered_ms = defaultdict[tuple[str, int], int](int)
+    for count in delivered:
+        delivered_ms[count.partner, count.day] = max(delivered_ms[count.partner, count.day], count.changed_ms)
+    closed_periods = cache(partial(_read_closed_periods, runners))
+    is_any_unknown = any(change.trunks is None for change in changes)
+    open_ms = _find_first_open(service.router.table, closed_periods) if is_any_unknown else 0
+    first_ms = min(_first_compared_ms(change, open_ms, retried) for change in changes)
+    with comparisons.lock:
+        is_complete = _compare(service, comparisons, runners, changes, from_ms=first_ms, deadline_s=deadline_s)
+        differences = [pair for _, totals in comparisons.by_slot.values() for pair in totals.items()]
+    undecided, unsettled = list[tuple[Missing, bool]](), set[TrunkChange]()
+    counted = find_unread(service, runners, changes, chains.keys() - runners.keys())
+    unread = ((*each, False) for each in chain(counted, find_uncounted(service, changes)))
+    for change, calls, is_lacking in chain(_list_calls(differences, changes), unread):
+        if calls.partner in stopped or (not calls.partner and calls.until_ms <= open_ms):
+            continue
+        recorded_ms = retried.last_ms(calls.from_ms)
+        if any(trunk.partner == calls.partner for trunk in change.lost):
+            recorded_ms = max(recorded_ms, delivered_ms[calls.partner, calls.from_ms // DAY_MS])
+        if until_ms := _stops_until(calls, change, closed_periods(calls.partner), recorded_ms):
+            undecided.append((calls._replace(until_ms=until_ms), is_lacking))
+            unsettled.add(change)
+    return _Result(undecided, [change for change in old if change not in unsettled], is_complete)
+
+
+def _find_first_open(table: RoutingTable, closed_periods: Callable[[str], Sequence[_ClosedPeriod]]) -> int:
+    """Return a time before which no partner has an open period."""
+    first_ms = now_ms()
+    for partner in (table.owners | table.destinations.keys()) - {table.carrier}:
+        destination = table.destinations.get(partner)
+        # The router learns of an account's first day some time after the start.
+        open_ms = min((from_ms for from_ms, _ in destination.cover), default=0) if destination else 0
+        for period in sorted(closed_periods(partner)):
+            open_ms = max(open_ms, period.until_ms) if period.from_ms <= open_ms else open_ms
+        first_ms = min(first_ms, open_ms)
+    return first_ms
+
+
+def _first_compared_ms(change: TrunkChange, open_ms: int, retried: RetriedCalls) -> int:
+    """Return the setup time from which calls are compared for a change. open_ms: from ``_find_first_open``."""
+    if change.trunks is not None:
+        return change.from_ms
+    first_ms = min(open_ms, change.time_ms - ALWAYS_COMPARED_MS, *retried.days_since_ms(change.time_ms))
+    # The results are kept for whole quarters of an hour.
+    return first_ms // QUARTER_HOUR_MS * QUARTER_HOUR_MS
+
+
+def _compare(
+    service: CarrierService,
+    comparisons: _Comparisons,
+    runners: Mapping[str, ChainRunner],
+    changes: Sequence[TrunkChange],
+    *,
+    from_ms: int,
+    deadline_s: float,
+) -> bool:
+    """Bring the results up to date; return False if there was not enough time. Raises LedgerError."""
+    version = service.router.table.assignments, service.trunk_changes.corrected_routes, tuple(changes)
+    earlier = comparisons.by_slot if version == comparisons.version else {}
+    span = from_ms, max(change.until_ms for change in changes)
+    checksums, counts, wanted = defaultdict[int, int](int), Counter[int](), set[int]()
+    for runner in runners.values():
+        for slot_ms, checksum, partners, count in read_checksums(runner, *span):
+            checksums[slot_ms] ^= checksum
+            counts[slot_ms] += count
+            if any(_may_concern(change, slot_ms, partners) for change in changes):
+                wanted.add(slot_ms)
+    keys = {slot_ms: tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS) for slot_ms in wanted}
+    resent = _count_resent(service.router, runners, from_ms)
+
+    def key_of(slot_ms: int, totals: Mapping[Difference, Total]) -> Hashable:
+        # A CDR that is sent again may fill a gap in the vault, which changes no account.
+        lacks_cdrs = any(each.kind == "uncomparable" for each in totals)
+        return keys.get(slot_ms), resent[slot_ms // DAY_MS] if lacks_cdrs else 0
+
+    results = {slot_ms: (key, totals) for slot_ms, (key, totals) in earlier.items() if key == key_of(slot_ms, totals)}
+    comparisons.version, comparisons.by_slot = version, results
+    for slot_ms, sides in read_slots(runners, wanted - results.keys(), counts, MARGIN_MS):
+        totals = SlotComparison(service, runners, slot_ms, sides).compare(changes)
+        results[slot_ms] = key_of(slot_ms, totals), totals
+        if time.monotonic() >= deadline_s:
+            break
+    return len(results) == len(wanted)
+
+
+def _count_resent(router: Router, runners: Mapping[str, ChainRunner], from_ms: int) -> Counter[int]:
+    """Return by day how many calls the chains have received again."""
+    resent = Counter[int]()
+    for count in read_counts_since(router.vault, from_ms // DAY_MS, (DELIVERED_AGAIN,)):
+        resent[count.day] += count.calls
+    for agent in filter(None, (runner.agent for runner in runners.values())):
+        for count in read_counts_since(agent.vault, from_ms // DAY_MS, (DUPLICATE,)):
+            resent[count.day] += count.calls
+    return resent
+
+
+def _may_concern(change: TrunkChange, slot_ms: int, partners: Sequence[str]) -> bool:
+    has_partner = change.partners is None or not change.partners.isdisjoint(partners)
+    return has_partner and change.from_ms - QUARTER_HOUR_MS < slot_ms < change.until_ms
+
+
+def _list_calls(
+    differences: Sequence[tuple[Difference, Total]], changes: Sequence[TrunkChange]
+) -> Iterator[tuple[TrunkChange, Missing, bool]]:
+    """Yield the calls with their change, and whether their account lacks them."""
+    for each, (size, units) in differences:
+        span, price = (each.slot_ms, each.slot_ms + QUARTER_HOUR_MS), Quote(units, each.currency)
+        calls = Missing(each.kind, each.partner, *span, size, price=price if each.currency else None)
+        if each.is_unknown_side:
+            calls = calls._replace(partner="", other_partner=each.partner, wording="unknown_side")
+        yield each.change, calls._replace(is_in_account=not each.is_lacking), each.is_lacking
+    for change in changes:
+        for partner, day, count, seconds in change.unstored:
+            calls = Missing("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds))
+            yield change, calls if partner else calls._replace(wording="unknown_trunks"), False
+
+
+def _read_deliveries_after_removals(router: Router, changes: Sequence[TrunkChange]) -> list[CallCount]:
+    """Return the daily counts that may include calls of a removed trunk.
+
+    A held call stays with the partner whose trunk was removed. It is counted when it ceases to wait.
+    """
+    starts_ms = [trunk.since_ms for change in changes for trunk in change.lost]
+    return read_counts_since(router.vault, min(starts_ms) // DAY_MS, (DELIVERED,)) if starts_ms else []
+
+
+def _find_old(
+    router: Router,
+    runners: Collection[ChainRunner],
+    changes: Sequence[TrunkChange],
+    retried: RetriedCalls,
+    counts: Sequence[CallCount],
+) -> list[TrunkChange]:
+    """Return the changes after which no further call can reach an account with the former trunks."""
+    old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS and not retried.may_follow(change)]
+    waiting = router.held.waiting() if any(change.lost for change in old) else {}
+
+    def is_old(change: TrunkChange) -> bool:
+        last_ms = max(change.time_ms, retried.last_within_ms(change))
+        for partner, from_ms, until_ms in {(each.partner, each.since_ms, each.until_ms) for each in change.lost}:
+            if partner in waiting and waiting[partner].oldest_end_ms < until_ms + DAY_MS:
+                return False
+            own = (count for count in counts if count.partner == partner and count.may_be_within(from_ms, until_ms))
+            last_ms = max([last_ms, *(count.changed_ms for count in own)])
+        return now_ms() - last_ms >= SETTLED_MS and all(has_caught_up(each, last_ms + SETTLED_MS) for each in runners)
+
+    return list(filter(is_old, old))
+
+
+def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod], recorded_ms: int) -> int:
+    """Return until when periods have to wait for a decision on some calls; 0 if it has been taken.
+
+    recorded_ms: when a held call or a dead letter of their day may last have been recorded with the former trunks. An
+    earlier closing has not decided on that call.
+    """
+    if not all(
+        any(period.from_ms <= time_ms < period.until_ms for period in closed)
+        for time_ms in (calls.from_ms, calls.until_ms - 1)
+    ):
+        return calls.until_ms
+    # A closed period stays closed, so the adjustment belongs on the next statement.
+    known_ms = max(change.time_ms, recorded_ms)
+    is_accepted = any(period.until_ms > calls.from_ms and period.signed_ms > known_ms for period in closed)
+    is_history = change.trunks is None and recorded_ms <= change.time_ms
+    return 0 if is_accepted or is_history else now_ms() + DAY_MS
+
+
+def _read_closed_periods(runners: Mapping[str, ChainRunner], partner: str) -> list[_ClosedPeriod]:
+    periods = []
+    for runner in runners.values():
+        if partner not in runner.partners or (follower := runner.settlement.follower) is None:
+            continue
+        # A damaged account reports its own failure.
+        with suppress(LedgerError):
+            history, calendar = follower.settlement.read_statements(partner), read_calendar(follower.tables, partner)
+            for billed in history.agreed:
+                sent, (first_day, last_day) = history.find(billed.digest), billed.days
+                span = calendar.start_ms(first_day), calendar.start_ms(last_day + 1)
+                periods.append(_ClosedPeriod(*span, signed_ms=sent.time_ms if sent else 0))
+    return periods

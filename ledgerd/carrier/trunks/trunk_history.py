@@ -1,0 +1,62 @@
+"""Notices that ``trunks.toml`` was replaced with an older copy, which would send calls to a trunk's former partner.
+
+The file ``trunks.history`` has a keyed hash of each trunk that there ever was, and of each whole set of them. If one
+that was changed or removed comes back other than by a command, no period can be closed until a person confirms it.
+
+Source: docs/operate/troubleshooting.md, "A file is damaged".
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from ledger.storage.durable_files import replace_file, store_error_of
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.books_log import read_if_present
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.node.backup.books_gap import open_books_gap
+
+HISTORY_FILE: Final = "trunks.history"
+_HASH_BYTES: Final = 8
+
+
+class _History(msgspec.Struct, frozen=True):
+    present: set[str] = set()
+    retired: dict[str, int] = {}
+    """When each other hash ceased to apply."""
+
+
+def note_trunks(carrier: Carrier, document: Mapping[str, Any], *, is_command: bool) -> None:
+    """Add the contents of ``trunks.toml`` to its history. Needs the directory's lock; raises StoreError.
+
+    is_command: a command has just written them, so whatever has come back is intended.
+    """
+    file, secret, time_ms = carrier.path / HISTORY_FILE, read_if_present(carrier.secret) or b"", now_ms()
+    try:
+        history = msgspec.json.decode(read_if_present(file) or b"{}", type=_History)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        history = _History()
+    present = {hmac.digest(secret, part, "sha256")[:_HASH_BYTES].hex() for part in _parts_of(document)}
+    if present == history.present:
+        return
+    returned_ms = [history.retired[each] for each in present & history.retired.keys()]
+    retired = history.retired | dict.fromkeys(history.present, time_ms)
+    try:
+        if returned_ms and not is_command:
+            open_books_gap(carrier.path, min(returned_ms), time_ms, is_of_trunks=True)
+        retired = {each: retired_ms for each, retired_ms in retired.items() if each not in present}
+        replace_file(file, msgspec.json.encode(_History(present, retired)))
+    except OSError as error:
+        raise store_error_of(error, file) from None
+
+
+def _parts_of(document: Mapping[str, Any]) -> Iterator[bytes]:
+    """Yield all trunks together, and then each table. The latter still show an older copy that was edited."""
+    sections = {name: tables for name, tables in document.items() if tables and isinstance(tables, Mapping)}
+    yield b"trunks/" + msgspec.json.encode(sections, order="sorted")
+    for section, tables in sections.items():
+        yield from (b"trunk/" + msgspec.json.encode([section, *table], order="sorted") for table in tables.items())

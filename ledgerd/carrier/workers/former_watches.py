@@ -1,0 +1,58 @@
+"""Keeps what is known of a topic when its watch is renamed or removed.
+
+Source: docs/operate/workers.md, "Offsets and closing".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+from ledger.storage.durable_files import store_error_of, sync_directory
+from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
+from ledgerd.carrier.installation.reconciliation import TopicProgress
+from ledgerd.carrier.workers.topic_gaps import TopicGaps
+from ledgerd.intake.agent.inputs.kafka_offsets import OFFSETS_SUFFIX, offsets_file
+from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
+
+
+def follow_rename(directory: Path, settings: TopicSettings, configured: Collection[str]) -> None:
+    """Give a new watch the files of a former one with the same topic. Raises StoreError.
+
+    configured: the names of all present watches.
+    """
+    try:
+        if (own := offsets_file(directory, settings.name).path).exists():
+            return
+        former = (name for name in _names_with(directory, OFFSETS_SUFFIX) if name not in configured)
+        if name := next((name for name in former if _topic_of(directory, name) == settings.address.topic), ""):
+            TopicGaps(directory, name).move_to(TopicGaps(directory, settings.name))
+            offsets_file(directory, name).path.rename(own)
+            sync_directory(directory)
+    except OSError as error:
+        raise store_error_of(error, directory) from error
+
+
+def read_former_gaps(directory: Path, present: Collection[str]) -> list[TopicProgress]:
+    """Return the topics that have lost messages, and are no longer read. Raises StoreError.
+
+    present: the names of the watches that read a topic.
+    """
+    topics = []
+    try:
+        for name in _names_with(directory, EXPIRED_SUFFIX):
+            if name not in present:
+                gaps, topic = TopicGaps(directory, name), _topic_of(directory, name) or name
+                topics.append(TopicProgress(topic, [], gaps.count_expired(), "", was_replaced=gaps.was_replaced))
+    except OSError as error:
+        raise store_error_of(error, directory) from error
+    return topics
+
+
+def _names_with(directory: Path, suffix: str) -> list[str]:
+    return sorted({path.name.partition(".")[0] for path in directory.glob(f"*{suffix}")})
+
+
+def _topic_of(directory: Path, name: str) -> str:
+    saved = offsets_file(directory, name).read()
+    return "" if saved is None else saved.topic

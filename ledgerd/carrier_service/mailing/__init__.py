@@ -1,1 +1,0 @@
-"""Keeps the details of companies, and sends closed statements to partners by e-mail."""

@@ -1,0 +1,293 @@
+"""Builds records from documents, without access to the disk or to earlier records.
+
+The agent and its worker processes run the same code, with the same results for the same documents.
+
+Source: docs/connect/agent.md, "What delivery promises".
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, NamedTuple, cast
+
+import msgspec
+
+from ledger.codec import Count, TimeMs, Wire, encode
+from ledger.errors import LedgerError
+from ledger.genesis import Genesis, Parameters
+from ledger.state.rule_set_cache import RuleInputs, compile_rules
+from ledger.state.validation import Rules
+from ledger.transaction import ITEMS_MAX
+from ledgerd.intake.agent.building.build_results import (
+    BuildResult,
+    BuiltRecord,
+    PostponedDocument,
+    PreparedRecord,
+    RejectedDocument,
+    SkippedAttempt,
+)
+from ledgerd.intake.agent.building.call_assembly import JoinTimeouts, document_role
+from ledgerd.intake.agent.building.kamailio_record_builder import KamailioRecordBuilder
+from ledgerd.intake.agent.building.pending_documents import DocumentRole, PendingDocument
+from ledgerd.intake.agent.building.record_drafter import CallToBuild, RecordDrafter
+from ledgerd.intake.agent.building.routed_sides import RoutedSide
+from ledgerd.intake.agent.spool.frames import Frame
+from ledgerd.intake.cdr.builder import CarrierProfile
+from ledgerd.intake.cdr.partner_references import LINKS_SINCE_VERSION
+from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, SourcePart, decode_call, merge_key
+from ledgerd.intake.cdr.record_checks import EndsInFuture, TooLate, are_encoded_records_valid, check_valid
+from ledgerd.intake.cdr.sensitive_calls import parse_stored
+from ledgerd.intake.vault.keyed_hashes import KeyedHashes
+
+CHUNK_DOCUMENTS: Final = 250
+"""The number of documents that are built together. Their data fits into a core's cache from one step to the next."""
+PREPARED_AGE_MS_MAX: Final = 60_000
+"""An older record from a worker is built again, because its validity depends on the time."""
+_decode_prepared: Final = msgspec.msgpack.Decoder(PreparedRecord).decode
+_KAMAILIO: Final = int(DocumentKind.KAMAILIO)
+_SEARCH_PARTS: Final = 32
+"""Into how many parts calls are divided to find those with invalid records."""
+
+
+@dataclass(frozen=True, slots=True)
+class ChainRules:
+    """The rules and parameters of the chain that an agent signs for."""
+
+    rules: Rules
+    parameters: Parameters
+
+
+class BuilderSettings(NamedTuple):
+    """The settings of a record builder. They contain the member's secret."""
+
+    adapters: Mapping[int, Adapter]
+    profile: CarrierProfile
+    member_id: str
+    times: JoinTimeouts
+
+
+class RecordBuilder:
+    """Builds records for one member. No result depends on an earlier document.
+
+    Attributes:
+        settings: from these and the chain's rules, a worker process can create an equal builder.
+        is_mostly_ordinary: most of the latest documents were built in C.
+        is_mostly_prepared: most of the latest documents came with their records.
+        version: identifies this builder's settings and rules.
+    """
+
+    def __init__(
+        self,
+        *,
+        adapters: Mapping[int, Adapter],
+        profile: CarrierProfile,
+        chain: ChainRules,
+        member_id: str,
+        times: JoinTimeouts,
+    ) -> None:
+        """adapters: the adapter for each kind of document."""
+        self.settings = BuilderSettings(dict(adapters), profile, member_id, times)
+        self.is_mostly_ordinary = self.is_mostly_prepared = False
+        self.version = secrets.token_bytes(8)
+        self._adapters = adapters
+        self._profile = profile
+        self._chain = chain
+        self._times = times
+        self._names = KeyedHashes(profile.record_key)
+        kamailio = adapters.get(DocumentKind.KAMAILIO)
+        is_whole = kamailio is not None and not times.report_wait_ms(kamailio.name)
+        version = chain.rules.version
+        self._drafter = RecordDrafter(profile, member_id, self._names, version)
+        self._quick = KamailioRecordBuilder(kamailio, profile, member_id, self._names, version) if is_whole else None
+
+    def build_all(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
+        """Return the build result of each document, in order. ``now_ms``: the time by the ledger's clock."""
+        prepared = [self._record_in(frame.prepared, now_ms) if frame.prepared else None for frame in frames]
+        unprepared = [frame for frame, record in zip(frames, prepared, strict=True) if record is None]
+        self.is_mostly_prepared = 2 * len(unprepared) < len(frames)
+        built = iter(self._build_in_chunks(unprepared, now_ms))
+        return [next(built) if record is None else record for record in prepared]
+
+    def build_sides(self, sides: Sequence[RoutedSide], now_ms: int) -> list[BuildResult]:
+        """Return the build result of each call that the router has read, in order."""
+        prepared = [None if side.prepared is None else self._if_current(side.prepared, now_ms) for side in sides]
+        pairs = zip(sides, prepared, strict=True)
+        calls = [CallToBuild(side.call, side.bare, side.slip) for side, record in pairs if record is None]
+        built = iter(self.build_records(calls, now_ms))
+        return [next(built) if record is None else record for record in prepared]
+
+    def _record_in(self, prepared: bytes, now_ms: int) -> BuiltRecord | None:
+        try:
+            return self._if_current(_decode_prepared(prepared), now_ms)
+        except msgspec.DecodeError:
+            return None
+
+    def _if_current(self, prepared: PreparedRecord, now_ms: int) -> BuiltRecord | None:
+        """Return a worker's record if it was built as this builder would build it now."""
+        is_recent = 0 <= now_ms - prepared.built_ms <= PREPARED_AGE_MS_MAX
+        return prepared.record if prepared.builder_version == self.version and is_recent else None
+
+    def _build_in_chunks(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
+        outcomes: list[BuildResult] = []
+        for first in range(0, len(frames), CHUNK_DOCUMENTS):
+            chunk = frames[first : first + CHUNK_DOCUMENTS]
+            quick = self._build_ordinary(chunk, now_ms)
+            unusual = [frame for frame, made in zip(chunk, quick, strict=True) if made is None]
+            self.is_mostly_ordinary = 4 * len(unusual) < len(chunk)
+            if not unusual:
+                outcomes += cast("list[BuiltRecord]", quick)
+                continue
+            rest = iter(self._build_unusual(unusual, now_ms))
+            outcomes += [next(rest) if made is None else made for made in quick]
+        return outcomes
+
+    def _build_ordinary(self, frames: Sequence[Frame], now_ms: int) -> Sequence[BuiltRecord | None]:
+        """Return the build results of ordinary documents, None for each that ``_build_unusual`` has to build."""
+        if self._quick is None or not any(frame.kind == _KAMAILIO for frame in frames):
+            return [None] * len(frames)
+        documents = [frame.document if frame.kind == _KAMAILIO else b"" for frame in frames]
+        datas, made = self._quick.draft(documents, [frame.slip for frame in frames])
+        check = partial(
+            are_encoded_records_valid, rules=self._chain.rules, parameters=self._chain.parameters, now_ms=now_ms
+        )
+        if not datas or check(datas):
+            return made
+        # The general procedure finds out what is wrong with the invalid ones.
+        return [record if record is not None and check([record.data]) else None for record in made]
+
+    def _build_unusual(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
+        found: list[SourceCall | RejectedDocument | PostponedDocument] = []
+        for frame, previous in zip(frames, (None, *frames), strict=False):
+            is_other_side = previous is not None and _is_same_cdr(frame, previous) and isinstance(found[-1], SourceCall)
+            found.append(found[-1] if is_other_side else self._read_call(frame))
+        calls = [
+            CallToBuild.of_documents(call, call, [frame])
+            for call, frame in zip(found, frames, strict=True)
+            if isinstance(call, SourceCall)
+        ]
+        made = iter(self.build_records(calls, now_ms))
+        return [next(made) if isinstance(each, SourceCall) else each for each in found]
+
+    def parse(self, document: Frame | PendingDocument) -> SourceCall | SourcePart | RejectedDocument:
+        """Parse a document with the adapter of its platform; return RejectedDocument if that fails."""
+        adapter = self._adapters.get(document.kind)
+        if adapter is None:
+            return RejectedDocument(f"unknown CDR source type {document.kind}")
+        try:
+            return parse_stored(adapter, document.document)
+        except LedgerError as error:
+            return RejectedDocument(error.sentence())
+        except (ArithmeticError, LookupError, TypeError, ValueError) as error:
+            # An error of an adapter must only affect one document, and not those after it.
+            return RejectedDocument(f"internal error: {type(error).__name__} in adapter {adapter.name}")
+
+    def _read_call(self, frame: Frame) -> SourceCall | RejectedDocument | PostponedDocument:
+        """Parse a document; return its call, or why it is rejected or postponed."""
+        source = decode_call(frame.reading, frame.document) if frame.reading else self.parse(frame)
+        if isinstance(source, RejectedDocument) or (
+            isinstance(source, SourceCall) and not self._times.call_wait_ms(source)
+        ):
+            return source
+        return PostponedDocument(
+            encode(list(merge_key(source))), document_role(source), self._due_ms(source, frame.time_ms)
+        )
+
+    def _due_ms(self, source: SourceCall | SourcePart, taken_ms: int) -> int:
+        """Return when to check whether all documents of a call have arrived."""
+        if document_role(source) is DocumentRole.QUALITY:
+            return taken_ms + self._times.keep_ms
+        call = source if isinstance(source, SourceCall) else source.call
+        return taken_ms + (
+            self._times.report_wait_ms(source.platform) if call is None else self._times.call_wait_ms(call)
+        )
+
+    def build_records(self, calls: Sequence[CallToBuild], now_ms: int) -> list[BuildResult]:
+        """Return the build results of calls."""
+        are_wanted = [each.slip is not None or self._needs_record(each.call) for each in calls]
+        wanted = [call for call, is_wanted in zip(calls, are_wanted, strict=True) if is_wanted]
+        groups = (wanted[first : first + ITEMS_MAX] for first in range(0, len(wanted), ITEMS_MAX))
+        made = (result for group in groups for result in self._build_together(group, now_ms))
+        return [next(made) if is_wanted else SkippedAttempt() for is_wanted in are_wanted]
+
+    def _needs_record(self, call: SourceCall) -> bool:
+        """Return whether a call that no router has sent gets a record."""
+        return not call.is_repeat and (not call.is_attempt or self._has_partner(call))
+
+    def _has_partner(self, call: SourceCall) -> bool:
+        linking = self._profile.linking
+        can_link = self._chain.rules.version >= LINKS_SINCE_VERSION
+        return can_link and linking is not None and bool(linking.partner_of(call))
+
+    def _build_together(self, calls: Sequence[CallToBuild], now_ms: int) -> Sequence[BuildResult]:
+        chain = self._chain
+        with contextlib.suppress(LedgerError):
+            _, made = self._drafter.draft(calls)
+            datas = [each.data for each in made] + [each.onward.data for each in made if each.onward]
+            if are_encoded_records_valid(datas, rules=chain.rules, parameters=chain.parameters, now_ms=now_ms):
+                return made
+        if len(calls) == 1:
+            return [self._build_one(calls[0], now_ms)]
+        # At least one record is invalid. Building it alone shows why.
+        step = -(-len(calls) // _SEARCH_PARTS)
+        parts = (calls[first : first + step] for first in range(0, len(calls), step))
+        return [result for part in parts for result in self._build_together(part, now_ms)]
+
+    def _build_one(self, call: CallToBuild, now_ms: int) -> BuildResult:
+        chain = self._chain
+        try:
+            records, (made,) = self._drafter.draft([call])
+            for record in records:
+                check_valid(record, rules=chain.rules, parameters=chain.parameters, now_ms=now_ms)
+        except EndsInFuture as error:
+            return PostponedDocument(encode(list(merge_key(call.call))), DocumentRole.WHOLE, error.due_ms)
+        except TooLate as error:
+            made.refusal = error.sentence()
+        except LedgerError as error:
+            return RejectedDocument(error.sentence())
+        return made
+
+
+def _is_same_cdr(frame: Frame, other: Frame) -> bool:
+    return (frame.document, frame.kind, frame.reading) == (other.document, other.kind, other.reading)
+
+
+class RulesInForce(Wire, frozen=True):
+    """The rules of the chain as far as an agent knows them."""
+
+    decisions: Count
+    """The number of decisions that the members have carried out."""
+    terms: RuleInputs
+    parameters: Parameters
+    since_ms: TimeMs
+    """When this agent began to use these rules, by its own clock. Records of documents that arrived before may follow
+    the earlier rules."""
+
+
+class BuilderCopy(NamedTuple):
+    """What a worker needs to build records as an agent does. It contains the member's secret, but no signing key."""
+
+    version: bytes
+    settings: BuilderSettings
+    in_force: RulesInForce
+
+    def make_builder(self) -> RecordBuilder:
+        """Return an equal builder. Raises ConfigError if this release does not support the rules."""
+        builder = RecordBuilder(chain=compile_chain_rules(self.in_force), **self.settings._asdict())
+        builder.version = self.version
+        return builder
+
+
+def genesis_rules(genesis: Genesis) -> RulesInForce:
+    """Return the rules that the genesis file sets."""
+    parameters = genesis.parameters
+    return RulesInForce(0, RuleInputs(genesis.rules, parameters.carbon_basis, genesis.version), parameters, 0)
+
+
+def compile_chain_rules(in_force: RulesInForce) -> ChainRules:
+    """Compile the rules by which records are built. Raises ConfigError if this release does not support them."""
+    return ChainRules(compile_rules(in_force.terms), in_force.parameters)

@@ -1,0 +1,79 @@
+"""Counts the calls of dead letters before these are erased, so that a statement that lacks them still says so.
+
+Source: docs/operate/privacy.md, "Erase personal data".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from ledger.errors import LedgerError
+from ledgerd.intake.agent.call_counts import ERASED_LETTER, ERASED_UNDATED, CountChanges
+from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
+from ledgerd.intake.cdr.call_routes import talk_seconds
+from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.intake.cdr.platforms.parsed_calls import PartRole, Source, SourceCall
+from ledgerd.intake.cdr.sensitive_calls import parse_stored
+from ledgerd.intake.vault.vault import Vault
+
+NOT_CALLS: Final = frozenset({
+    DocumentKind.RTPENGINE, DocumentKind.CUCM_CMR, DocumentKind.VQ_REPORT, DocumentKind.RTCP_XR, DocumentKind.PLAYER,
+    DocumentKind.CMCD,
+})  # fmt: skip
+
+
+def parse_letter(letter: QueueEvent, adapters: Mapping[int, Adapter]) -> Source | None:
+    """Return what the document of a dead letter says; None if it is unreadable."""
+    return parse_document(letter.kind, letter.data, adapters)
+
+
+def parse_document(kind: int, document: bytes, adapters: Mapping[int, Adapter]) -> Source | None:
+    """Return what a document says; None if it is unreadable."""
+    try:
+        return parse_stored(adapters[kind], document)
+    except (LedgerError, ArithmeticError, LookupError, TypeError, ValueError):
+        # This includes errors of the adapter, which may be the reason for the dead letter.
+        return None
+
+
+def answered_call_of(source: Source) -> SourceCall | None:
+    """Return the call of a document, or of a part, if it was or may have been answered."""
+    call = source if isinstance(source, SourceCall) else source.call
+    # Only the end of a call does not say whether it was answered.
+    is_end = not isinstance(source, SourceCall) and source.role is PartRole.END
+    return call if call is not None and (call.answer_ms or is_end) else None
+
+
+class CountingQueue(DeadLetterQueue):
+    """Dead letters whose erasure is counted in a vault. After a crash, a call may be counted twice."""
+
+    def __init__(self, spool: Path, adapters: Mapping[int, Adapter], vault: Vault) -> None:
+        super().__init__(spool)
+        self._adapters, self._vault = adapters, vault
+
+    def erase(self, ids: Sequence[str], time_ms: int) -> None:
+        """Count the calls of open dead letters, and erase them. Raises StoreError."""
+        if ids:
+            changes = CountChanges()
+            for id_ in ids:
+                self._count(self.get(id_), changes)
+            with self._vault.transaction() as db:
+                changes.save(db, time_ms)
+        super().erase(ids, time_ms)
+
+    def _count(self, letter: QueueEvent, changes: CountChanges) -> None:
+        # The queue itself sums the calls that were delivered to a chain.
+        if letter.slip or letter.kind in NOT_CALLS:
+            return
+        if (source := parse_letter(letter, self._adapters)) is None:
+            changes.add_without_duration(ERASED_UNDATED, letter.time_ms, "")
+        elif (call := answered_call_of(source)) is None:
+            return
+        elif not call.setup_ms:
+            changes.add_without_duration(ERASED_UNDATED, letter.time_ms, "")
+        elif call is source:
+            changes.add(ERASED_LETTER, call.setup_ms, talk_seconds(call))
+        else:
+            changes.add_without_duration(ERASED_LETTER, call.setup_ms, "")

@@ -1,0 +1,43 @@
+"""Describes where a platform stores its call records, as sections of the agent's configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from ledger.errors import ConfigError
+from ledgerd.base.tables.encodings import decode_lenient
+
+CONFIG_BYTES_MAX: Final = 4 * 1024 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class CallSource:
+    """Where a platform stores its call records, with the sections of the agent's configuration for reading them."""
+
+    found: str
+    """A description of the source, for the user."""
+    watch: Mapping[str, Mapping[str, Any]]
+    """The sections ``[watch.NAME]``, by NAME. They lack the option ``source`` if the platform is unknown."""
+    sources: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """The sections ``[sources.NAME]``, by NAME, with settings for reading the platform's CDRs."""
+    password: str = field(default="", repr=False)
+    """The database's password from the platform's configuration."""
+    notes: tuple[str, ...] = ()
+    """Recommended changes of the platform's configuration."""
+
+
+def read_config(path: Path) -> str:
+    """Return the text of a configuration file. Raises ConfigError."""
+    try:
+        with path.open("rb") as file:
+            return decode_lenient(file.read(CONFIG_BYTES_MAX))
+    except OSError as error:
+        raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
+
+
+def database_source(description: str, address: str, password: str, notes: tuple[str, ...] = ()) -> CallSource:
+    """Return the CallSource for calls in a database."""
+    return CallSource(description, {"calls": {"database": address}}, password=password, notes=notes)

@@ -1,0 +1,83 @@
+"""Watches whether the times and durations in each platform's CDRs agree, and warns if most do not.
+
+Source: docs/connect/agent.md, "Times and durations that disagree".
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+import structlog
+
+from ledger.errors import LedgerError
+from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall
+from ledgerd.intake.cdr.redundant_figures import ADVICE, DisagreementWindow
+
+CALLS_MIN: Final = 3
+"""The fewest answered calls from which a source can be in doubt."""
+SAMPLED_FIRST: Final = 10
+SAMPLE_INTERVAL: Final = 100
+"""Of the documents that are accepted without parsing, the first ten are parsed here, and then one in a hundred."""
+
+
+class FigureMonitor:
+    """Keeps a window of the latest answered calls for each source."""
+
+    def __init__(self) -> None:
+        self._windows: dict[str, DisagreementWindow] = {}
+        self._unparsed: Counter[str] = Counter()
+        self._warned: set[str] = set()
+        self._log = structlog.get_logger().bind(part="intake")
+
+    @property
+    def in_doubt(self) -> dict[str, dict[str, int]]:
+        """Return the sources in which most calls disagree, each with the counts."""
+        return {
+            name: {"calls": window.calls, "disagreeing": window.disagreeing}
+            for name, window in self._windows.items()
+            if window.calls >= CALLS_MIN and window.is_in_doubt
+        }
+
+    def add(self, adapter: Adapter, documents: Iterable[FoundDocument]) -> None:
+        """Add valid documents of a source; log a warning when it comes into doubt."""
+        self._add_calls(adapter.name, [one.source or self._sample(adapter, one.document) for one in documents])
+
+    def add_ordinary(self, adapter: Adapter, *documents: bytes) -> None:
+        """Add documents that were accepted without parsing."""
+        before = self._unparsed[adapter.name]
+        self._unparsed[adapter.name] += len(documents)
+        if before < SAMPLED_FIRST or before % SAMPLE_INTERVAL + len(documents) >= SAMPLE_INTERVAL:
+            sampled = [document for count, document in enumerate(documents, before + 1) if _is_sampled(count)]
+            self._add_calls(adapter.name, [_parse(adapter, document) for document in sampled])
+
+    def _sample(self, adapter: Adapter, document: bytes) -> Source | None:
+        count = self._unparsed[adapter.name] = self._unparsed[adapter.name] + 1
+        return _parse(adapter, document) if _is_sampled(count) and adapter.is_ordinary(document) else None
+
+    def _add_calls(self, source: str, parsed: Iterable[Source | None]) -> None:
+        calls = [call for call in parsed if isinstance(call, SourceCall) and call.answer_ms]
+        if not calls:
+            return
+        window = self._windows.get(source) or self._windows.setdefault(source, DisagreementWindow())
+        for call in calls:
+            window.add(call.notes)
+        if not window.disagreeing:
+            self._warned.discard(source)
+        elif source not in self._warned and source in self.in_doubt:
+            self._warned.add(source)
+            counts = self.in_doubt[source]
+            self._log.warning("times and durations disagree in most calls", source=source, **counts, hint=ADVICE)
+
+
+def _is_sampled(count: int) -> bool:
+    return count <= SAMPLED_FIRST or count % SAMPLE_INTERVAL == 0
+
+
+def _parse(adapter: Adapter, document: bytes) -> Source | None:
+    with suppress(LedgerError):  # reported when its record is built
+        return adapter.parse(document)
+    return None

@@ -1,0 +1,35 @@
+"""Remembers who sent each document on its way through the spool, so that the loss of one of several switches shows.
+
+This is only in memory. After a restart, or in a long backlog, documents have no sender.
+
+Source: docs/connect/import.md, "Hours without calls".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from ledgerd.intake.cdr.platforms.base import DocumentKind
+
+GENERATION_DOCUMENTS: Final = 50_000
+_FROM_DEVICES: Final = frozenset({DocumentKind.PLAYER, DocumentKind.VQ_REPORT, DocumentKind.RTCP_XR})
+"""The address of their sender may be a person's."""
+
+
+class Senders:
+    """One thread may add documents while another takes them."""
+
+    def __init__(self) -> None:
+        self._recent, self._older = dict[int, str](), dict[int, str]()
+
+    def add(self, kind: int, documents: Iterable[bytes], sender: str) -> None:
+        """Note the address or the watch that documents are from."""
+        if sender and kind not in _FROM_DEVICES:
+            if len(self._recent) >= GENERATION_DOCUMENTS:
+                self._older, self._recent = self._recent, {}
+            self._recent.update(dict.fromkeys(map(hash, documents), sender))
+
+    def take(self, document: bytes) -> str:
+        """Return and forget a document's sender; empty if it is unknown."""
+        return self._recent.pop(hash(document), "") or self._older.pop(hash(document), "")

@@ -1,0 +1,263 @@
+"""Stores which rows of a database table were read, and where reading continues.
+
+It is not enough to store the highest number or time that was read, because rows with a lower one may appear later. So
+a checksum of each of the newest rows is stored, which shows whether a row was read before.
+
+If a database is restored from a backup, it lacks its newest rows. So positions in the table are stored at intervals,
+each with the checksum of its row. Reading then continues at the last position whose row is unchanged.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from hashlib import blake2b
+from pathlib import Path
+from types import MappingProxyType
+from typing import Final, NamedTuple
+
+from ledgerd.intake.agent.inputs.position_file import log_damaged_position
+
+SEEN_MAX: Final = 2_000_000
+"""The most rows whose checksums are stored: those of a day with 23 calls a second, in 80 MB. If an older row is read
+again, the ledger still counts its call once."""
+CHECKSUM_BYTES: Final = 12
+MARK_INTERVAL_S: Final = 10
+"""The interval at which positions are stored. After an hour, only one for each hour is kept."""
+HOUR_S: Final = 3600
+MARK_RETENTION_S: Final = 40 * 86_400
+PURGE_INTERVAL_S: Final = 60
+SEGMENT_DAYS: Final = 35
+"""How many days back a table is reconciled: a chain accepts calls of the last 35 days."""
+
+_SCHEMA: Final = """
+    CREATE TABLE IF NOT EXISTS position (name TEXT PRIMARY KEY, value TEXT NOT NULL);
+    CREATE TABLE IF NOT EXISTS seen (number INTEGER PRIMARY KEY AUTOINCREMENT, row BLOB NOT NULL UNIQUE);
+    CREATE TABLE IF NOT EXISTS waiting (row BLOB PRIMARY KEY, key TEXT NOT NULL, since_s INTEGER, next_s INTEGER);
+    CREATE TABLE IF NOT EXISTS mark (at_s INTEGER PRIMARY KEY, key TEXT NOT NULL, row BLOB NOT NULL);
+    CREATE TABLE IF NOT EXISTS tally (
+        segment TEXT PRIMARY KEY, at_s INTEGER NOT NULL, recorded INTEGER NOT NULL DEFAULT 0,
+        skipped INTEGER NOT NULL DEFAULT 0, refused INTEGER NOT NULL DEFAULT 0, difference INTEGER NOT NULL DEFAULT 0
+    );
+"""
+
+
+class RowTally(NamedTuple):
+    """What became of the rows in one segment of a table."""
+
+    recorded: int = 0
+    skipped: int = 0
+    refused: int = 0
+    difference: int = 0
+    """How many more rows the segment had than were counted, after it was last read again."""
+
+
+class ReadPosition(NamedTuple):
+    """The position in the table up to which rows had been read at some time."""
+
+    at_s: int
+    key: str
+    row: bytes
+    """The checksum of the row at this position; empty if unknown."""
+
+
+class TableProgress:
+    """Stores which rows of one table were read.
+
+    Attributes:
+        key: the key of the newest row that was read; empty if there is none.
+        first: the key before which nothing is read.
+        has_read: at least one row was read since reading began at ``first``.
+        counted_from: the key before which nothing is reconciled, because it is no longer known which rows were read.
+        is_new: it is not decided yet where reading begins.
+    """
+
+    def __init__(self, path: Path, table: str) -> None:
+        """table: identifies the table. The contents of a file about another table are deleted. Raises sqlite3.Error."""
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+        self._db.execute("PRAGMA journal_mode = WAL")
+        self._db.execute("PRAGMA synchronous = NORMAL")
+        self._db.executescript(_SCHEMA)
+        kept = dict(self._db.execute("SELECT name, value FROM position"))
+        if kept.get("table") != table:
+            for name in ("position", "seen", "waiting", "mark", "tally"):
+                self._db.execute(f"DELETE FROM {name}")  # noqa: S608 - fixed names
+            kept = {"table": table, "salt": secrets.token_hex(16)}
+            self._db.executemany("INSERT INTO position VALUES (?, ?)", kept.items())
+        self._salt = bytes.fromhex(kept["salt"])
+        self.key = self.first = ""
+        self.has_read = False
+        self._apply_position(kept)
+        self.is_new = "first" not in kept
+        self._purged_s = 0
+        if "counted_from" not in kept:
+            # Release 1.0 did not count rows. Its rows are only recognised if all their checksums were kept.
+            ((newest,),) = self._db.execute("SELECT MAX(number) FROM seen")
+            kept["counted_from"] = self.key if (newest or 0) > SEEN_MAX else ""
+            self._set_position(counted_from=kept["counted_from"])
+        self.counted_from = kept["counted_from"]
+
+    def checksum(self, cells: Sequence[str | None]) -> bytes:
+        """Return a checksum of a row, by which it is recognised when it is read again.
+
+        It is keyed with the random salt in the progress file. Without the salt, nobody can find out the row's telephone
+        numbers by trying them.
+        """
+        text = "\x1f".join("\0" if cell is None else cell for cell in cells)
+        return blake2b(text.encode("utf-8", "replace"), digest_size=CHECKSUM_BYTES, key=self._salt).digest()
+
+    def unread(self, rows: Iterable[bytes]) -> set[bytes]:
+        """Return the checksums of those rows that were not read yet."""
+        seen = "SELECT 1 FROM seen WHERE row = ?"
+        return {row for row in rows if self._db.execute(seen, (row,)).fetchone() is None}
+
+    def waiting_since(self, row: bytes) -> int | None:
+        """Return since when a row has been waiting for the end of its call, None if it is not waiting."""
+        found = self._db.execute("SELECT since_s FROM waiting WHERE row = ?", (row,)).fetchone()
+        return None if found is None else int(found[0])
+
+    def due_row_checksums(self, now_s: int, limit: int) -> list[tuple[str, bytes]]:
+        """Return keys and checksums of the rows that are due to be read again."""
+        query = "SELECT key, row FROM waiting WHERE next_s <= ? ORDER BY next_s LIMIT ?"
+        return self._db.execute(query, (now_s, limit)).fetchall()
+
+    def waiting_keys(self) -> list[tuple[str, int]]:
+        """Return the keys of the waiting rows, each with the number of such rows."""
+        return self._db.execute("SELECT key, COUNT(*) FROM waiting GROUP BY key").fetchall()
+
+    def segments(self) -> list[str]:
+        """Return the segments that have a tally."""
+        return [segment for (segment,) in self._db.execute("SELECT segment FROM tally")]
+
+    def tally(self, segment: str) -> RowTally:
+        """Return what became of the rows in a segment."""
+        query = "SELECT recorded, skipped, refused, difference FROM tally WHERE segment = ?"
+        return RowTally(*self._db.execute(query, (segment,)).fetchone() or ())
+
+    def set_difference(self, segment: str, difference: int, now_s: int) -> None:
+        """Save by how many rows a segment differs from its tally although all of them were read."""
+        self._db.execute(
+            "INSERT INTO tally (segment, at_s, difference) VALUES (?, ?, ?)"
+            " ON CONFLICT (segment) DO UPDATE SET difference = excluded.difference",
+            (segment, now_s, difference),
+        )
+
+    def save(
+        self,
+        now_s: int,
+        *,
+        read: Collection[bytes],
+        waiting: Collection[tuple[bytes, str, int]] = (),
+        gone: Collection[bytes] = (),
+        mark: tuple[str, bytes] | None = None,
+        tallies: Mapping[str, RowTally] = MappingProxyType({}),
+    ) -> None:
+        """Save which rows were read, after they were stored.
+
+        read: the checksums of these rows. waiting: rows to be read again, each with checksum, key and time. gone: the
+        checksums of waiting rows that no longer exist. mark: key and checksum of the newest row, if it has changed.
+        tallies: what became of the rows, by segment.
+        """
+        db = self._db
+        with self._transaction():
+            db.executemany("INSERT OR IGNORE INTO seen (row) VALUES (?)", [(row,) for row in read])
+            db.executemany("DELETE FROM waiting WHERE row = ?", [(row,) for row in (*read, *gone)])
+            db.executemany(
+                "INSERT INTO waiting VALUES (?, ?, ?, ?) ON CONFLICT (row) DO UPDATE SET next_s = excluded.next_s",
+                [(row, key, now_s, next_s) for row, key, next_s in waiting],
+            )
+            db.executemany(
+                "INSERT INTO tally (segment, at_s, recorded, skipped, refused) VALUES (?, ?, ?, ?, ?)"
+                " ON CONFLICT (segment) DO UPDATE SET at_s = excluded.at_s, recorded = recorded + excluded.recorded,"
+                " skipped = skipped + excluded.skipped, refused = refused + excluded.refused",
+                [(segment, now_s, *tally[:3]) for segment, tally in tallies.items()],
+            )
+            if mark is not None:
+                key, row = mark
+                self._set_position(key=key, has_read="1")
+                # Only the first position of every few seconds is stored.
+                db.execute("INSERT OR IGNORE INTO mark VALUES (?, ?, ?)", (now_s - now_s % MARK_INTERVAL_S, key, row))
+            if now_s - self._purged_s >= PURGE_INTERVAL_S:
+                self._purged_s = now_s
+                self._purge(now_s)
+
+    def begin_at_key(self, key: str, mark: ReadPosition) -> None:
+        """Begin reading at a key; earlier rows are never read. mark: the oldest position for ``return_to``."""
+        with self._transaction():
+            self._set_position(key=key, first=key, has_read="")
+            self._db.execute("DELETE FROM mark")
+            self._set_position(counted_from="")
+            self._db.execute("INSERT INTO mark VALUES (?, ?, ?)", mark)
+        self.is_new, self.counted_from = False, ""
+
+    def return_to(self, mark: ReadPosition) -> None:
+        """Go back to an earlier position, one of ``positions``, and delete the positions after it."""
+        with self._transaction():
+            self._set_position(key=mark.key)
+            self._db.execute("DELETE FROM mark WHERE at_s > ?", (mark.at_s,))
+
+    def positions(self) -> Iterator[ReadPosition]:
+        """Yield the stored positions, the newest first."""
+        yield from map(ReadPosition._make, self._db.execute("SELECT at_s, key, row FROM mark ORDER BY at_s DESC"))
+
+    def close(self) -> None:
+        """Close the file."""
+        self._db.close()
+
+    def _set_position(self, **values: str) -> None:
+        self._db.executemany("INSERT OR REPLACE INTO position VALUES (?, ?)", values.items())
+        self._apply_position(values)
+
+    def _apply_position(self, values: Mapping[str, str]) -> None:
+        self.key, self.first = values.get("key", self.key), values.get("first", self.first)
+        self.has_read = bool(values.get("has_read", self.has_read))
+
+    def _purge(self, now_s: int) -> None:
+        """Delete the oldest checksums, positions and tallies."""
+        self._db.execute("DELETE FROM tally WHERE at_s < ?", (now_s - MARK_RETENTION_S,))
+        self._db.execute("DELETE FROM seen WHERE number <= (SELECT MAX(number) FROM seen) - ?", (SEEN_MAX,))
+        self._db.execute(
+            "DELETE FROM mark WHERE at_s < ? OR"
+            " (at_s < ? AND at_s NOT IN (SELECT MAX(at_s) FROM mark GROUP BY at_s / ?))",
+            (now_s - MARK_RETENTION_S, now_s - HOUR_S, HOUR_S),
+        )
+
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        """Run a block as one transaction, which an error rolls back."""
+        self._db.execute("BEGIN IMMEDIATE")
+        try:
+            yield
+        except BaseException:
+            self._db.execute("ROLLBACK")
+            raise
+        self._db.execute("COMMIT")
+
+
+def open_progress(path: Path, table: str) -> tuple[TableProgress, bool]:
+    """Open the progress in a table; return it, and whether an earlier one was lost. Raises sqlite3.Error, OSError."""
+    marker = path.with_suffix(".started")
+    is_lost = not _is_intact(path) if path.exists() else marker.exists()
+    if is_lost:
+        log_damaged_position(path)
+        for suffix in ("", "-wal", "-shm"):
+            path.with_name(path.name + suffix).unlink(missing_ok=True)
+    progress = TableProgress(path, table)
+    marker.touch(mode=0o600)
+    return progress, is_lost
+
+
+def _is_intact(path: Path) -> bool:
+    """Return whether a progress file has its tables, and can be read."""
+    try:
+        with closing(sqlite3.connect(path)) as db:
+            has_tables = db.execute("SELECT 1 FROM sqlite_master").fetchone() is not None
+            return has_tables and db.execute("PRAGMA quick_check(1)").fetchone() == ("ok",)
+    except sqlite3.OperationalError:
+        # A full or failing disk is no reason to discard it.
+        raise
+    except sqlite3.DatabaseError:
+        return False

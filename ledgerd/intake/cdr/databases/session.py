@@ -1,0 +1,199 @@
+"""A read-only connection to PostgreSQL, MySQL or MariaDB, through their libraries' common interface (DB-API 2.0).
+
+All values are text, as the server writes them. Columns whose type has a time zone are read in UTC, with the offset
+``+00``; other times are as the platform stored them. Each statement is a transaction of its own.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from ledger.errors import ConfigError, LedgerError
+from ledgerd.base.runtime.keyfile import read_small_file
+from ledgerd.base.tables.encodings import decode_lenient
+from ledgerd.client.tls import incomplete_certificate_hint, make_tls_context
+from ledgerd.intake.cdr.databases.address import DatabaseAddress
+
+CONNECT_S: Final = 10
+QUERY_TIMEOUT_S: Final = 60
+"""The longest time for a query, in seconds. Each query reads a thousand rows by an index, so it should be fast."""
+MYSQL_TIMESTAMP: Final = 7
+"""The number of the column type TIMESTAMP in MySQL's protocol. Its values are moments, which are read in UTC."""
+MYSQL_OPTIONS: Final = "~/.my.cnf"
+MYSQL_SOCKETS: Final = ("/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock")
+POSTGRESQL_SOCKETS: Final = ("/var/run/postgresql",)
+"""The folders in which distributions have PostgreSQL's socket. /tmp is not searched: anybody could offer a socket there
+and get the password."""
+NO_TIME: Final = "0000-00-00"
+"""The beginning of the value that MySQL stores for a missing time."""
+
+Row = tuple[str | None, ...]
+
+
+class DatabaseFailed(LedgerError):
+    """The database cannot be reached, or refuses a query."""
+
+    code = "database-failed"
+
+
+class Session:
+    """A connection to a database, for one thread at a time."""
+
+    def __init__(self, address: DatabaseAddress) -> None:
+        """Connect. Raises DatabaseFailed, or ConfigError if the client library is not installed."""
+        self.address = address
+        self.is_mysql = address.kind == "mysql"
+        with self._translate_errors():
+            self._connection = _connect_mysql(address) if self.is_mysql else _connect_postgresql(address)
+            try:
+                self._configure()
+            except BaseException:
+                self._connection.close()
+                raise
+
+    def _configure(self) -> None:
+        """Make the connection read-only, with times in UTC."""
+        settings: tuple[str, ...]
+        if self.is_mysql:
+            settings = ("SET SESSION TRANSACTION READ ONLY", "SET time_zone = '+00:00'")
+        else:
+            settings = (
+                "SET default_transaction_read_only = on",
+                "SET TimeZone = 'UTC'",
+                "SET DateStyle = 'ISO'",
+                f"SET statement_timeout = '{QUERY_TIMEOUT_S}s'",
+                # This makes PostgreSQL read rows by an index, even before the table has statistics.
+                "SET enable_seqscan = off",
+                "SET enable_bitmapscan = off",
+            )
+        with self._connection.cursor() as cursor:
+            for setting in settings:
+                cursor.execute(setting)
+
+    def query(self, sql: str, values: Sequence[object] = ()) -> list[Row]:
+        """Return the rows of a query. Raises DatabaseFailed, after which the session cannot be used any more."""
+        with self._translate_errors(), self._connection.cursor() as cursor:
+            cursor.execute(sql, tuple(values))
+            moments = {
+                place
+                for place, column in enumerate(cursor.description or ())
+                if self.is_mysql and column[1] == MYSQL_TIMESTAMP
+            }
+            return [
+                tuple(_as_text(cell, place in moments) for place, cell in enumerate(row)) for row in cursor.fetchall()
+            ]
+
+    def quote(self, name: str) -> str:
+        """Return the name of a table or column quoted for SQL."""
+        mark = "`" if self.is_mysql else '"'
+        return mark + name.replace(mark, mark * 2).replace("%", "%%") + mark
+
+    def text_expression(self, column: str) -> str:
+        """Return the SQL expression for a column's value as text."""
+        return self.quote(column) if self.is_mysql else f"{self.quote(column)}::text"
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
+
+    @contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        """Raise errors of the client library as DatabaseFailed with the server's message, which has no password."""
+        try:
+            yield
+        except LedgerError:
+            raise
+        except Exception as error:
+            words = " ".join(str(error.args[-1] if error.args else type(error).__name__).split())
+            raise DatabaseFailed(
+                "the database query failed",
+                where=str(self.address),
+                actual=words,
+                hint=incomplete_certificate_hint(words, "ca_file"),
+            ) from error
+
+
+def _as_text(cell: Any, is_moment: bool) -> str | None:
+    """Return a cell as text, None for null and for MySQL's date of zeros. ``is_moment``: the cell is a time in UTC."""
+    if cell is None:
+        return None
+    text = decode_lenient(bytes(cell)) if isinstance(cell, bytes | bytearray | memoryview) else str(cell)
+    if text.startswith(NO_TIME):
+        return None
+    return f"{text}+00:00" if is_moment else text
+
+
+def _connect_postgresql(address: DatabaseAddress) -> Any:
+    try:
+        import psycopg
+    except ImportError:
+        raise _missing_library_error("psycopg", address) from None
+    options: dict[str, Any] = {
+        "host": address.socket or address.host or _first_existing(POSTGRESQL_SOCKETS),
+        "port": address.port,
+        "user": address.user,
+        "password": _password(address),
+        "sslrootcert": address.ca_file or ("system" if address.tls else ""),
+    }
+    # Without a password here the library takes it from PGPASSWORD or ~/.pgpass.
+    return psycopg.connect(
+        dbname=address.database,
+        autocommit=True,
+        connect_timeout=CONNECT_S,
+        application_name="ledger-agent",
+        client_encoding="utf8",
+        sslmode="verify-full" if address.tls else "prefer",
+        **{name: value for name, value in options.items() if value},
+    )
+
+
+def _connect_mysql(address: DatabaseAddress) -> Any:
+    try:
+        import pymysql
+        from pymysql.converters import conversions
+    except ImportError:
+        raise _missing_library_error("pymysql", address) from None
+    password = _password(address) or os.environ.get("MYSQL_PWD", "")
+    # Use the Unix socket, as MySQL's own client does: a user of localhost may be refused over TCP.
+    is_usual = address.host in {"", "localhost"} and not address.port and not address.tls
+    options: dict[str, Any] = {
+        "host": address.host,
+        "port": address.port,
+        "user": address.user,
+        "password": password,
+        "unix_socket": address.socket or (_first_existing(MYSQL_SOCKETS) if is_usual else ""),
+        "read_default_file": "" if password else str(Path(MYSQL_OPTIONS).expanduser()),
+    }
+    context = make_tls_context(address.ca_file) if address.tls else None
+    return pymysql.connect(
+        database=address.database,
+        autocommit=True,
+        connect_timeout=CONNECT_S,
+        read_timeout=QUERY_TIMEOUT_S,
+        charset="utf8mb4",
+        program_name="ledger-agent",
+        ssl=context,
+        # Without converters for column types, values stay text as the server sent them.
+        conv={kind: convert for kind, convert in conversions.items() if not isinstance(kind, int)},
+        **{name: value for name, value in options.items() if value},
+    )
+
+
+def _first_existing(places: Sequence[str]) -> str:
+    return next((place for place in places if Path(place).exists()), "")
+
+
+def _password(address: DatabaseAddress) -> str:
+    """Return the password from the address's password file, empty if it names none. Raises ConfigError."""
+    if not address.password_file:
+        return ""
+    return decode_lenient(read_small_file(Path(address.password_file), "password")).rstrip("\r\n")
+
+
+def _missing_library_error(library: str, address: DatabaseAddress) -> ConfigError:
+    hint = "In your clone of ledgerd, run: pip install '.[databases]'"
+    return ConfigError(f"the {library} library is not installed", where=str(address), hint=hint)

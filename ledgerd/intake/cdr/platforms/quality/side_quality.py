@@ -1,0 +1,174 @@
+"""Works out how good a call was on each partner's side of the media relay. No I/O.
+
+Each end reports the loss of a whole direction, which crosses both sides. The relay's packet counters show how much of
+it was already missing on arrival, and so on which side it happened.
+
+Source: docs/reference/quality.md, "Each side of a call".
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from ledger.cdr import Observer
+from ledger.models.quality_rating import PPM
+from ledger.models.rtpengine13_mos import FALLING_LOSS_PPM_MAX, FULLBAND_CLOCK_HZ
+from ledger.models.tables import Codec
+from ledgerd.intake.cdr.platforms.codec_names import PACKET_US_DEFAULT, find_codecs
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS, likely_formulas
+
+GOOD_MILLI: Final = 4_000
+"""From this MOS on, delay and jitter do not need to be located."""
+PERCENT_PPM: Final = 10_000
+"""rtpengine rounds loss down to whole percents. If so little cannot be located, it counts on both sides."""
+EDGE_PACKETS: Final = 5
+"""By how much a stream without loss may differ from the talk time."""
+LATE_START_US: Final = 1_000_000
+"""By how much the audio of both directions may be shorter than the talk time."""
+
+_CALLER, _CALLEE = Observer.CALLER, Observer.CALLEE
+_SIDE_ROUND_TRIP: Final = re.compile(r'rtt_leg_avg_([ab])(?:=|":")([0-9]{1,9})\b', re.ASCII)
+
+
+class SideGains(NamedTuple):
+    """By how much the MOS x 1000 of each side exceeds that of the call's record."""
+
+    incoming: int
+    outgoing: int
+
+
+_AS_RECORDED: Final = SideGains(0, 0)
+
+
+class _Loss(NamedTuple):
+    """The loss of one direction in ppm, by where it happened."""
+
+    before_relay: int
+    after_relay: int
+
+
+def find_side_gains(call: SourceCall, ringing_ms: int | None) -> SideGains | None:
+    """Return how much better each side of a call was than the whole; None if its CDR does not show that.
+
+    ringing_ms: when the callee's side began to ring, after the call's setup; None if that is unknown.
+    """
+    if call.outgoing is not None and call.outgoing.qualities:
+        return _AS_RECORDED
+    by_caller = by_callee = None
+    for quality in call.qualities:
+        if quality.observer is _CALLER:
+            by_caller = quality
+        elif quality.observer is _CALLEE:
+            by_callee = quality
+    if by_caller is None or by_callee is None:
+        return None
+    one, other = by_caller.average, by_callee.average
+    if one.loss_ppm == 0 == other.loss_ppm and one.mos_milli >= GOOD_MILLI <= other.mos_milli:
+        return _AS_RECORDED
+    if by_caller.method not in METHODS or by_callee.method not in METHODS or not call.answer_ms:
+        return None
+    return _rate_sides(call, by_caller, by_callee, ringing_ms)
+
+
+def _rate_sides(
+    call: SourceCall, by_caller: SourceQuality, by_callee: SourceQuality, ringing_ms: int | None
+) -> SideGains | None:
+    """Return the gains of an impaired call, by the formula with which rtpengine rated it."""
+    backward, forward, codec = by_caller.average, by_callee.average, _codec_of(call)
+    sent = _count_sent(call, (codec and codec.packet_us) or PACKET_US_DEFAULT, ringing_ms)
+    to_callee = _locate_loss(forward.loss_ppm, call.caller_packets, sent)
+    to_caller = _locate_loss(backward.loss_ppm, call.callee_packets, sent)
+    if to_callee is None or to_caller is None or not (forward.mos_milli and backward.mos_milli):
+        return None
+    is_fullband = codec is not None and codec.clock_hz == FULLBAND_CLOCK_HZ
+    rate = likely_formulas(call.qualities, by_caller.method, fullband=is_fullband)[0].rate
+    round_trips = {side: int(digits) for side, digits in _SIDE_ROUND_TRIP.findall(call.raw)}
+    # Jitter is only reported for a whole direction, and so is the round trip in some CDRs.
+    for heard in (forward, backward):
+        if rate(0 if len(round_trips) == 2 else heard.rtt_us or 0, heard.jitter_us or 0, 0) < GOOD_MILLI:
+            return None
+
+    def rate_path(heard: SourceQualityReading, loss_ppm: int, side: str) -> int:
+        rtt_us = heard.rtt_us or 0
+        own_rtt_us = min(round_trips.get(side, rtt_us), rtt_us)
+        if loss_ppm > FALLING_LOSS_PPM_MAX and loss_ppm == heard.loss_ppm:
+            return heard.mos_milli
+        whole = rate(rtt_us, heard.jitter_us or 0, min(heard.loss_ppm or 0, FALLING_LOSS_PPM_MAX))
+        own = rate(own_rtt_us, heard.jitter_us or 0, min(loss_ppm, FALLING_LOSS_PPM_MAX))
+        # A mean of several MOS differs from the MOS of the mean figures, so the reported one is kept where it applies.
+        return heard.mos_milli if own == whole else own
+
+    call_milli = min(call.qualities, key=rank_worst_first).average.mos_milli
+    incoming = min(rate_path(forward, to_callee.before_relay, "a"), rate_path(backward, to_caller.after_relay, "a"))
+    outgoing = min(rate_path(forward, to_callee.after_relay, "b"), rate_path(backward, to_caller.before_relay, "b"))
+    return SideGains(max(incoming - call_milli, 0), max(outgoing - call_milli, 0))
+
+
+def rank_worst_first(quality: SourceQuality) -> tuple[int, int]:
+    """Return a key that sorts the directions of a call, the worse first. Those without a MOS come last, by loss."""
+    mean = quality.average
+    if not mean.mos_milli:
+        expected = quality.packets_expected
+        return 2, -(mean.loss_ppm or (PPM * quality.packets_lost // expected if expected else 0))
+    # Beyond this loss, the MOS of rtpengine 13 rises again.
+    is_heavy_loss = (mean.loss_ppm or 0) > FALLING_LOSS_PPM_MAX and quality.method in METHODS
+    return 0 if is_heavy_loss else 1, mean.mos_milli
+
+
+def _codec_of(call: SourceCall) -> Codec | None:
+    """Return the call's codec, with the packet size that the counters show."""
+    rows = find_codecs(call.codec)
+    payload_octets = round((call.caller_octets or 0) / (call.caller_packets or 1))
+    return next((row for row in rows if row.payload_octets == payload_octets), rows[0] if rows else None)
+
+
+class _Sent(NamedTuple):
+    """How many packets an end has sent, unless it paused."""
+
+    talking: int
+    ringing_max: int
+    """The most that it may have sent before the answer, as early media."""
+    is_ringing_known: bool
+
+
+def _count_sent(call: SourceCall, packet_us: int, ringing_ms: int | None) -> _Sent:
+    talking = 1000 * (call.end_ms - call.answer_ms) // packet_us
+    fuller = max(call.caller_packets or 0, call.callee_packets or 0)
+    if 0 < talking - fuller <= LATE_START_US // packet_us:
+        talking = fuller
+    ringing = 1000 * max(call.answer_ms - call.setup_ms - (ringing_ms or 0), 0) // packet_us
+    return _Sent(talking, ringing, ringing_ms is not None)
+
+
+def _locate_loss(loss_ppm: int | None, arrived: int | None, sent: _Sent) -> _Loss | None:
+    """Return where a direction lost its packets; None if the counter fits no explanation, or more than one.
+
+    arrived: the packets that the relay received from the direction's sender.
+    """
+    if not loss_ppm:
+        return None if loss_ppm is None else _Loss(0, 0)
+    unlocated = _Loss(loss_ppm, loss_ppm) if loss_ppm <= PERCENT_PPM else None
+    lost = sent.talking * loss_ppm // PPM
+    if not arrived or lost < 3 * EDGE_PACKETS:
+        return unlocated
+    counts = (sent.talking, sent.talking + sent.ringing_max) if sent.is_ringing_known else (sent.talking,)
+    surplus = min(abs(arrived - count) for count in counts)
+    is_complete = surplus <= lost // 4
+    lacks_all = any(_lacks_all(count - arrived, count, loss_ppm) for count in counts)
+    if surplus <= EDGE_PACKETS or (is_complete and not lacks_all):
+        return _Loss(0, loss_ppm)
+    if lacks_all:
+        return unlocated if is_complete else _Loss(loss_ppm, 0)
+    missing = sent.talking - arrived
+    # With early media, a part of the shortfall may be hidden.
+    if 0 < missing < lost and sent.ringing_max <= lost // 4:
+        before_ppm = PPM * missing // sent.talking
+        return _Loss(before_ppm, PPM * (loss_ppm - before_ppm) // (PPM - before_ppm))
+    return unlocated
+
+
+def _lacks_all(missing: int, sent: int, loss_ppm: int) -> bool:
+    """Return whether the packets that never reached the relay account for the reported loss, within a quarter."""
+    return 3 * loss_ppm * sent <= 4 * PPM * missing <= 5 * (loss_ppm + PERCENT_PPM) * sent

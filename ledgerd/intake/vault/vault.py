@@ -1,0 +1,408 @@
+"""The party vault: the private parts of a carrier's own records, encrypted at rest.
+
+Beside each private part, the vault stores the record key and the record's position on the chain, so that the node
+accepts each record only once. All other data is in ``segments`` of about 1,000 calls of one month, each compressed and
+encrypted with a key of its own. ``erasure`` rewrites a segment under a new key, and destroys the old one.
+
+Encrypted data is in SQLite (write-ahead log, every commit synced), and keys are in separate files
+(``intake.vault.key_files``). Only one process can open a vault. Calls block; they may come from any thread, one at a
+time.
+
+Source: docs/operate/privacy.md, "The vault".
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from itertools import count, repeat
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivatePart
+from ledgerd.base.runtime.written_pages import PageMark
+from ledgerd.intake.vault.encoding.record_blocks import (
+    RecordRow,
+    find_rows,
+    read_rows,
+    rows_after,
+    rows_before,
+    rows_without_position,
+    write_rows,
+)
+from ledgerd.intake.vault.encoding.route_lists import store_route_lists
+from ledgerd.intake.vault.entries import EncodedEntry, VaultEntry, encode_entry
+from ledgerd.intake.vault.erasure import VaultEraser, encode_party
+from ledgerd.intake.vault.erasure_check import ErasureCheck
+from ledgerd.intake.vault.erasure_reports import ErasureReports
+from ledgerd.intake.vault.hash_index import Notify
+from ledgerd.intake.vault.key_files import derive_key
+from ledgerd.intake.vault.key_lines import NONCE_BYTES
+from ledgerd.intake.vault.old_tables.call_id_index import last_unindexed_record
+from ledgerd.intake.vault.private_parts import GROUP_OF_FIELD, GROUPS, HASH_BYTES, PrivateView, leaf_hashes_of
+from ledgerd.intake.vault.record_lookup import RecordLookup
+from ledgerd.intake.vault.segments.reader import SegmentReader
+from ledgerd.intake.vault.segments.writer import RowPosition, SegmentWriter
+from ledgerd.intake.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
+
+__all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
+
+SEARCHED_SEGMENTS: Final = 16
+"""Number of segments after which a search lets other threads use the vault."""
+NUMBER_MAX: Final = (1 << 63) - 1
+"""Largest integer of SQLite."""
+
+_OLD_ROWS: Final = "SELECT number, record_key, period FROM record"
+_BY_NUMBER_AND_KEY: Final = "number = ? AND record_key = ?"
+"""Selects a record by number and key. ``RecordKeyIndex.find`` may return pairs without a record."""
+
+_NO_POSITION: Final[RowPosition] = (None, None)
+
+AnyEntry = VaultEntry | EncodedEntry
+
+
+@dataclass(frozen=True, slots=True)
+class VaultRow:
+    """The data of a record beside its private part: a hash of its document, and its position on the chain."""
+
+    content: bytes
+    """Keyed hash of the document; empty if it was erased, so that a second submission can no longer be compared."""
+    tx_id: bytes | None
+    """Id of the transaction that contains the record; None if the vault does not know it yet."""
+    index: int
+
+
+class NumberedRecord(NamedTuple):
+    """A record with its number, which counts the vault's records in order of arrival."""
+
+    number: int
+    record_key: bytes
+    period: str
+
+
+class RoutedRecords(NamedTuple):
+    """The routes of some records, and those of their callees and Call-IDs that were not erased, by record key."""
+
+    routes: dict[bytes, str]
+    callees: dict[bytes, bytes]
+    call_ids: dict[bytes, bytes]
+
+
+class RecordPosition(msgspec.Struct, frozen=True, gc=False):
+    """The position of a record on the chain."""
+
+    record_key: bytes
+    tx_id: bytes
+    index: int
+
+
+class Vault:
+    """The vault of one member at one node: stores the private parts of its records, encrypted.
+
+    Attributes:
+        directory: the vault's folder.
+        content_hash: returns the 32-byte keyed hash of a document.
+        erasure: erases parties and months, and applies dispute holds and the retention policy.
+        erasure_check: checks that erased data is gone.
+        erasure_reports: reports erasures to the chain.
+    """
+
+    def __init__(self, directory: Path, secret: bytes, notify: Notify = lambda _: None) -> None:
+        """Open or create the vault in ``directory``, and finish erasures that a crash interrupted.
+
+        secret: the member's 32 bytes. notify: is called with a sentence before work that takes long. Raises ConfigError
+        for another member's secret, StoreLocked if another process has the vault open, StoreVersion for another format,
+        StoreDamaged or StoreError if a file cannot be read.
+        """
+        self.directory = directory
+        self._files = VaultFiles(directory, secret, notify)
+        self._db, self._lock, self._translated = self._files.db, self._files.lock, self._files.converted_errors
+        self.content_hash = self._files.names.content_hash
+        self._sealing = AESGCM(derive_key(secret, "sealed"))
+        self._segments = SegmentReader(self._files)
+        self._writer = SegmentWriter(self._files, self._segments)
+        self._lookup = RecordLookup(self._files, self._segments)
+        self.erasure_check = ErasureCheck(self._files, self._segments)
+        self.erasure_reports = ErasureReports(self._files)
+        try:
+            self.erasure = VaultEraser(self._files, self._segments, self._writer)
+            self.erasure.finish_interrupted()
+        except BaseException:
+            self._files.close()
+            raise
+
+    def store(self, entries: Sequence[AnyEntry], positions: Sequence[RecordPosition] = ()) -> None:
+        """Store ``entries``, and the positions on the ledger of earlier records, in one durable commit.
+
+        An entry replaces an older one with the same record key, without any check whether it may. Raises StoreFull if
+        the disk is full; the vault stays usable.
+        """
+        with self.transaction(entries, positions):
+            pass
+
+    @contextmanager
+    def transaction(
+        self,
+        entries: Sequence[AnyEntry] = (),
+        positions: Sequence[RecordPosition] = (),
+        discarded: Sequence[bytes] = (),
+        record_keys_by_transaction: Sequence[tuple[bytes, Sequence[bytes]]] = (),
+    ) -> Iterator[sqlite3.Connection]:
+        """Store records like ``store``, and run the statements of the ``with`` block in the same commit.
+
+        The agent keeps tables of its own in the same database. After the block, everything is durable. If the block or
+        the commit raises, nothing is changed. Raises as ``store`` does.
+
+        discarded: keys of records that will never be on the ledger; their data is deleted.
+
+        record_keys_by_transaction: the id of each new transaction with records of this vault, and the keys of all its
+        records in order.
+        """
+        with self._lock, self._translated():
+            tx_ids = self._number_transactions(
+                [*(place.tx_id for place in positions), *(tx_id for tx_id, _ in record_keys_by_transaction)]
+            )
+            at: dict[bytes, RowPosition] = {place.record_key: (tx_ids[place.tx_id], place.index) for place in positions}
+            for tx_id, keys in record_keys_by_transaction:
+                at.update(zip(keys, zip(repeat(tx_ids[tx_id]), count()), strict=False))
+            # If several entries have the same record key, the last one counts.
+            latest = {entry.record_key: entry for entry in entries}
+            # New records are inserted with their positions, because updating them later would double the time.
+            new = [one if isinstance(one, EncodedEntry) else encode_entry(one) for one in latest.values()]
+            new_positions = [at.pop(key, _NO_POSITION) for key in latest]
+            numbers = self._files.numbers
+            replaced, placed, last = numbers.find([*latest, *discarded]), numbers.find(at), 0
+            if entries:
+                numbers.prepare_to_add()
+                self._files.choose_journal_mode(len(entries))
+            with self._files.transaction() as db:
+                # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
+                db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
+                db.executemany("INSERT INTO tx (id, number) VALUES (?, ?)", tx_ids.items())
+                self._writer.delete(find_rows(db, replaced))
+                self._update(("tx_id", "tx_index"), {(number, key): at[key] for number, key in placed})
+                if new:
+                    last = self._writer.add(new, new_positions)
+                yield db
+            if new:
+                numbers.add(list(latest), last)
+
+    @contextmanager
+    def read_connection(self) -> Iterator[sqlite3.Connection]:
+        """Yield the connection for read-only statements on tables that the agent keeps in this database."""
+        with self._lock, self._translated():
+            yield self._db
+
+    def encrypt_with_member_secret(self, data: bytes, bound: bytes) -> bytes:
+        """Encrypt ``data`` with the member's secret. ``bound`` is authenticated too, and needed again to decrypt it.
+
+        Use it for temporary data only: private parts have keys that can be erased.
+        """
+        nonce = secrets.token_bytes(NONCE_BYTES)
+        return nonce + self._sealing.encrypt(nonce, data, bound)
+
+    def decrypt_with_member_secret(self, sealed: bytes, bound: bytes) -> bytes:
+        """Decrypt the result of ``encrypt_with_member_secret``. Raises StoreDamaged for other data."""
+        try:
+            return self._sealing.decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], bound)
+        except (InvalidTag, ValueError):
+            raise self._files.damage_error("an encrypted document") from None
+
+    def find(self, record_keys: Sequence[bytes]) -> dict[bytes, VaultRow]:
+        """Return the document's hash and the position on the chain of each record that the vault has, by record key."""
+        with self._lock, self._translated():
+            return self._read_rows(self._files.numbers.find(record_keys))
+
+    def find_by_number(self, records: Sequence[NumberedRecord]) -> dict[bytes, VaultRow]:
+        """Return the same as ``find`` for records that a search has returned, but faster."""
+        with self._lock, self._translated():
+            return self._read_rows([(one.number, one.record_key) for one in records])
+
+    def _read_rows(self, records: Sequence[tuple[int, bytes]]) -> dict[bytes, VaultRow]:
+        rows = self._lookup.locate(records)
+        contents = self._lookup.document_hashes(rows)
+        return {key: VaultRow(contents[key], tx_id, index or 0) for _, key, _, tx_id, index in rows}
+
+    def routes_of(self, record_keys: Sequence[bytes]) -> dict[bytes, str]:
+        """Return the routes of each record that the vault has, as in ``VaultEntry``."""
+        with self._lock, self._translated():
+            return {row[1]: row[3] for row in self._lookup.locate_with_routes(self._files.numbers.find(record_keys))}
+
+    def routes_and_callees(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
+        """Return the result of ``routes_of``, and each callee that was not erased."""
+        return self.routed_records(record_keys)[:2]
+
+    def routes_and_values(self, record_keys: Sequence[bytes]) -> dict[bytes, tuple[str, dict[str, bytes]]]:
+        """Return the routes and the remaining private fields of each record for which ``private_view`` has a result."""
+        with self._lock, self._translated():
+            rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
+            values = self._lookup.values_of(rows)
+            return {row[1]: (row[3], values[row[1]]) for row in rows if row[1] in values}
+
+    def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
+        """Return what settlement needs of the records that the vault has."""
+        with self._lock, self._translated():
+            rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
+            callees, call_ids = self._lookup.parties(rows, ["callee", "call_id"])
+            return RoutedRecords({row[1]: row[3] for row in rows}, callees, call_ids)
+
+    def routes_and_parties(
+        self, records: Sequence[RecordPosition]
+    ) -> tuple[dict[bytes, str], dict[bytes, bytes], dict[bytes, bytes]]:
+        """Return the result of ``routes_of``, and the callers and the callees that were not erased."""
+        with self._lock, self._translated():
+            # The records of a transaction usually have consecutive numbers, so the index is asked for one of them.
+            samples = {record.record_key: record for record in {record.tx_id: record for record in records}.values()}
+            numbered = self._files.numbers.find(samples)
+            starts = {samples[key].tx_id: number - samples[key].index for number, key in numbered}
+            rows = self._lookup.locate_with_routes(
+                [(starts.get(at.tx_id, 0) + at.index, at.record_key) for at in records]
+            )
+            others = {record.record_key for record in records}.difference([row[1] for row in rows])
+            rows += self._lookup.locate_with_routes(self._files.numbers.find(others))
+            callers, callees = self._lookup.parties(rows, ["caller", "callee"])
+            return {row[1]: row[3] for row in rows}, callers, callees
+
+    def store_routes(self, routes: Mapping[bytes, str]) -> None:
+        """Replace the routes of records, by record key, durably."""
+        with self._lock, self._translated():
+            numbered = self._files.numbers.find(list(routes))
+            with self._files.transaction() as db:
+                lists = store_route_lists(db, routes.values())
+                values = {(number, key): lists[routes[key]] for number, key in numbered}
+                self._update(("route_list", "post_dial_ms"), values)
+
+    def private_part(self, record_key: bytes) -> PrivatePart | None:
+        """Return the private part of a record; None if the record has none, or if any field of it was erased.
+
+        Raises StoreDamaged if data is damaged or a key is missing.
+        """
+        view = self.private_view(record_key)
+        return view.part if view is not None else None
+
+    def private_view(self, record_key: bytes, number: int | None = None) -> PrivateView | None:
+        """Return the private fields of a record, and why some were erased; None if the vault never had any of them.
+
+        number: the record's number, if a search has found it. Raises as ``private_part`` does.
+        """
+        with self._lock, self._translated():
+            candidates = self._files.numbers.find([record_key]) if number is None else [(number, record_key)]
+            stored = next(map(self._lookup.fields_of, self._lookup.locate(candidates)), None)
+            if stored is None:
+                return None
+            reasons = self.erasure.erasures_by_number(stored.erasures)
+        fields: dict[str, PrivateField] = {field.name: field for field in stored.fields}
+        if len(fields) == len(PRIVATE_FIELDS):
+            return PrivateView(fields, {}, leaf_hashes_of(stored.fields))
+        by_group = dict(zip(GROUPS, stored.erasures, strict=True))
+        erased = {name: reasons.get(by_group[group]) for name, group in GROUP_OF_FIELD.items() if name not in fields}
+        leaves = stored.leaves or b""
+        return PrivateView(
+            fields, erased, [leaves[at : at + HASH_BYTES] for at in range(0, len(leaves), HASH_BYTES)] or None
+        )
+
+    def records_of(self, party: str) -> list[tuple[bytes, str]]:
+        """Return record key and month of every record of a caller or callee, in order of arrival."""
+        return [(one.record_key, one.period) for one in self.calls_of(party)]
+
+    def calls_of(self, party: str, months: MonthRange = ALL_MONTHS) -> list[NumberedRecord]:
+        """Return the records of a caller or callee in these months, in order of arrival, without erased ones."""
+        return self.calls_of_each([party], months)[party]
+
+    def calls_of_each(self, parties: Sequence[str], months: MonthRange) -> dict[str, list[NumberedRecord]]:
+        """Return the result of ``calls_of`` for each party, with one pass over the segments."""
+        by_subject, numbers = {self.erasure.party_hash(party): party for party in parties}, dict[str, list[int]]()
+        with self._lock, self._translated():
+            for subject, party in by_subject.items():
+                self._files.fill_chosen_table(self._files.key_names_of(subject, months))
+                numbers[party] = [number for (number,) in self._db.execute("SELECT number FROM chosen")]
+            segments = self._segments.segments_with("parties", by_subject, months)
+            for turn, (segment, subjects) in enumerate(segments.items(), 1):
+                for party in map(by_subject.__getitem__, subjects):
+                    numbers[party] += self._segments.numbers_of_party(segment, encode_party(party))
+                if turn % SEARCHED_SEGMENTS == 0:
+                    self._files.pause()
+            return {party: self._numbered(own) for party, own in numbers.items()}
+
+    def records_with_call_id(self, call_id: bytes) -> list[NumberedRecord] | None:
+        """Return the records with this Call-ID, the last one first; very rarely, also a record with another Call-ID.
+
+        Returns an empty list if no record has this Call-ID. Returns None if that is unknown, because records of older
+        releases are not in the index.
+        """
+        mark = self._files.names.short_call_id_hash(call_id)
+        with self._lock, self._translated():
+            numbers = self._files.record_numbers_by_call_id(mark)
+            for segment in self._segments.segments_with("call_ids", [mark]):
+                numbers += self._segments.numbers_of_call_id(segment, call_id)
+            found = self._numbered(numbers)[::-1]
+            return found if found or not last_unindexed_record(self._db) else None
+
+    def records_before(self, number: int | None, limit: int) -> list[NumberedRecord]:
+        """Return the ``limit`` newest records, newest first; with ``number``, only those before that record."""
+        number, query = number or NUMBER_MAX, f"{_OLD_ROWS} WHERE number < ? ORDER BY number DESC LIMIT ?"
+        with self._lock, self._translated():
+            old = self._db.execute(query, (number, limit)).fetchall()
+            return self._merged(old, rows_before(self._db, number, limit))[::-1][:limit]
+
+    def records_after(self, number: int, limit: int) -> list[NumberedRecord]:
+        """Return the ``limit`` oldest records after the one with this number, oldest first."""
+        with self._lock, self._translated():
+            old = self._db.execute(f"{_OLD_ROWS} WHERE number > ? ORDER BY number LIMIT ?", (number, limit)).fetchall()
+            return self._merged(old, rows_after(self._db, number, limit))[:limit]
+
+    def records_without_position(self, limit: int) -> list[bytes]:
+        """Return at most ``limit`` record keys whose position on the chain is not stored yet, as after a crash."""
+        with self._lock, self._translated():
+            old = self._db.execute("SELECT record_key FROM record WHERE tx_id IS NULL LIMIT ?", (limit,)).fetchall()
+            return [key for (key,) in old] + [
+                row.record_key for row in rows_without_position(self._db, limit - len(old))
+            ]
+
+    def freeze(self) -> AbstractContextManager[Callable[[], None]]:
+        """Keep the database file unchanged for a backup, see ``ledgerd.intake.vault.vault_files.freeze``."""
+        return freeze(self._files)
+
+    def reserve_for_standby(self) -> AbstractContextManager[None]:
+        """Keep backups and erasures waiting, so that ``freeze`` waits for neither. Raises StoreError."""
+        return self._files.reserve_for_standby()
+
+    def mark_pages(self) -> PageMark | None:
+        """Return a name for the contents of a reserved and frozen database, by which later changes can be listed."""
+        return self._files.mark_pages()
+
+    def close(self) -> None:
+        """Close the files. May be called twice."""
+        self._files.close()
+        self._segments.forget()
+
+    def _number_transactions(self, tx_ids: Sequence[bytes]) -> dict[bytes, int]:
+        """Return an unused number of the table ``tx`` for each id."""
+        (last,) = self._db.execute("SELECT coalesce(max(number), 0) FROM tx").fetchone() if tx_ids else (0,)
+        return dict(zip(dict.fromkeys(tx_ids), count(last + 1)))
+
+    def _numbered(self, numbers: list[int]) -> list[NumberedRecord]:
+        """Return those of some records that exist, in order of arrival."""
+        query = f"{_OLD_ROWS} WHERE number IN (SELECT value FROM json_each(?))"  # noqa: S608 - names only
+        return self._merged(self._db.execute(query, (str(numbers),)).fetchall(), read_rows(self._db, numbers))
+
+    def _merged(self, old: list[tuple[int, bytes, str]], rows: list[RecordRow]) -> list[NumberedRecord]:
+        """Return old rows and records in segments together, in order of arrival."""
+        periods = {segment: self._segments.segment(segment).period for segment in {row.segment for row in rows}}
+        new = [(row.number, row.record_key, periods[row.segment]) for row in rows]
+        return sorted(map(NumberedRecord._make, old + new))
+
+    def _update(self, columns: tuple[str, str], values: Mapping[tuple[int, bytes], tuple[Any, Any]]) -> None:
+        """Change two columns of records, given by number and record key, in an open transaction."""
+        rows = find_rows(self._db, values)
+        write_rows(self._db, [row._replace(**dict(zip(columns, values[row[:2]], strict=True))) for row in rows])
+        if len(rows) < len(values):
+            update = f"UPDATE record SET {columns[0]} = ?, {columns[1]} = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
+            self._db.executemany(update, [(*own, *record) for record, own in values.items()])

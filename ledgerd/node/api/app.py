@@ -1,0 +1,108 @@
+"""Builds the HTTP application of a node's API: routes, middlewares and background tasks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from functools import partial
+from typing import Final
+
+from aiohttp import hdrs, web
+from aiohttp.typedefs import Handler, Middleware
+
+from ledger.errors import ArchiveUnavailable
+from ledgerd.audit.proofs.final_block import ProofReader
+from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware
+from ledgerd.base.http.json_responses import problem_middleware
+from ledgerd.base.http.request_log import log_requests, request_count_middleware
+from ledgerd.base.http.routes import add_routes
+from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.threads import run_in_thread
+from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.calls import routing, user_endpoints
+from ledgerd.node.api.chain import streamed_responses, transparency_log
+from ledgerd.node.api.context import CONTEXT, ApiParts, Context
+from ledgerd.node.api.explorer import endpoints as explorer
+from ledgerd.node.api.metrics import Metrics
+from ledgerd.node.api.openapi import ROUTES
+from ledgerd.node.api.query_parameters import reject_unknown_parameters
+from ledgerd.node.api.record_intake import RecordIntake, VaultWriter
+from ledgerd.node.api.records import figures
+from ledgerd.node.api.records import record_endpoints as records
+from ledgerd.node.core.store_with_archive import StoreWithArchive
+
+
+def make_app(node: Backend, parts: ApiParts) -> web.Application:
+    """Return the HTTP application for ``node``, with the settings in ``parts``.
+
+    Run it with ``auto_decompress=False``, because it refuses compressed bodies.
+    """
+    writer = VaultWriter(parts.vault) if parts.vault is not None else None
+    ingest = RecordIntake(node, writer) if writer is not None else None
+    app = web.Application(
+        middlewares=[
+            log_requests,
+            request_count_middleware(node.counters),
+            problem_middleware,
+            host_check_middleware(parts.hosts),
+            reject_unknown_parameters(ROUTES),
+            load_archived_blocks(node),
+        ]
+    )
+    app[CONTEXT] = Context(
+        node,
+        ProofReader(node.store, node.genesis),
+        parts,
+        Tokens(parts.tokens, parts.now_ms),
+        writer,
+        ingest,
+        Metrics(node),
+    )
+    app[BODY_MEMORY] = BodyMemory()
+    app[streamed_responses.EXPORT_SLOTS] = asyncio.Semaphore(streamed_responses.EXPORTS_MAX)
+    add_routes(app, ROUTES)
+    app[streamed_responses.OPEN_STREAMS] = set()
+    app.on_shutdown.append(streamed_responses.end_streams)
+    app.cleanup_ctx.append(_run_vault_writer)
+    transparency_log.set_up(app)
+    explorer.set_up(app)
+    records.set_up(app)
+    routing.add_route_quality_cache(app)
+    user_endpoints.set_up(app)
+    app[figures.FIGURES_CACHE] = figures.FiguresCache()
+    return app
+
+
+async def _run_vault_writer(app: web.Application) -> AsyncIterator[None]:
+    """Before the first request, repair the vault after a crash; after the last request, finish all writes to it."""
+    context = app[CONTEXT]
+    if context.ingest is not None:
+        count = await context.ingest.add_missing_positions()
+        if count:
+            get_log("api").info("records found again after a crash", records=count)
+    yield
+    if context.writer is not None:
+        await context.writer.close()
+
+
+ARCHIVE_LOADS_MAX: Final = 4
+"""Maximum number of archived blocks that are loaded for one request: the requested one, and others that it needs."""
+
+
+def load_archived_blocks(node: Backend) -> Middleware:
+    """Return a middleware: if a GET request needs archived blocks, it loads them and processes the request again."""
+
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        for _ in range(ARCHIVE_LOADS_MAX):
+            try:
+                return await handler(request)
+            except ArchiveUnavailable as error:
+                store = node.store
+                if error.height is None or request.method != hdrs.METH_GET or not isinstance(store, StoreWithArchive):
+                    raise
+                # In a thread of its own, not one of the shared ones, because an archive may take long or never answer.
+                await run_in_thread(partial(store.load, error.height))
+        return await handler(request)
+
+    return middleware

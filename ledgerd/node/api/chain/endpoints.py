@@ -1,0 +1,161 @@
+"""Endpoints for blocks, transactions, records and the node's status; only private fields need a token."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+
+from ledger.cdr import read_record, record_key_of
+from ledger.errors import EncodingError
+from ledger.genesis import genesis_to_json
+from ledger.readable_json import to_readable
+from ledger.rules.record_flags import DISTANCE_KM_MAX, flags_of
+from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.json_responses import json_response
+from ledgerd.base.schemas import chain as schemas
+from ledgerd.base.schemas.types import JsonObject, Readable
+from ledgerd.node.api import views
+from ledgerd.node.api.context import CONTEXT, Context
+from ledgerd.node.api.ingest.record_parsing import private_part_view
+from ledgerd.node.core.monitoring.node_status import NodeStatus, PeerInfo
+
+TX_ID: Final = re.compile("[0-9a-f]{64}")
+STATUSES_MAX: Final = 64
+"""Maximum number of transactions in one request for statuses. Their ids make a URL of 4 KiB."""
+
+
+class Peers(msgspec.Struct):
+    """The connected peers."""
+
+    peers: list[Annotated[JsonObject, Readable(PeerInfo)]]
+
+
+async def get_head(request: web.Request) -> schemas.Head:
+    """Return height, time and id of the newest block and of the last final block."""
+    return views.head_view(request.app[CONTEXT].node)
+
+
+async def get_block(request: web.Request) -> schemas.Block:
+    """Return a block by height or id."""
+    node = request.app[CONTEXT].node
+    return views.block_view(node, views.find_block(node, request.match_info["block"]))
+
+
+async def get_transaction(request: web.Request) -> web.Response:
+    """Return a transaction as JSON, or encoded if the client accepts MessagePack."""
+    node = request.app[CONTEXT].node
+    tx_id = views.parse_hex(request.match_info["tx_id"], 32, "tx_id")
+    raw, transaction = views.find_transaction(node, tx_id)
+    if "application/msgpack" in request.headers.get("Accept", ""):
+        return web.Response(body=raw, content_type="application/msgpack")
+    return json_response(views.transaction_view(node, tx_id, transaction))
+
+
+async def get_transaction_statuses(request: web.Request) -> schemas.Promises:
+    """Return the status of up to 64 transactions, with the node's time, its newest block and its last final block."""
+    context = request.app[CONTEXT]
+    ids = [part for part in request.query.get("tx_ids", "").split(",") if part]
+    if len(ids) > STATUSES_MAX:
+        raise EncodingError(
+            "too many transaction ids", where="tx_ids", expected=f"at most {STATUSES_MAX}", actual=len(ids)
+        )
+    for text in ids:
+        if not TX_ID.fullmatch(text):
+            expected = "ids of 64 lower-case hex digits, separated by commas"
+            raise EncodingError("invalid transaction id", where="tx_ids", expected=expected, actual=text)
+    node, tx_ids = context.node, [*map(bytes.fromhex, ids)]
+    archived = views.archived_block_ids(node, tx_ids)
+    # In a thread: each block may be in another file.
+    bitmaps = await asyncio.to_thread(views.read_void_bitmaps, node.store, archived) if archived else {}
+    return views.transaction_statuses_view(node, tx_ids, context.parts.now_ms(), bitmaps)
+
+
+async def get_record(request: web.Request) -> schemas.Record:
+    """Return a record with its status and flags; tokens with the role private also get its private part."""
+    context = request.app[CONTEXT]
+    is_private = context.tokens.may_see_numbers(request)
+    tx_id, index = record_position(request)
+    return await record_document(context, tx_id, index, distance_km=distance_km(request), is_private=is_private)
+
+
+async def record_document(
+    context: Context, tx_id: bytes, index: int, *, distance_km: int | None = None, is_private: bool = False
+) -> schemas.Record:
+    """Return the JSON of a record. Raises NotFound.
+
+    distance_km: distance between caller and callee, if known, with which the record's plausibility is checked.
+    is_private: include its private part from the vault.
+    """
+    node = context.node
+    _, transaction = views.find_transaction(node, tx_id)
+    record = read_record(views.encoded_record(transaction, index))
+    member_id = transaction.envelope.member_id
+    record_key = record_key_of(member_id, record)
+    document = schemas.Record(
+        tx_id=tx_id.hex(),
+        index=index,
+        member_id=member_id,
+        record_key=record_key.hex(),
+        promise=views.transaction_status_view(node, tx_id, index),
+        record=to_readable(record),
+        flags=[schemas.Flag(*flag) for flag in flags_of(record, distance_km=distance_km)],
+        written_flags=node.rules.written_flags(record),
+    )
+    if is_private and member_id == node.member_id and context.writer is not None:
+        private = await context.writer.private_view(record_key)
+        document.private = None if private is None else private_part_view(private)
+    return document
+
+
+async def get_peers(request: web.Request) -> Peers:
+    """Return the connected peers."""
+    return Peers(peers=views.to_json_value(list(request.app[CONTEXT].node.peers())))
+
+
+async def get_status(request: web.Request) -> Annotated[JsonObject, Readable(NodeStatus)]:
+    """Return the status of the node."""
+    status: JsonObject = views.to_json_value(request.app[CONTEXT].node.status())
+    return status
+
+
+async def get_genesis(request: web.Request) -> web.Response:
+    """Return the genesis file."""
+    body = genesis_to_json(request.app[CONTEXT].node.genesis)
+    return web.Response(body=body, content_type="application/json")
+
+
+async def get_health(request: web.Request) -> web.Response:
+    """Return 200 if the node is healthy and synchronised with its peers, else 503 with the reason."""
+    status = request.app[CONTEXT].node.status()
+    state, reason = views.health_of(status)
+    document = schemas.Health(state, status.head.height, status.final.height, reason or msgspec.UNSET)
+    return json_response(document, status=503 if reason else 200)
+
+
+async def get_metrics(request: web.Request) -> web.Response:
+    """Return the metrics in the format of Prometheus."""
+    body, content_type = request.app[CONTEXT].metrics.render()
+    return web.Response(body=body, headers={"Content-Type": content_type})
+
+
+def record_position(request: web.Request) -> tuple[bytes, int]:
+    """Return transaction id and record index from the path of a request. Raises NotFound."""
+    tx_id = views.parse_hex(request.match_info["tx_id"], 32, "tx_id")
+    text = request.match_info["index"]
+    if not (text.isascii() and text.isdigit() and len(text) <= 4 and str(int(text)) == text):
+        raise NotFound("invalid record index", where="index", expected="0 to 999", actual=text)
+    return tx_id, int(text)
+
+
+def distance_km(request: web.Request) -> int | None:
+    """Return the distance between caller and callee from the query, None if it is missing. Raises EncodingError."""
+    text = request.query.get("distance_km")
+    if text is None:
+        return None
+    if not (text.isascii() and text.isdigit() and len(text) <= 6 and int(text) <= DISTANCE_KM_MAX):
+        raise EncodingError("invalid distance", where="distance_km", expected=f"0 to {DISTANCE_KM_MAX}", actual=text)
+    return int(text)

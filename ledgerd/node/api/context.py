@@ -1,0 +1,89 @@
+"""The settings of the API, and the objects that its request handlers share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, cast
+
+from aiohttp import web
+
+from ledgerd.audit.archive.storage import ArchiveStorage
+from ledgerd.audit.proofs.final_block import ProofReader
+from ledgerd.audit.transparency_log.signed_notes import LogKey, NoteKey
+from ledgerd.base.http.access import Tokens
+from ledgerd.base.runtime import clock
+from ledgerd.base.runtime.keyfile import Token
+from ledgerd.carrier.account_pages.page_requests import RequestPage
+from ledgerd.intake.cdr.builder import CarrierProfile
+from ledgerd.intake.vault.vault import Vault
+from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.metrics import Metrics
+from ledgerd.node.api.phone_proxy import PhoneProxy
+from ledgerd.node.api.record_intake import RecordIntake, RecordStore, VaultWriter
+
+
+@dataclass(frozen=True, slots=True)
+class ApiParts:
+    """Settings and optional parts of the API, for ``make_app``.
+
+    Attributes:
+        tokens: API tokens; without any, nobody can submit data or see private fields.
+        hosts: host names that requests to the API may use, besides those of this machine itself.
+        vault: stores private fields. Without it, only signed transactions are accepted. Its owner closes it.
+        profile: settings for building call records from CDRs; without it, no CDRs are accepted.
+        now_ms: returns the present time in milliseconds since 1970.
+        log_key: signs checkpoints of final blocks; None: none are published.
+        witnesses: keys of the witnesses whose cosignatures are accepted.
+        records: directory for the table of final records; None: a temporary one.
+        records_secret: authenticates the table's catalogue.
+        records_retention_ms: age at which the table's partitions are dropped; None: never.
+        records_archive: where closed partitions are copied to.
+        shortens_links: as in ``RecordTable``.
+        settlement: sends requests to the settlement service; None if there is no such service.
+        phone: the SIP proxy for telephones in browsers; None if there is none.
+    """
+
+    tokens: Sequence[Token] = ()
+    hosts: Collection[str] = ()
+    vault: Vault | None = None
+    profile: CarrierProfile | None = None
+    now_ms: Callable[[], int] = clock.now_ms
+    log_key: LogKey | None = None
+    witnesses: Sequence[NoteKey] = ()
+    records: Path | None = None
+    records_secret: bytes = field(default=b"", repr=False)
+    records_retention_ms: int | None = None
+    records_archive: ArchiveStorage | None = None
+    shortens_links: bool = False
+    settlement: RequestPage | None = None
+    phone: PhoneProxy | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """The objects that request handlers share.
+
+    Attributes:
+        reader: makes the proofs that the API returns, such as that a block is final.
+        writer: writes to the vault; None without a vault.
+        ingest: stores submitted records; None without a vault.
+    """
+
+    node: Backend
+    reader: ProofReader
+    parts: ApiParts
+    tokens: Tokens
+    writer: VaultWriter | None
+    ingest: RecordIntake | None
+    metrics: Metrics
+
+
+CONTEXT: web.AppKey[Context] = web.AppKey("context", Context)
+CDR_INTAKE: web.AppKey[Callable[[str], RecordStore]] = web.AppKey("cdr intake")
+"""If the application has it, it returns for a ``VIEWED_PARTNER`` what takes posted CDRs in place of the node."""
+VIEWED_PARTNER: Final = (
+    web.RequestKey("view", str) if hasattr(web, "RequestKey") else cast("web.RequestKey[str]", "view")
+)
+"""If it is not empty, a request to the carrier's chain is only about the account with this partner."""

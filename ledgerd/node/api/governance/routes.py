@@ -1,0 +1,103 @@
+"""Routes for members, keys, producers, decisions and evidence."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ledgerd.base.http.routes import Binary, Content, Parameter, Route, text
+from ledgerd.base.schemas.types import MemberName, matching
+from ledgerd.node.api.governance import double_signing, endpoints
+from ledgerd.node.api.parameters import MEMBER_FILTER
+from ledgerd.remote.state_proofs import state_key_pattern
+
+ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/producers",
+        endpoints.get_producers,
+        "getProducers",
+        "List the producers and the voting set",
+    ),
+    Route(
+        "GET",
+        "/v1/members",
+        endpoints.get_members,
+        "getMembers",
+        "List the members",
+    ),
+    Route(
+        "GET",
+        "/v1/members/{member_id}",
+        endpoints.get_member,
+        "getMember",
+        "Get a member with its keys and delegations",
+        parameters=[Parameter("member_id", MemberName, "The member's name.")],
+        errors=[404],
+    ),
+    Route(
+        "GET",
+        "/v1/keys",
+        endpoints.get_keys,
+        "getKeys",
+        "List keys, including revoked ones",
+        parameters=[MEMBER_FILTER],
+        is_public=True,
+    ),
+    Route(
+        "GET",
+        "/v1/candidates",
+        endpoints.get_candidates,
+        "getCandidates",
+        "List the candidates and their delegations",
+    ),
+    Route(
+        "GET",
+        "/v1/proposals",
+        endpoints.get_proposals,
+        "getProposals",
+        "List the open proposals",
+    ),
+    Route(
+        "GET",
+        "/v1/decisions",
+        endpoints.get_decisions,
+        "getDecisions",
+        "Get the rules in force and the open decisions",
+    ),
+    Route(
+        "POST",
+        "/v1/decisions",
+        endpoints.post_decisions,
+        "postDecisions",
+        "Approve a decision, or withdraw an approval",
+        body=Content(
+            Binary, "A `Decisions` peer message; see docs/spec/protocol.md.", media_types=["application/msgpack"]
+        ),
+        roles=["transactions"],
+        errors=[422, 503, 507],
+    ),
+    Route(
+        "GET",
+        "/v1/state",
+        endpoints.get_state_entry,
+        "getState",
+        "Get a proof of an entry in the finalised chain state",
+        parameters=[
+            Parameter(
+                "key",
+                text(matching(state_key_pattern(), "member/alpha")),
+                "The parts of the entry's key, joined by `/`, with ids in hex.",
+                is_required=True,
+            )
+        ],
+        errors=[404],
+    ),
+    Route(
+        "GET",
+        "/v1/evidence",
+        double_signing.get_double_signing_evidence,
+        "getEvidence",
+        "List evidence of double signing",
+        parameters=[Parameter("member", str, "Only evidence against this member.")],
+    ),
+)

@@ -1,0 +1,169 @@
+"""Endpoints that accept records as JSON, CDRs of Kamailio, and signed transactions; all of them need a token."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+import msgspec
+from aiohttp import web
+
+from ledger.emergency_priority import URGENT_BYTES_MAX
+from ledger.errors import AllowanceExceeded, EncodingError, LedgerError
+from ledger.transaction import TRANSACTION_BYTES_MAX
+from ledgerd.base.http.access import count_body_memory, read_body
+from ledgerd.base.http.errors import NotConfigured, Overloaded, SomeRecordsRefused, status_of
+from ledgerd.base.http.json_responses import json_response, problem_response
+from ledgerd.base.schemas.submissions import Refused, TransactionResult, TransactionResults
+from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
+from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, VIEWED_PARTNER, Context
+from ledgerd.node.api.ingest.batch import refused_view, split_kamailio_cdrs, split_records, store_documents
+from ledgerd.node.api.ingest.record_parsing import parse_json_record, parse_kamailio_record
+from ledgerd.node.api.record_intake import IncomingRecord, RecordIntake, VaultWriter
+from ledgerd.node.core.record_packer import SubmissionResult
+
+RECORDS_BODY_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Maximum size of a request with records: enough for 100,000 records, or for 10,000 with their private fields."""
+TRANSACTIONS_MAX: Final = 1_024
+"""Maximum number of transactions in a request. Many short ones in one request take half the time of single requests."""
+TRANSACTIONS_BODY_BYTES_MAX: Final = 32 * TRANSACTION_BYTES_MAX + 5 * TRANSACTIONS_MAX
+"""Maximum size of a request with transactions: enough for 32 of maximum size."""
+
+
+BUSY_PAUSE_S: Final = 1.0
+"""A busy node waits this long before it reads a request, so that clients that ignore Retry-After cost it little."""
+
+
+async def wait_while_busy(request: web.Request) -> None:
+    """Wait a second if the node is busy, before the body is read. Raises Overloaded if it is still busy.
+
+    Short requests do not wait, because they may contain emergency calls, which are always accepted.
+    """
+    node = request.app[CONTEXT].node
+    if not node.is_busy or (request.content_length or URGENT_BYTES_MAX + 1) <= URGENT_BYTES_MAX:
+        return
+    await asyncio.sleep(BUSY_PAUSE_S)
+    if node.is_busy:
+        raise Overloaded("the node cannot accept more records at the moment", hint="Keep the records and retry later")
+
+
+async def post_records(request: web.Request) -> web.Response:
+    """Accept one or more records as JSON."""
+    context = request.app[CONTEXT]
+    context.tokens.require(request, "cdr")
+    await wait_while_busy(request)
+    body = await read_body(request, content_type="application/json", bytes_max=RECORDS_BODY_BYTES_MAX)
+    ingest, writer = require_intake(context)
+
+    def parse(document: object) -> IncomingRecord:
+        return parse_json_record(
+            document, node=context.node, content_hash=writer.vault.content_hash, now_ms=context.parts.now_ms()
+        )
+
+    with count_body_memory(request, body):
+        entries, is_array = split_records(body)
+        return await store_documents(ingest, entries, parse, is_array=is_array)
+
+
+async def post_kamailio(request: web.Request) -> web.Response:
+    """Accept one or more CDRs of Kamailio's acc_json."""
+    context = request.app[CONTEXT]
+    context.tokens.require(request, "cdr")
+    await wait_while_busy(request)
+    body = await read_body(request, content_type="application/json", bytes_max=CDR_BODY_BYTES_MAX)
+    ingest, writer = require_intake(context)
+    profile = context.parts.profile
+    if profile is None:
+        raise NotConfigured("this node has no member secret for computing call commitments", where="member_secret")
+
+    def parse(document: object) -> IncomingRecord | None:
+        return parse_kamailio_record(
+            document,
+            node=context.node,
+            profile=profile,
+            content_hash=writer.vault.content_hash,
+            now_ms=context.parts.now_ms(),
+            is_routed=CDR_INTAKE in request.app,
+        )
+
+    with count_body_memory(request, body):
+        entries, is_array = split_kamailio_cdrs(body)
+        intake_for = request.app.get(CDR_INTAKE)
+        store = ingest if intake_for is None else intake_for(request.get(VIEWED_PARTNER, ""))
+        return await store_documents(store, entries, parse, is_array=is_array)
+
+
+async def post_transactions(request: web.Request) -> web.Response:
+    """Accept a signed transaction, or a MessagePack array of up to 1,024."""
+    context = request.app[CONTEXT]
+    context.tokens.require(request, "transactions")
+    await wait_while_busy(request)
+    body = await read_body(request, content_type="application/msgpack", bytes_max=TRANSACTIONS_BODY_BYTES_MAX)
+    raws, is_array = split_transactions(body)
+    results = await context.node.submit_transactions(raws)
+    errors = [result.error for result in results if result.error is not None]
+    if not is_array:
+        if errors:
+            raise errors[0]
+        return json_response(_submitted_view(results[0]), status=201 if results[0].status == "stored" else 200)
+    documents = [_submitted_view(result) for result in results]
+    return _batch_response(documents, errors, is_any_new=any(result.status == "stored" for result in results))
+
+
+def split_transactions(body: bytes) -> tuple[list[bytes], bool]:
+    """Return the encoded transactions in a body, and whether there may be several: an array of byte strings.
+
+    A single transaction is an array, too. Its first element is the envelope, which is an array and no byte string.
+    Raises EncodingError for an array with none or too many.
+    """
+    try:
+        raws = msgspec.msgpack.decode(body, type=list[bytes])
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, ValueError):
+        return [body], False
+    if not 1 <= len(raws) <= TRANSACTIONS_MAX:
+        raise EncodingError(
+            "wrong number of transactions", where="body", expected=f"1 to {TRANSACTIONS_MAX}", actual=len(raws)
+        )
+    return raws, True
+
+
+def require_intake(context: Context) -> tuple[RecordIntake, VaultWriter]:
+    """Return the objects that store records. Raises NotConfigured if the node has no vault or member."""
+    if context.ingest is None or context.writer is None or context.node.member_id is None:
+        raise NotConfigured(
+            "this node is not configured to sign records",
+            where="member_secret, submit_key",
+            hint="Set both options, or submit signed transactions to /v1/transactions",
+        )
+    return context.ingest, context.writer
+
+
+def _batch_response(
+    documents: list[TransactionResult | Refused], errors: list[LedgerError], *, is_any_new: bool
+) -> web.Response:
+    """Return the response to an array of transactions. Its status is a success only if all of them are on disk."""
+    if not errors:
+        stored = [document for document in documents if isinstance(document, TransactionResult)]
+        return json_response(TransactionResults(stored), status=201 if is_any_new else 200)
+    lasting = [error for error in errors if status_of(error) < 500 and not isinstance(error, AllowanceExceeded)]
+    error = lasting[0] if lasting else errors[0]
+    # If all errors are temporary, the response is that for a single transaction: wait, and send the same again.
+    if lasting and len(documents) > 1:
+        others = "the rest were stored" if len(errors) < len(documents) else "nothing was stored"
+        error = SomeRecordsRefused(
+            f"{len(errors)} of {len(documents)} transactions were rejected; {others}",
+            hint=('Fix the rejected transactions listed in the "results" field and resubmit. Duplicates are ignored'),
+        )
+    return problem_response(error, results=documents)
+
+
+def _submitted_view(result: SubmissionResult) -> TransactionResult | Refused:
+    if result.error is not None:
+        return refused_view(result.error)
+    is_new = result.status == "stored"
+    return TransactionResult(
+        status=(201 if is_new else 200),
+        outcome=("stored" if is_new else "already stored"),
+        tx_id=result.tx_id.hex(),
+        url=f"/v1/transactions/{result.tx_id.hex()}",
+    )

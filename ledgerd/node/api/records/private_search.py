@@ -1,0 +1,220 @@
+"""Endpoint ``POST /v1/records/find``: finds the member's own records by phone number or Call-ID.
+
+Only the vault has phone numbers and Call-IDs, so a token with the role private is needed. They are sent in the body,
+because URLs are written to logs.
+
+Source: docs/settle/records.md, "By number or Call-ID".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import islice
+from typing import Final, cast
+
+from aiohttp import web
+
+from ledger.cdr import CallRecord, LinkedRecord, read_record, record_key_of
+from ledger.errors import EncodingError, FieldError, LedgerError
+from ledger.readable_json import parse_json
+from ledger.transaction import Transaction
+from ledgerd.base.http.access import read_body
+from ledgerd.base.http.errors import NotConfigured
+from ledgerd.base.runtime.spelling import check_names
+from ledgerd.base.schemas.records import FindRequest, OwnRecords
+from ledgerd.intake.cdr.account_tags import account_tag
+from ledgerd.intake.cdr.numbers import normalize_party
+from ledgerd.intake.vault.key_files import month_of
+from ledgerd.intake.vault.stored_spellings import calls_of_party
+from ledgerd.intake.vault.vault import NumberedRecord, Vault
+from ledgerd.intake.vault.void_transactions import read_setup_time
+from ledgerd.node.api import views
+from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.chain.endpoints import record_document
+from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
+from ledgerd.node.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, read_time_ms
+from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE
+from ledgerd.node.api.records.search_pages import ORDERS, first_keys, read_rows
+from ledgerd.node.api.records.table.record_table import RecordTable
+
+BODY_BYTES_MAX: Final = 16 * 1024
+SEARCH_BODY: Final = (
+    web.RequestKey("search body", bytes) if hasattr(web, "RequestKey") else cast("web.RequestKey[bytes]", "search body")
+)
+"""Kept with a request, so that a service can repeat the search on another chain."""
+FOUND_MAX: Final = 50
+"""Maximum number of records in a response; the newest are chosen."""
+CALLS_MAX: Final = 10_000
+"""Maximum number of calls that are decrypted to compare their Call-ID, which takes a second or two."""
+CALL_SPAN_MS: Final = 600_000
+"""Maximum time between the setups of records with the same Call-ID.
+
+Once a record is found, calls that were set up longer than this before it are not searched."""
+KEY_BATCH_SIZE: Final = 500
+
+
+@dataclass(frozen=True, slots=True)
+class RecordSearch:
+    """The terms of a search: a phone number as the vault stores it, or a Call-ID, and a range of setup times."""
+
+    party: str
+    call_id: bytes
+    from_ms: int
+    until_ms: int
+
+
+async def post_find(request: web.Request) -> OwnRecords:
+    """Return the latest records for a phone number or Call-ID, with their status and private parts."""
+    context = request.app[CONTEXT]
+    context.tokens.require(request, "private")
+    request[SEARCH_BODY] = body = request.get(SEARCH_BODY) or await read_body(
+        request, content_type="application/json", bytes_max=BODY_BYTES_MAX
+    )
+    if context.writer is None:
+        raise NotConfigured(
+            "this node does not store numbers or Call-IDs",
+            where="member_secret",
+            hint="Run the search on the node or agent that received the calls",
+        )
+    region = context.parts.profile.region if context.parts.profile is not None else ""
+    criteria = parse_search(parse_json(body), region)
+    await request.app[QUERIES].catch_up()
+    search = _SearchRun(context.node, context.writer.vault, request.app[TABLE], region, request.get(VIEWED_PARTNER, ""))
+    positions = await asyncio.to_thread(lambda: list(islice(search.find(criteria), FOUND_MAX + 1)))
+    records = [await record_document(context, *position, is_private=True) for position in positions[:FOUND_MAX]]
+    looked_back_to_ms = search.looked_back_to_ms
+    has_more = len(positions) > FOUND_MAX or looked_back_to_ms is not None
+    return OwnRecords(records=records, has_more=has_more, looked_back_to_ms=looked_back_to_ms)
+
+
+def parse_search(document: object, region: str) -> RecordSearch:
+    """Return the search that a body describes. Raises EncodingError, which quotes neither number nor Call-ID.
+
+    region: the country of national numbers.
+    """
+    if not isinstance(document, dict):
+        raise EncodingError("the body must be a JSON object", expected='e.g. {"number": "+44 20 7183 8750"}')
+    check_names(list(document), FindRequest.__struct_encode_fields__)
+    for name, value in document.items():
+        if not isinstance(value, str) or not value.strip():
+            raise FieldError("must be a non-empty string", where=name)
+    terms = FindRequest(**{"since" if name == "from" else name: value for name, value in document.items()})
+    number, call_id = terms.number, terms.call_id.strip()
+    if not (number or call_id):
+        raise FieldError("a number or a call_id is required", where="number")
+    from_ms = read_time_ms("from", terms.since) if terms.since else 0
+    until_ms = read_time_ms("until", terms.until) if terms.until else FOREVER_MS
+    if from_ms >= until_ms:
+        raise FieldError(
+            "invalid period",
+            where="until",
+            expected=f"a time after {terms.since or '1970-01-01'}",
+        )
+    return RecordSearch(
+        normalize_party(number.strip(), region), call_id.encode("utf-8", "surrogatepass"), from_ms, until_ms
+    )
+
+
+class _SearchRun:
+    """A search through vault and table, to be run in a thread.
+
+    Attributes:
+        looked_back_to_ms: calls set up before this time were not searched, because there were too many; None if all
+            were searched.
+    """
+
+    def __init__(self, node: Backend, vault: Vault, table: RecordTable, region: str, partner: str) -> None:
+        self._tag = account_tag(partner) if partner else b""
+        self.looked_back_to_ms: int | None = None
+        self._node, self._vault, self._table, self._region = node, vault, table, region
+        self._transaction = lru_cache(maxsize=8)(lambda tx_id: views.find_transaction(node, tx_id)[1])
+
+    def find(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
+        """Yield transaction id and index of each matching record, the latest first. Raises LedgerError."""
+        indexed = None if search.party else self._vault.records_with_call_id(search.call_id)
+        if search.party:
+            positions = self._positions_of_party(search)
+        elif indexed is not None:
+            positions = self._record_places_of(indexed)
+        else:
+            positions = self._positions_by_time(search)
+        is_by_time = not search.party and indexed is None
+        looked_at, begins_ms = 0, 0
+        for tx_id, index in positions:
+            try:
+                transaction: Transaction = self._transaction(tx_id)
+                record = read_record(views.encoded_record(transaction, index))
+            except LedgerError:
+                # The vault may be older than the data of this node.
+                continue
+            is_in_view = (record.link if isinstance(record, LinkedRecord) else b"").startswith(self._tag)
+            if not is_in_view or not search.from_ms <= record.setup_ms < search.until_ms:
+                continue
+            if record.setup_ms < begins_ms:
+                return
+            if search.call_id:
+                looked_at += 1
+                if looked_at > CALLS_MAX and not is_by_time:
+                    hint = 'Narrow the period with the "from" and "until" parameters'
+                    raise FieldError("too many calls to search", where="call_id", hint=hint)
+                if looked_at > CALLS_MAX:
+                    # A search until this time repeats the calls of the last millisecond, and still gets further.
+                    self.looked_back_to_ms = min(record.setup_ms + 1, search.until_ms - 1)
+                    return
+                view = self._vault.private_view(record_key_of(transaction.envelope.member_id, record))
+                field = view.fields.get("call_id") if view is not None else None
+                if field is None or field.value != search.call_id:
+                    continue
+                begins_ms = record.setup_ms - CALL_SPAN_MS if is_by_time else 0
+            yield tx_id, index
+
+    def _positions_of_party(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
+        """Yield the positions of a phone number's records on the ledger, the last stored first."""
+        months = month_of(search.from_ms), month_of(min(search.until_ms, TIME_MS_MAX))
+        return self._record_places_of(calls_of_party(self._vault, search.party, self._region, months))
+
+    def _record_places_of(self, calls: list[NumberedRecord]) -> Iterator[tuple[bytes, int]]:
+        """Yield the positions of calls on the ledger; calls that are not there yet are left out."""
+        for start in range(0, len(calls), KEY_BATCH_SIZE):
+            batch = calls[start : start + KEY_BATCH_SIZE]
+            rows = self._vault.find_by_number(batch)
+            for call in batch:
+                row = rows.get(call.record_key)
+                if row is not None and row.tx_id is not None:
+                    yield self._counted_position(call.record_key, row.tx_id, row.index)
+
+    def _counted_position(self, record_key: bytes, tx_id: bytes, index: int) -> tuple[bytes, int]:
+        """Return the position of a call's record that counts, which another agent of the member may have made."""
+        setup_ms = read_setup_time(self._vault, tx_id, index)
+        if setup_ms is None and (own := self._record_at(tx_id, index)) is not None:
+            is_void = views.transaction_status_view(self._node, tx_id, index).state == "void"
+            setup_ms = own.setup_ms if is_void else None
+        if setup_ms is not None:
+            same_time = RecordSearch("", b"", setup_ms, setup_ms + 1)
+            for position in self._positions_by_time(same_time, "counts"):
+                record = self._record_at(*position)
+                if record is not None and record_key_of(self._node.member_id or "", record) == record_key:
+                    return position
+        return tx_id, index
+
+    def _record_at(self, tx_id: bytes, index: int) -> CallRecord | None:
+        try:
+            return read_record(views.encoded_record(self._transaction(tx_id), index))
+        except LedgerError:
+            return None
+
+    def _positions_by_time(self, search: RecordSearch, condition: str = "true") -> Iterator[tuple[bytes, int]]:
+        """Yield the positions of the member's final records in the requested range of times, the latest call first."""
+        where = Condition(
+            f"member_id = ? AND setup_ms >= ? AND setup_ms < ? AND {condition}",
+            (self._node.member_id, search.from_ms, search.until_ms),
+        )
+        with self._table.query() as session:
+            files = session.snapshot.between(search.from_ms, search.until_ms)
+            keys = first_keys(session, files, where, order=ORDERS["newest"], count=CALLS_MAX + 1)
+            rows = read_rows(session, keys, 'tx_id, "index"', order=ORDERS["newest"])
+        for tx_id, index in rows:
+            yield bytes.fromhex(tx_id), index

@@ -1,0 +1,197 @@
+"""Maintains the table of records: verifies and repairs files, closes partitions, keeps sums, and applies retention.
+
+Source: docs/settle/records.md, "The table".
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import os
+import shutil
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.errors import LedgerError
+from ledger.util.time_units import DAY_MS
+from ledgerd.audit.archive.storage import ArchiveStorage
+from ledgerd.base.runtime import clock
+from ledgerd.base.runtime.logs import get_log
+from ledgerd.node.api.records.table.catalogue import Catalogue
+from ledgerd.node.api.records.table.connections import Session
+from ledgerd.node.api.records.table.partitions import close_partition, merge_small_segments, rebuild_file
+from ledgerd.node.api.records.table.record_table import RecordTable
+from ledgerd.node.api.records.table.snapshot import RecordFile, Snapshot
+from ledgerd.node.api.records.table.sums import add_sums, compact_sums, sums_without
+
+RETRY_DELAY_S: Final = 60.0
+SCRUB_INTERVAL_MS: Final = 30 * DAY_MS
+"""How often the checksum of a file that nobody has touched is verified."""
+SCRUB_PAUSE_S: Final = 600.0
+"""Pause before looking again for files that are due, if there were none."""
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """What happens to closed partitions.
+
+    Attributes:
+        keep_ms: age at which they are dropped; None: never.
+        archive: where they are copied to. None is dropped before it has been copied.
+    """
+
+    keep_ms: int | None = None
+    archive: ArchiveStorage | None = None
+
+    @property
+    def archive_id(self) -> int:
+        """Return the value of ``RecordFile.archive_id`` for files that the archive has."""
+        if self.archive is None:
+            return 0
+        return int.from_bytes(hashlib.sha256(os.fsencode(self.archive.name)).digest()[:7]) + 1
+
+
+class Upkeep:
+    """The background work on one table. One thread may call ``step``, and another ``archive_step``."""
+
+    def __init__(
+        self, table: RecordTable, retention: Retention | None = None, now_ms: Callable[[], int] = clock.now_ms
+    ) -> None:
+        self._table, self._retention, self._now_ms = table, retention or Retention(), now_ms
+        self._jobs: list[Callable[[Session], bool]] = [
+            self._verify_suspect,
+            self._repair_sums,
+            self._repair_records,
+            self._drop_expired,
+            self._needing_space(compact_sums),
+            self._needing_space(add_sums),
+            self._needing_space(close_partition),
+            self._needing_space(merge_small_segments),
+            self._scrub,
+        ]
+        self._retry_at_s: dict[Callable[[Session], bool], float] = {}
+        self._scrub_at_s = 0.0
+
+    @property
+    def steps(self) -> list[Callable[[], bool]]:
+        """The functions to repeat, each in a thread of its own."""
+        return [self.step] if self._retention.archive is None else [self.step, self.archive_step]
+
+    def step(self) -> bool:
+        """Do the most urgent job; return whether there was one. A job that fails is logged, and retried later."""
+        if self._table.is_empty:
+            return False
+        for job in self._jobs:
+            if time.monotonic() < self._retry_at_s.get(job, 0.0):
+                continue
+            try:
+                with self._table.session() as session:
+                    if job(session):
+                        return True
+            except LedgerError as error:
+                if self._table.is_closed:
+                    return False
+                self._retry_at_s[job] = time.monotonic() + RETRY_DELAY_S
+                get_log("records").warning("record table: update failed", error=error.sentence())
+        return False
+
+    def _needing_space(self, job: Callable[[Session], bool]) -> Callable[[Session], bool]:
+        return lambda session: self._table.has_free_space() and job(session)
+
+    def _verify_suspect(self, session: Session) -> bool:
+        catalogue = session.catalogue
+        names = set(catalogue.suspects)
+        files = [file for file in catalogue.snapshot.files if file.name in names] if names else []
+        # A query of an older snapshot may have named files that are no longer listed.
+        catalogue.suspects -= names - {file.name for file in files}
+        if files:
+            catalogue.verify(files[-1])
+        return bool(files)
+
+    def _repair_sums(self, session: Session) -> bool:
+        catalogue, sums = session.catalogue, session.snapshot.sums
+        if not catalogue.damaged or not any(file.name in catalogue.damaged for file in sums):
+            return False
+        get_log("records").warning("record table: rebuilding", error="the table's totals do not match the chain")
+        catalogue.commit(remove=sums, summed_height=0)
+        return True
+
+    def _repair_records(self, session: Session) -> bool:
+        damaged = session.catalogue.damaged
+        file = (
+            next((file for file in session.snapshot.records[::-1] if file.name in damaged), None) if damaged else None
+        )
+        if file is None:
+            return False
+        if session.catalogue.verify(file):
+            # The operator has restored it, or the disk has recovered.
+            return True
+        reason = f"the table's records do not match the chain in blocks {file.first_height} to {file.last_height}"
+        get_log("records").warning("record table: rebuilding", error=reason)
+        self._table.require_free_space()
+        rebuild_file(session, self._table.blocks, file)
+        return True
+
+    def _scrub(self, session: Session) -> bool:
+        if time.monotonic() < self._scrub_at_s:
+            return False
+        catalogue, due_ms = session.catalogue, clock.now_ms() - SCRUB_INTERVAL_MS
+        due = (file for file in session.snapshot.files if file.identity.verified_ms <= due_ms)
+        file = next((file for file in due if file.name not in catalogue.damaged), None)
+        if file is None:
+            self._scrub_at_s = time.monotonic() + SCRUB_PAUSE_S
+        elif catalogue.verify(file):
+            catalogue.update(file, identity=replace(file.identity, verified_ms=clock.now_ms()))
+        return file is not None
+
+    def _drop_expired(self, session: Session) -> bool:
+        dropped = self._expired(session.snapshot)
+        if not dropped:
+            return False
+        removed, added = sums_without(session, dropped)
+        height = dropped[-1].last_height
+        session.catalogue.commit(remove=[*dropped, *removed], add=added, from_height=height + 1, dropped_height=height)
+        get_log("records").info("record table: partitions dropped", partitions=len(dropped), to_height=height)
+        return True
+
+    def _expired(self, snapshot: Snapshot) -> list[RecordFile]:
+        """Return the partitions of the whole days that are old enough, closed, and archived if there is an archive."""
+        if self._retention.keep_ms is None:
+            return []
+        last_day_ms, archive_id = self._now_ms() - self._retention.keep_ms - DAY_MS, self._retention.archive_id
+        expired, kept_day_ms = [], math.inf
+        for file in snapshot.records:
+            if file.day_ms > last_day_ms or not file.is_closed or (archive_id and file.archive_id != archive_id):
+                kept_day_ms = file.day_ms
+                break
+            expired.append(file)
+        return [file for file in expired if file.day_ms < kept_day_ms]
+
+    def archive_step(self) -> bool:
+        """Copy the oldest closed partition that the archive lacks; return whether there was one. Raises StoreError."""
+        archive, archive_id = self._retention.archive, self._retention.archive_id
+        if archive is None or self._table.is_empty:
+            return False
+        catalogue = self._table.catalogue()
+        with self._table.disk_errors(), catalogue.pinned() as snapshot:
+            file = next((file for file in snapshot.records if file.is_closed and file.archive_id != archive_id), None)
+            if file is not None:
+                _copy_partition(catalogue, file, archive)
+                catalogue.update(file, archive_id=archive_id)
+        return file is not None
+
+
+def _copy_partition(catalogue: Catalogue, file: RecordFile, archive: ArchiveStorage) -> None:
+    name = file.name.removeprefix("closed/")
+    catalogue.verify(file)
+    catalogue.require_intact([file])
+    draft = archive.draft_path(name, catalogue.directory / "scratch")
+    try:
+        shutil.copyfile(catalogue.directory / file.name, draft)
+        archive.put(draft, name)
+    finally:
+        draft.unlink(missing_ok=True)

@@ -1,0 +1,165 @@
+"""Finds what a carrier's directories contain: the data of nodes, agents and settlement services, and other files.
+
+Source: docs/operate/upkeep.md, "Backup and restore".
+"""
+
+from __future__ import annotations
+
+import os
+import pwd
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from fnmatch import fnmatch
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from ledger.errors import ConfigError
+from ledger.storage.durable_files import replace_file
+from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
+from ledgerd.base.runtime.control_socket import SOCKET_NAME
+from ledgerd.base.runtime.spool_files import FORMAT_LINE, ROUTER_COPIES
+from ledgerd.node.backup.backup_file import Root
+from ledgerd.node.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
+
+PACKAGE_DIRECTORIES: Final = tuple(
+    map(
+        Path,
+        ("/etc/ledgerd", "/etc/ledger-agent", "/var/lib/ledgerd", "/var/lib/ledger-agent", "/var/lib/ledger-settle"),
+    )
+)
+"""Where the Debian package's separate services have their files."""
+SETTLEMENT_DATABASE: Final = "calls.duckdb"
+TRAFFIC_DATABASE: Final = "traffic-sums.duckdb"
+TRAFFIC_FILES: Final = "traffic*.duckdb*"
+"""These, and the ``traffic.duckdb`` of release 1.3, are derived from the settlement databases and never copied."""
+STANDBY_LINK_FILE: Final = "standby.json"
+BOOKS_LOG_FILE: Final = "books.log"
+BOOKS_HEAD_FILE: Final = "books.head"
+_READ_FIRST: Final = ("books.json", BOOKS_HEAD_FILE, BOOKS_LOG_FILE, STANDBY_LINK_FILE)
+"""None may be ahead of the next, or of the rest of a backup: the books would name a step that its account lacks."""
+SCHEDULE_FILE: Final = "rates.sqlite"
+RESTORED_FILE: Final = "restored"
+"""Name of the file in a restored settlement folder that has the times of the backup and of the restore."""
+_NOT_PLAIN_IN_NODE: Final = (
+    *("FORMAT", "FORMAT.new", "LOCK", SPOOL_PATH_FILE, "db", "segments", "archive", "vault"),
+    *("records", REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY),
+)
+"""What the node itself hands to a backup, and what it rebuilds."""
+_NOT_PLAIN_IN_SETTLEMENT: Final = (f"{SETTLEMENT_DATABASE}*", "copy-*.duckdb*")
+
+
+class Installation:
+    """The contents of some directories. Symbolic links are followed.
+
+    Attributes:
+        roots: the directories, none inside another. The spool of a node's agent is added if it is elsewhere.
+        agents: spools, except those of ``nodes``.
+        settlements: folders of ``ledger-settle`` that have a database.
+        files: all files that may simply be copied.
+        contents: of those among them that had to be read before the others were listed.
+    """
+
+    def __init__(self, directories: Sequence[Path]) -> None:
+        """Search the directories. Raises ConfigError, OSError."""
+        self.roots = list[Path]()
+        self.nodes, self.agents, self.settlements, self.files = list[Path](), list[Path](), list[Path](), list[Path]()
+        self.contents = dict[Path, bytes]()
+        self._names = dict[Path, PurePosixPath]()
+        """The name in the backup of each directory, by its real path."""
+        for directory in sorted(directories, key=lambda path: len(path.resolve().parts)):
+            if not directory.is_dir():
+                raise ConfigError("no such directory", where=str(directory))
+            self._add_root(directory)
+        for spool in filter(None, map(read_spool_path, self.nodes)):
+            if spool.is_dir():
+                self._add_root(spool)
+            self.agents = [agent for agent in self.agents if agent.resolve() != spool.resolve()]
+
+    def _add_root(self, directory: Path) -> None:
+        if directory.resolve() not in self._names:
+            self.roots.append(directory.absolute())
+            self._search(directory.absolute(), PurePosixPath(str(len(self.roots) - 1)))
+
+    def _search(self, directory: Path, name: PurePosixPath) -> None:
+        if (real := directory.resolve()) in self._names:
+            hint = "Replace the symbolic link with the path of its target"
+            raise ConfigError(
+                "this directory is reachable through more than one path", where=str(directory), actual=real, hint=hint
+            )
+        self._names[real] = name
+        kind, skipped = kind_of(directory), ["lost+found", TRAFFIC_FILES, ROUTER_COPIES]
+        if kind == "agent":
+            self.agents.append(directory)
+            return
+        if kind == "node":
+            self.nodes.append(directory)
+            skipped += _NOT_PLAIN_IN_NODE
+        elif (directory / SETTLEMENT_DATABASE).is_file():
+            self.settlements.append(directory)
+            skipped += _NOT_PLAIN_IN_SETTLEMENT
+        elif (directory / "vault.sqlite").is_file():
+            # A vault outside its agent's spool. Its indexes are rebuilt, and must not outlive erasures.
+            skipped += ["index-*", "length-*"]
+        elif (directory / SCHEDULE_FILE).is_file():
+            skipped += [f"{SCHEDULE_FILE}-journal", f".{SCHEDULE_FILE}.*"]
+        skipped += self._read_first(directory)
+        for entry in sorted(directory.iterdir()):
+            if any(fnmatch(entry.name, pattern) for pattern in skipped):
+                continue
+            if entry.is_dir():
+                self._search(entry, name / entry.name)
+            elif entry.is_file():
+                self.files.append(entry)
+            elif entry.is_symlink():
+                hint = "Mount the disk that the link points to, or delete the link"
+                raise ConfigError("broken symbolic link", where=str(entry), hint=hint)
+
+    def _read_first(self, directory: Path) -> list[str]:
+        """Read the files that must not be ahead of the others; return the names of those that do not exist yet."""
+        missing = []
+        for name in _READ_FIRST:
+            if os.path.lexists(path := directory / name):
+                self.contents[path] = path.read_bytes()
+            else:
+                missing.append(name)
+        return missing
+
+    def name_of(self, directory: Path) -> PurePosixPath | None:
+        """Return the name of a directory in the backup; None if it was not searched."""
+        return self._names.get(directory.resolve())
+
+    def describe_roots(self) -> list[Root]:
+        """Return the directories as a backup records them."""
+        return [Root(str(root), service_user([root, *root.iterdir()])) for root in self.roots]
+
+
+def kind_of(directory: Path) -> str:
+    """Return ``node`` or ``agent`` for the data directory of one, otherwise an empty string."""
+    with suppress(FileNotFoundError, NotADirectoryError, IsADirectoryError):
+        if (directory / "FORMAT").read_bytes() == FORMAT_LINE.encode():
+            return "agent"
+        if any((directory / name).exists() for name in ("db", "segments", SOCKET_NAME)):
+            return "node"
+    return ""
+
+
+def note_restore(folder: Path, backup_ms: int, now_ms: int) -> None:
+    """Record in a settlement folder that it was restored. The time of an earlier restore's backup is kept."""
+    replace_file(folder / RESTORED_FILE, f"{read_restore_time(folder)[0] or backup_ms} {now_ms}\n".encode())
+
+
+def read_restore_time(folder: Path) -> tuple[int, int]:
+    """Return when the backup of a settlement folder was made and when it was restored; zeros if it never was."""
+    with suppress(OSError, ValueError):
+        backup_ms, restored_ms = map(int, (folder / RESTORED_FILE).read_bytes().split())
+        return backup_ms, restored_ms
+    return 0, 0
+
+
+def service_user(paths: Collection[Path]) -> str:
+    """Return the first owner other than root of some files; empty if there is none."""
+    for path in paths:
+        with suppress(KeyError, FileNotFoundError):
+            if user_id := path.stat().st_uid:
+                return pwd.getpwuid(user_id).pw_name
+    return ""

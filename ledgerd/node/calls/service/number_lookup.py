@@ -1,0 +1,100 @@
+"""Finds out who serves a number now, and reads numbers as this carrier's proxies write them.
+
+Source: docs/reference/configuration.md, "Options".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ledger.state.state import State
+from ledgerd.base.runtime.clock import steady_ms
+from ledgerd.node.calls.announcements import RINGING_MS
+from ledgerd.node.calls.numbering import Numbering
+from ledgerd.node.calls.numbers import digits_of, is_emergency, is_national, read_number_lacking_plus
+from ledgerd.node.calls.prefixes import country_of
+
+MOVED_MS: Final = RINGING_MS
+"""How long the member that served a range of numbers before may still confirm calls from it."""
+CODE_DIGITS_MAX: Final = 3
+"""Largest number of digits of a country code."""
+
+
+class NumberingCache:
+    """Returns who serves which numbers now (``Numbering``), cached until the chain's entries about numbers change."""
+
+    def __init__(self, state: Callable[[], State]) -> None:
+        """state: returns the newest state of the chain."""
+        self._state = state
+        self._known = state()
+        self._numbering = self._before = Numbering(self._known)
+        self._changed_ms = -MOVED_MS
+
+    def __call__(self) -> Numbering:
+        """Return the numbering."""
+        state = self._state()
+        if state is not self._known:
+            self._update(state)
+        return self._numbering
+
+    def _update(self, state: State) -> None:
+        if not self._numbering.has_same_entries(state):
+            if steady_ms() - self._changed_ms >= MOVED_MS:
+                # After several changes in a row, the one before the first counts.
+                self._before, self._changed_ms = self._numbering, steady_ms()
+            self._numbering = Numbering(state, self._before)
+        elif self._before is not self._numbering and steady_ms() - self._changed_ms >= MOVED_MS:
+            self._numbering = self._before = Numbering(state)
+        self._known = state
+
+
+class NumberReader:
+    """Reads phone numbers as proxies write them; national numbers are taken to be of this carrier's country.
+
+    Attributes:
+        option: the country from the node's option ``region``, such as ``GB``; empty if not set.
+        unread: how many national numbers could not be read because the country is unknown.
+    """
+
+    def __init__(self, member_id: Callable[[], str | None], numbering: Callable[[], Numbering]) -> None:
+        """member_id: returns this node's member."""
+        self.option = ""
+        self.unread = 0
+        self._member_id = member_id
+        self._numbering = numbering
+        self._served: tuple[object, str | None, str] = (None, None, "")
+
+    @property
+    def region(self) -> str:
+        """Return the country of national numbers, empty if unknown."""
+        return self.option or self._served_region()
+
+    def _served_region(self) -> str:
+        """Return the country in which this carrier serves numbers, empty if there are several or none."""
+        ranges, member_id = self._numbering().ranges, self._member_id()
+        if self._served[0] is not ranges or self._served[1] != member_id:
+            codes = {prefix[:CODE_DIGITS_MAX] for prefix, held in ranges.items() if held.member_id == member_id}
+            countries = {country_of(code) for code in codes}
+            self._served = ranges, member_id, countries.pop() if len(countries) == 1 else ""
+        return self._served[2]
+
+    def digits(self, text: str) -> str | None:
+        """Return the digits of a caller or callee; empty if withheld, None if ``text`` cannot be read."""
+        # Most numbers need no region.
+        digits = digits_of(text) if text.startswith(("+", "sip:+")) else digits_of(text, self.region)
+        other = read_number_lacking_plus(text) if digits and "+" not in text else None
+        if digits and other and self._served_prefix_length(other) > self._served_prefix_length(digits):
+            return other
+        if digits is None and not self.region and is_national(text):
+            self.unread += 1
+        return digits
+
+    def _served_prefix_length(self, digits: str) -> int:
+        """Return how many digits the prefix of a number's range has, -1 if nobody serves the number."""
+        held = self._numbering().holder_of(digits)
+        return len(held.prefix) if held is not None else -1
+
+    def is_emergency(self, text: str) -> bool:
+        """Return whether a callee is an emergency service."""
+        return is_emergency(text, self.region)

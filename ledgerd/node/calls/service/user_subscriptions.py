@@ -1,0 +1,348 @@
+"""Notifies users of calls to their numbers, which they may refuse, and of calls that show their numbers as caller.
+
+Proxies do not wait for users, but for programs that screen calls, which have some milliseconds to decide.
+
+Source: docs/develop/api.md, "Calls to a user's own number".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from ledger.util.time_units import HOUR_MS
+from ledgerd.base.http.errors import Overloaded, TooManyRequests
+from ledgerd.base.runtime.clock import now_ms, steady_ms
+from ledgerd.node.calls.arrived_calls import FIRST_FAILURE
+from ledgerd.node.calls.messages import CallAnnouncement, CallArrival, CallDecision, CallEnd, PlacedCall, Verdict
+from ledgerd.node.calls.sent_calls import ANSWERED_CALL_TTL_MS
+from ledgerd.node.calls.service.user_decisions import SCREENING_MS, UserDecisions
+from ledgerd.node.calls.ttl_cache import TTLCache
+from p2p.rate_limit import RateLimit
+
+SUBSCRIPTIONS_MAX: Final = 1_000
+SAME_NUMBER_MAX: Final = 4
+"""Maximum number of subscriptions for one phone number: enough for a telephone, a web page and a program."""
+EVENTS_MAX: Final = 100
+"""Events that wait for a slow reader; further ones are dropped."""
+CALLS_MAX: Final = 20_000
+FLOOD_CALLS: Final = 50
+FLOOD_MS: Final = 10_000
+"""Time within which a user is notified of at most ``FLOOD_CALLS`` calls.
+
+Only ``CALLS_MAX`` calls are stored for all users. More calls to one user would displace those of others.
+"""
+CHECK_S: Final = 4.0
+"""How soon a subscription ends after the user's registration has ended, or was replaced by one with another key."""
+POLL_MS: Final = 2
+"""How often a waiting request of a proxy checks for the decision of a program."""
+RECORD_MS: Final = HOUR_MS
+"""How long after the end of a call its user may submit a record (CDR) of it."""
+END_MS: Final = 3_000
+"""How long a user's record waits for the proxy's report that the call has ended: both are sent at the same moment."""
+END_POLL_S: Final = 0.02
+NUMBERS_MAX: Final = 100_000
+RECORDS_BURST_MAX: Final = 200
+RECORDS_REFILL_MS: Final = 10_000
+"""After ``RECORDS_BURST_MAX`` records, the user of a number may submit one in this time.
+
+That is more often than people make calls, and adds little to the records of the carrier itself."""
+
+UserKey = Callable[[str], bytes | None]
+"""Returns the key with which the user of a number is registered at this carrier, or None."""
+
+
+class UserCall(msgspec.Struct, gc=False):
+    """One end of a call, caller or callee, whose user was notified of the call."""
+
+    number: str
+    """The user's telephone number."""
+    other: str
+    """The number at the other end; empty if its caller withholds it."""
+    public_key: bytes
+    """The key with which the user is registered."""
+    began_ms: int
+    """When the user was notified, by the wall clock."""
+    decide_until_ms: int = 0
+    """Time by the monotonic clock until which a proxy waits for the decision of a program that screens calls."""
+    answer_ms: int = 0
+    """When the call that the user placed was answered."""
+    is_refused: bool | None = None
+    """None before the decision."""
+    has_arrived: bool = False
+    """A proxy has asked for the verdict."""
+    end: CallEnd | None = None
+    commitment: bytes = b""
+    """The call's commitment in the record that the user has submitted; empty if there is none."""
+    is_recorded: bool = False
+    """Whether the user's record is stored."""
+
+
+def _call_end_key(announcement_id: bytes, is_caller: bool) -> bytes:
+    """Return the key of one end of a call; each end has its own, as both may be users of this carrier."""
+    return announcement_id + b"caller" if is_caller else announcement_id
+
+
+class _Subscription:
+    """One stream of events for the user of a number."""
+
+    def __init__(self, digits: str, public_key: bytes, is_screening: bool) -> None:
+        self.digits = digits
+        self.public_key = public_key
+        self.is_screening = is_screening
+        self.is_open = True
+        self.events: asyncio.Queue[dict[str, Any]] = asyncio.Queue(EVENTS_MAX)
+        self._calls_ms: deque[int] = deque(maxlen=FLOOD_CALLS)
+
+    def is_flooded(self, time_ms: int) -> bool:
+        """Count a call; return whether there were too many within ``FLOOD_MS``."""
+        if len(self._calls_ms) == FLOOD_CALLS and time_ms < self._calls_ms[0] + FLOOD_MS:
+            return True
+        self._calls_ms.append(time_ms)
+        return False
+
+    def notify(self, event: dict[str, Any]) -> None:
+        """Queue an event."""
+        with suppress(asyncio.QueueFull):
+            self.events.put_nowait(event)
+
+
+class UserSubscriptions:
+    """The subscriptions of users to events about their calls, and the calls of which users were notified."""
+
+    def __init__(self, user_key: UserKey = lambda _digits: None) -> None:
+        self.decisions = UserDecisions()
+        self._user_key = user_key
+        self._subscriptions: dict[int, _Subscription] = {}
+        self._by_number: dict[str, list[_Subscription]] = {}
+        self._calls: TTLCache[UserCall] = TTLCache(CALLS_MAX)
+        """Ends of calls, by ``_call_end_key``."""
+        self._limits: TTLCache[RateLimit] = TTLCache(NUMBERS_MAX)
+
+    # -- for the API ---------------------------------------------------------------------------------------------------
+
+    def subscribe(self, number: int, digits: str, public_key: bytes, is_screening: bool) -> None:
+        """Add a subscription of the user with the phone number ``digits`` to calls to and from it. Raises Overloaded.
+
+        public_key: the user's key, which was already checked.
+        number: an id for the subscription, for ``next_event`` and ``unsubscribe``.
+        is_screening: the subscriber is a program that decides about each call within milliseconds.
+        """
+        same = self._by_number.get(digits, [])
+        if len(same) >= SAME_NUMBER_MAX or len(self._subscriptions) >= SUBSCRIPTIONS_MAX:
+            expected = f"at most {SAME_NUMBER_MAX} per number and {SUBSCRIPTIONS_MAX} in total"
+            raise Overloaded(
+                "too many subscriptions", where="number", expected=expected, hint="Close a subscription, or retry later"
+            )
+        subscription = self._subscriptions[number] = _Subscription(digits, public_key, is_screening)
+        self._by_number.setdefault(digits, []).append(subscription)
+
+    async def next_event(self, number: int) -> dict[str, Any] | None:
+        """Return the next event of a subscription; an empty one if there is none for seconds; None after its end."""
+        subscription = self._subscriptions.get(number)
+        if subscription is None or not subscription.is_open:
+            return None
+        if not self._is_still_registered(subscription):
+            subscription.is_open = False
+            # If the new key is not this user's, somebody else has a number certificate.
+            return {"event": "replaced"} if self._user_key(subscription.digits) is not None else None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CHECK_S):
+                event = await subscription.events.get()
+                return event or None
+        return {}
+
+    def unsubscribe(self, number: int) -> None:
+        """End a subscription; a second time does nothing."""
+        subscription = self._subscriptions.pop(number, None)
+        if subscription is None:
+            return
+        subscription.is_open = False
+        subscription.notify({})
+        same = self._by_number[subscription.digits]
+        same.remove(subscription)
+        if not same:
+            del self._by_number[subscription.digits]
+
+    def find_call(self, announcement_id: bytes, is_caller: bool) -> UserCall | None:
+        """Return one end of a call, or None if no user was notified there."""
+        return self._calls.get(_call_end_key(announcement_id, is_caller))
+
+    async def wait_for_end(self, announcement_id: bytes, is_caller: bool) -> UserCall | None:
+        """Return one end of a call as soon as the call has ended, or None if it goes on for more than ``END_MS``."""
+        until_ms = steady_ms() + END_MS
+        while (call := self.find_call(announcement_id, is_caller)) is not None and call.end is None:
+            if steady_ms() > until_ms:
+                return None
+            await asyncio.sleep(END_POLL_S)
+        return call
+
+    def record_decision(self, announcement_id: bytes, is_refused: bool) -> bool:
+        """Record a user's decision about a call, unless there is one already.
+
+        Returns False, and records nothing, if the call is unknown or can no longer be refused.
+        """
+        may_refuse = self.decisions.may_refuse(announcement_id)
+        call = self._calls.get(announcement_id)
+        if call is None or call.end is not None or (call.has_arrived and not may_refuse):
+            return False
+        if call.is_refused is None:
+            call.is_refused = is_refused
+            self.decisions.add(announcement_id, call.number, CallDecision.REFUSED if is_refused else CallDecision.TAKEN)
+        return True
+
+    def reserve_record(self, announcement_id: bytes, is_caller: bool, commitment: bytes) -> bool:
+        """Reserve the only record (CDR) that a user may submit of a call; return False if there is another one.
+
+        Also returns False if the user was not notified of the call. Raises TooManyRequests.
+        """
+        call = self.find_call(announcement_id, is_caller)
+        if call is None or call.commitment not in {b"", commitment}:
+            return False
+        if not call.commitment and not self._count_against_limit(
+            "record", call.number, RECORDS_BURST_MAX, 1, RECORDS_REFILL_MS
+        ):
+            raise TooManyRequests("too many CDRs submitted for this number", where="record", hint="Retry in a minute")
+        call.commitment = commitment
+        return True
+
+    def end_record_reservation(self, announcement_id: bytes, is_caller: bool, is_stored: bool) -> None:
+        """End the reservation by ``reserve_record``; if no record was stored, the user may submit another one."""
+        call = self.find_call(announcement_id, is_caller)
+        if call is not None:
+            call.is_recorded |= is_stored
+            call.commitment = call.commitment if call.is_recorded else b""
+
+    def _count_against_limit(self, what: str, digits: str, at_once: int, count: int, per_ms: int) -> bool:
+        """Count an action of the user of a number; return False if there were too many.
+
+        what: the kind of action. at_once: how many may come at once; after that, ``count`` in ``per_ms``.
+        """
+        time_ms, key = steady_ms(), f"{what} {digits}".encode()
+        self._limits.expire(time_ms)
+        limit = self._limits.get(key) or RateLimit(at_once, count, per_ms)
+        self._limits.put(key, limit, time_ms + at_once * per_ms // count)
+        return limit.take(now_ms=time_ms)
+
+    def _is_still_registered(self, subscription: _Subscription) -> bool:
+        """Return whether the user is still registered with the same key."""
+        return self._user_key(subscription.digits) == subscription.public_key
+
+    # -- calls ---------------------------------------------------------------------------------------------------------
+
+    def on_call_announced(self, member_id: str, message: CallAnnouncement) -> None:
+        """Notify the callee of a call that another carrier is about to send."""
+        subscriptions = [one for one in self._by_number.get(message.callee, ()) if self._is_still_registered(one)]
+        if not subscriptions:
+            return
+        until_ms = steady_ms() + SCREENING_MS if any(one.is_screening for one in subscriptions) else 0
+        self._calls.expire(steady_ms())
+        if self._calls.get(message.announcement_id) is not None or subscriptions[0].is_flooded(steady_ms()):
+            return
+        call = UserCall(message.callee, message.caller, subscriptions[0].public_key, now_ms(), until_ms)
+        self._calls.put(message.announcement_id, call, steady_ms() + ANSWERED_CALL_TTL_MS)
+        self.decisions.add(
+            message.announcement_id, message.callee, CallDecision.ASKED if until_ms else CallDecision.TOLD
+        )
+        event = {
+            "event": "call",
+            "id": message.announcement_id.hex(),
+            "caller": f"+{message.caller}" if message.caller else "",
+            "carrier": member_id,
+            "at_ms": call.began_ms,
+        }
+        for subscription in subscriptions:
+            subscription.notify(event)
+
+    def on_call_placed(self, message: PlacedCall) -> bool:
+        """Notify the user whose number a call shows as the caller.
+
+        Returns False if nobody has registered with this number, if the user was notified of the call before, or if too
+        many calls show the number.
+        """
+        public_key, one = self._user_key(message.caller), _call_end_key(message.announcement_id, is_caller=True)
+        self._calls.expire(steady_ms())
+        if public_key is None or self._calls.get(one) is not None:
+            return False
+        if not self._count_against_limit("call", message.caller, FLOOD_CALLS, FLOOD_CALLS, FLOOD_MS):
+            return False
+        call = UserCall(message.caller, message.callee, public_key, now_ms())
+        self._calls.put(one, call, steady_ms() + ANSWERED_CALL_TTL_MS)
+        event = {"event": "placed", "callee": f"+{message.callee}", "carrier": message.carrier, "at_ms": call.began_ms}
+        self._notify(call.number, message.announcement_id, event)
+        return True
+
+    def on_call_answered(self, announcement_id: bytes) -> None:
+        """Record that a proxy has seen an answer to a call that a user placed."""
+        call = self.find_call(announcement_id, is_caller=True)
+        if call is not None and not call.answer_ms:
+            call.answer_ms = now_ms()
+
+    def end_of_placed_call(self, announcement_id: bytes, sip_code: int) -> CallEnd | None:
+        """Return the report that a call which a user placed has ended.
+
+        Returns None if the call is unknown or has ended before, or if it was answered on another route and goes on.
+        """
+        call = self.find_call(announcement_id, is_caller=True)
+        if call is None or call.end is not None or (call.answer_ms and sip_code >= FIRST_FAILURE):
+            return None
+        return CallEnd(announcement_id, call.answer_ms, now_ms(), sip_code)
+
+    def is_deciding(self, announcement_id: bytes) -> bool:
+        """Return whether a subscribed program that screens calls may still decide about a call."""
+        call = self._calls.get(announcement_id)
+        if call is None:
+            return self.decisions.is_deciding(announcement_id)
+        return call.is_refused is None and steady_ms() < call.decide_until_ms
+
+    async def wait_for_decision(self, announcement_id: bytes) -> None:
+        """Wait until a program that screens calls has decided, for ``SCREENING_MS`` at most."""
+        for _ in range(SCREENING_MS // POLL_MS):
+            if not self.is_deciding(announcement_id):
+                return
+            await asyncio.sleep(POLL_MS / 1000)
+
+    def on_call_arrived(
+        self, announcement_id: bytes, callee: str | None, verdict: Verdict, *, is_refused: bool
+    ) -> bool:
+        """Notify the called user that a call has arrived, and of its verdict; return whether the user refuses it.
+
+        is_refused: the carrier refuses it anyway.
+        """
+        is_refused_by_user = self.decisions.is_refused(announcement_id, callee)
+        call = self._calls.get(announcement_id)
+        if call is not None and not call.has_arrived:
+            call.has_arrived = True
+            event = {"event": "arrived", "verdict": verdict.name.lower(), "refused": is_refused or is_refused_by_user}
+            self._notify(call.number, announcement_id, event)
+        return is_refused_by_user
+
+    def on_call_ended(self, message: CallEnd) -> None:
+        """Notify the users at both ends that a call has ended."""
+        times = {"answer_ms": message.answer_ms, "end_ms": message.end_ms, "sip_code": message.sip_code}
+        for is_caller in (False, True):
+            call = self.find_call(message.announcement_id, is_caller)
+            if call is not None and call.end is None:
+                call.end = message
+                self._calls.set_expiry(_call_end_key(message.announcement_id, is_caller), steady_ms() + RECORD_MS)
+                self._notify(call.number, message.announcement_id, {"event": "ended", **times})
+
+    def on_report(self, message: CallArrival | CallEnd) -> None:
+        """Notify users of the arrival or end of a call that another node of this carrier has reported."""
+        if isinstance(message, CallEnd):
+            self.on_call_ended(message)
+            return
+        call = self._calls.get(message.announcement_id)
+        if call is not None:
+            callee = None if message.verdict is Verdict.ALTERED else call.number
+            self.on_call_arrived(message.announcement_id, callee, message.verdict, is_refused=False)
+
+    def _notify(self, digits: str, announcement_id: bytes, event: dict[str, Any]) -> None:
+        for subscription in self._by_number.get(digits, ()):
+            if self._is_still_registered(subscription):
+                subscription.notify({**event, "id": announcement_id.hex()})

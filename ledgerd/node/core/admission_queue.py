@@ -1,0 +1,458 @@
+"""Queues and checks new transactions from submitters and peers before they are written.
+
+Source: docs/develop/architecture.md, "Life of a record".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice, takewhile
+
+from consensus.engine import Engine
+from ledger.emergency_priority import may_be_urgent
+from ledger.errors import (
+    AllowanceExceeded,
+    EncodingError,
+    InvalidTransaction,
+    LedgerError,
+    ProgramTooOld,
+    UnusableTransaction,
+)
+from ledger.state.allowance import SINCE_VERSION, allowance_of, daily_byte_limit, usage_of
+from ledger.state.block_eligibility import BlockTransactionChecker
+from ledger.state.decision import SignedDecision
+from ledger.state.protocol_versions import role_of
+from ledger.state.state import State
+from ledger.state.transition import check_payload
+from ledger.state.validation import CheckedTransaction
+from ledger.texts import Command, Text
+from ledger.transaction import Kind, read_envelope, tx_id_of
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import format_time, now_ms, steady_ms
+from ledgerd.base.runtime.logs import log_refusal
+from ledgerd.node.core.record_packer import Overloaded, Submission
+from ledgerd.node.core.transaction_checks import BYTES_MIN
+from p2p.gossip import Gossip
+from p2p.inventory_entries import ReceivedTransaction
+from p2p.peer_scores import PeerId
+from p2p.sync import Sync
+
+CHECK_BUDGET_S = 0.01
+"""Checking is interrupted after this time, so that blocks and votes are processed."""
+YIELD_S = 0.005
+"""Checking is interrupted at this interval, so that messages about calls are processed."""
+LOOP_ROUNDS = 6
+"""Number of event loop rounds until a received message reaches its handler, or an answer its socket."""
+WRITE_BODIES_MAX = 1_024
+"""Maximum of transactions in one write."""
+WRITE_BYTES_MAX = 8 * 1024 * 1024
+"""Size at which no further transaction is added to a write."""
+SMALL_WRITE_BYTES = 64 * 1024
+"""Up to this size, all writes take equally long, because of fixed costs."""
+GROUP_MAX = 128
+"""Maximum number of transactions that are checked together, which takes up to 8 ms.
+
+In groups of 32, each takes 8 % more CPU time."""
+GROUP_BYTES_MAX = 64 * 1024
+"""Maximum size of such a group: four hundred records."""
+RECEIVED_GROUPS_MAX = 8
+"""After so many groups from peers, submissions have a turn: peers must not keep them waiting for ever."""
+SIGNATURE_US = 100
+CHECKED_BYTES_PER_US = 100
+"""Bytes checked in a microsecond, to estimate how much time a peer has wasted with unusable transactions."""
+NO_ROOM = "too many of this member's records are waiting for finality"
+PREPARED_MAX = 6
+"""Number of transactions in each queue whose checks are started on other cores before it is their turn."""
+LAG_BLOCKS = 20
+"""After a change of rules, a peer may still use the old ones for this many blocks."""
+SUBMISSIONS_BYTES_MAX = 64 * 1024 * 1024
+"""Maximum size of queued submissions."""
+SUBMISSION_WAIT_MS = 2_000
+"""If a submission waits longer than this, new ones are refused, before the clients run into their timeouts."""
+
+
+@dataclass(slots=True)
+class ValidTransaction:
+    """A valid transaction to write; ``submission`` is None if it came from a peer."""
+
+    tx: CheckedTransaction
+    raw: bytes
+    submission: Submission | None
+
+
+class AllowanceCheck:
+    """Checks new transactions against the daily allowances of members.
+
+    An allowance limits how many bytes of transactions a member may submit in a day. Pending and dropped transactions
+    count as well. Transactions that are just being written to disk do not count, so a burst may exceed an allowance by
+    one write.
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._day = 0
+        self._state: State | None = None
+        self._spare_bytes: dict[tuple[str, Kind], int] = {}
+        """By member and kind: how much the final transactions of the day leave of the allowance in ``_state``."""
+
+    def check(self, tx: CheckedTransaction, *, now_ms: int) -> None:
+        """Raise AllowanceExceeded if a transaction exceeds the allowance of its member."""
+        pool, state = self._engine.pool, self._engine.tree.root.chain.state
+        if state.protocol.version < SINCE_VERSION:
+            return
+        day = now_ms // DAY_MS
+        if day != self._day:
+            self._day = day
+            pool.stop_counting_dropped()
+            self._state = None
+        if state is not self._state:
+            self._state, self._spare_bytes = state, {}
+        member_id, kind, is_records = tx.envelope.member_id, tx.envelope.kind, tx.payload is None
+        spare = self._spare_bytes.get((member_id, kind))
+        if spare is None:
+            final = usage_of(state, member_id, now_ms)
+            spare = daily_byte_limit(allowance_of(state, member_id), kind)
+            spare -= final.record_bytes if is_records else final.other_bytes
+            self._spare_bytes[member_id, kind] = spare
+        pending = pool.bytes_of(member_id, is_records=is_records)
+        # [IGNORE] It fits into the allowance, together with today's transactions of the member
+        if pending + tx.size > spare:
+            limit, until_ms = daily_byte_limit(allowance_of(state, member_id), kind), (day + 1) * DAY_MS
+            raise AllowanceExceeded(
+                f"{member_id} has used up its daily allowance"
+                + ("" if is_records else " for transactions other than records"),
+                until_ms=until_ms,
+                expected=f"at most {limit} bytes per day",
+                actual=f"{limit - spare + pending} bytes used, and {tx.size} more requested",
+                hint=Text(
+                    f"Retry after {format_time(until_ms)}, or ask the members to raise the allowance",
+                    Text(": ", Command("ledgerctl propose allowance")),
+                ),
+            )
+
+
+class AdmissionQueue:
+    """Queues transactions until they are checked, and then the valid ones until they are written.
+
+    Transactions that may contain records of emergency calls are checked first.
+
+    check: checks whether an encoded transaction is valid by itself.
+    check_together: checks several short transactions at once. None in its result stands for an invalid or unusual
+    transaction, which ``check`` then has to check.
+    start_checks: starts the checks of the next large transactions on other cores.
+    reject: penalises a peer for an invalid transaction.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        gossip: Gossip,
+        sync: Sync,
+        *,
+        check: Callable[[bytes], CheckedTransaction],
+        check_together: Callable[[Sequence[bytes]], Sequence[CheckedTransaction | None]],
+        start_checks: Callable[[Sequence[bytes]], None],
+        reject: Callable[[PeerId, LedgerError], None],
+        clock: Callable[[], int] = now_ms,
+    ) -> None:
+        self._clock = clock
+        self.checked: list[ValidTransaction] = []
+        self._checked_bytes = 0
+        self._engine = engine
+        self._gossip = gossip
+        self._sync = sync
+        self._check = check
+        self._check_together = check_together
+        self._start_checks = start_checks
+        self._reject = reject
+        self._submissions: deque[Submission] = deque()
+        self._submitted_bytes = 0
+        self._received: deque[ReceivedTransaction] = deque()
+        self._is_turn_of_received = False
+        self._received_groups = 0
+        """Groups of received transactions since the last submissions."""
+        self._time_ms = self._clock()
+        """When the last check began."""
+        self._context = BlockTransactionChecker(engine.head.chain.state, self._time_ms)
+        """The state for checking submissions."""
+        self._allowances = AllowanceCheck(engine)
+        self._signers: tuple[State, set[bytes]] = engine.head.chain.state, set()
+        """A state, and keys that are known to be valid for records in it."""
+        self._yielded_s = 0.0
+
+    def __bool__(self) -> bool:
+        """Return whether there is anything to check or write."""
+        return bool(self._received or self._submissions or self.checked)
+
+    def submit(self, raw: bytes) -> asyncio.Future[bool]:
+        """Queue an encoded transaction of a submitter.
+
+        The future is done when the transaction is on disk: True if it is new, False if it was stored before. If the
+        transaction is refused, the future raises the error.
+        """
+        future: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        submission = Submission(raw, future, steady_ms())
+        is_first = may_be_urgent(raw)
+        if self._submitted_bytes + len(raw) > SUBMISSIONS_BYTES_MAX or (self.is_overloaded and not is_first):
+            submission.fail(Overloaded("too many records are waiting to be checked", hint="Keep the records and retry"))
+            return future
+        self._submitted_bytes += len(raw)
+        if is_first:
+            self._submissions.appendleft(submission)
+        else:
+            self._submissions.append(submission)
+        return future
+
+    def receive(self, received: ReceivedTransaction) -> None:
+        """Queue a transaction of a peer; the result is reported to gossip and sync."""
+        if may_be_urgent(received.raw):
+            self._received.appendleft(received)
+        else:
+            self._received.append(received)
+
+    def put_needed_first(self) -> None:
+        """Move transactions to the front of the queue if a received block is incomplete without them.
+
+        If the block waited until all earlier transactions are checked, it would be complete only after the next slot
+        has begun. The producer of that slot would then seal a competing block, with mostly the same transactions.
+        """
+        needed = {one.tx_id for one in self._received if self._gossip.is_in_incomplete_block(one.tx_id)}
+        if needed:
+            self._received = deque(sorted(self._received, key=lambda one: one.tx_id not in needed))
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Return whether new submissions are refused, because queued ones have waited too long already."""
+        return bool(self._submissions) and steady_ms() - self._submissions[0].since_ms > SUBMISSION_WAIT_MS
+
+    def take_checked(self) -> list[ValidTransaction]:
+        """Remove and return the valid transactions, to write them."""
+        checked, self.checked, self._checked_bytes = self.checked, [], 0
+        return checked
+
+    async def fill_next_write(self) -> None:
+        """Check transactions for the next write, within the time limit of one turn.
+
+        If some valid transactions already wait to be written, more are added only up to SMALL_WRITE_BYTES in all: a
+        larger write would take longer.
+        """
+        deadline = time.monotonic() + CHECK_BUDGET_S
+        bytes_max = SMALL_WRITE_BYTES if self.checked else WRITE_BYTES_MAX
+        while self._checked_bytes < bytes_max and await self.check_and_yield() and time.monotonic() < deadline:
+            pass
+
+    async def check_and_yield(self) -> bool:
+        """Check the next transaction, then let other tasks run; return False if there is none."""
+        if not self.check_next():
+            return False
+        is_time = time.monotonic() - self._yielded_s >= YIELD_S
+        for _ in range(LOOP_ROUNDS if is_time else 1):
+            await asyncio.sleep(0)
+        if is_time:
+            self._yielded_s = time.monotonic()
+        return True
+
+    def fail_submissions(self, error: LedgerError) -> None:
+        """Answer all waiting submissions with an error."""
+        while self._submissions:
+            self._next_submission().fail(error)
+
+    def _next_submission(self) -> Submission:
+        submission = self._submissions.popleft()
+        self._submitted_bytes -= len(submission.raw)
+        return submission
+
+    def check_next(self) -> bool:
+        """Check the next transaction, or several small ones; return False if none waits or the next write is full."""
+        is_full = len(self.checked) >= WRITE_BODIES_MAX or self._checked_bytes >= WRITE_BYTES_MAX
+        if is_full or not (self._submissions or self._received):
+            return False
+        self._is_turn_of_received = self._is_received_next()
+        if not self._engine.pool.is_full:
+            self._start_checks([*self._next_large_transactions()])
+        group = self._take_next_group()
+        checked: Sequence[CheckedTransaction | None] = [None] * len(group)
+        if len(group) > 1 and not self._engine.pool.is_crowded:
+            # Otherwise some may be refused unchecked.
+            checked = self._check_together([one.raw for one in group])
+        self._received_groups = self._received_groups + 1 if self._is_turn_of_received else 0
+        self._time_ms = self._clock()
+        if group and isinstance(group[0], Submission):
+            self._context = BlockTransactionChecker(self._engine.head.chain.state, self._time_ms)
+        for one, tx in zip(group, checked, strict=True):
+            self._report_result(one, self._check_waiting(one, tx))
+        return True
+
+    def _is_received_next(self) -> bool:
+        """Return whether to check a transaction of a peer next, instead of a submitted one: usually the older one.
+
+        If submitted ones always came first, a busy node would accept more of them than its peers can check.
+        """
+        if not self._received or not self._submissions:
+            return bool(self._received)
+        if self._received_groups >= RECEIVED_GROUPS_MAX:
+            return False
+        first = self._received[0]
+        return first.since_ms <= self._submissions[0].since_ms or self._gossip.is_in_incomplete_block(first.tx_id)
+
+    def _next_large_transactions(self) -> Iterator[bytes]:
+        """Yield the encoded large transactions at the front of both queues, up to the first small one of each."""
+        submitted = (one.raw for one in islice(self._submissions, PREPARED_MAX))
+        received = (one.raw for one in islice(self._received, PREPARED_MAX))
+        for raws in (submitted, received):
+            yield from takewhile(lambda raw: len(raw) >= BYTES_MIN, raws)
+
+    def _take_next_group(self) -> Sequence[Submission | ReceivedTransaction]:
+        """Remove and return the next transaction, or several small ones."""
+        waiting = self._received if self._is_turn_of_received else self._submissions
+        group: list[Submission | ReceivedTransaction] = []
+        size = 0
+        while waiting and len(group) < GROUP_MAX:
+            size += len(waiting[0].raw)
+            if group and size > GROUP_BYTES_MAX:
+                break
+            group.append(self._received.popleft() if self._is_turn_of_received else self._next_submission())
+        return group
+
+    def _check_waiting(
+        self, waiting: Submission | ReceivedTransaction, tx: CheckedTransaction | None
+    ) -> CheckedTransaction | LedgerError | None:
+        """Check a waiting transaction; return it if it is valid, its error if not, None if it is stored already.
+
+        tx: the transaction as ``check_together`` returned it; None if its contents still have to be checked.
+        Raises StoreError and ProgramTooOld for a transaction of a peer: the node has to stop.
+        """
+        if isinstance(waiting, Submission):
+            try:
+                return self._check_submission(waiting, tx)
+            except LedgerError as error:
+                return error
+        try:
+            return self._check_received(waiting, tx)
+        except (UnusableTransaction, InvalidTransaction, EncodingError, Overloaded) as error:
+            return error
+
+    def _report_result(
+        self, waiting: Submission | ReceivedTransaction, result: CheckedTransaction | LedgerError | None
+    ) -> None:
+        """Queue a valid transaction to be written, or report an error."""
+        if isinstance(result, LedgerError):
+            log_refusal("driver", "transaction refused", result)
+        if isinstance(result, CheckedTransaction):
+            self.checked.append(
+                ValidTransaction(result, waiting.raw, waiting if isinstance(waiting, Submission) else None)
+            )
+            self._checked_bytes += result.size
+        elif isinstance(waiting, ReceivedTransaction):
+            self._refuse_received(waiting, result)
+        elif result is None:
+            waiting.succeed(is_new=False)
+        else:
+            waiting.fail(result)
+
+    def _check_submission(self, submission: Submission, tx: CheckedTransaction | None) -> CheckedTransaction | None:
+        engine = self._engine
+        if tx is None:
+            if not self._has_room(submission.raw):
+                raise Overloaded(NO_ROOM, hint="Keep the transaction and retry")
+            tx = self._check(submission.raw)
+        self._context.check(tx)
+        if engine.has_transaction(tx.tx_id):
+            return None
+        self._check_governance_payload(tx)
+        if not engine.pool.has_room_for(tx):
+            raise Overloaded(NO_ROOM, hint="Keep the transaction and retry")
+        self._allowances.check(tx, now_ms=self._time_ms)
+        return tx
+
+    def _has_room(self, raw: bytes) -> bool:
+        """Return whether the pool of pending transactions may have room for a transaction that is not checked yet."""
+        pool = self._engine.pool
+        if not pool.is_crowded or may_be_urgent(raw):
+            return True
+        envelope = read_envelope(raw)
+        return (
+            envelope is None
+            or envelope.kind is not Kind.RECORDS
+            or pool.has_room_for_records_of(envelope.member_id)
+            or self._engine.has_transaction(tx_id_of(envelope))
+        )
+
+    def _check_received(self, received: ReceivedTransaction, tx: CheckedTransaction | None) -> CheckedTransaction:
+        # Transactions in blocks are accepted in any case; others must not fill the pool uselessly.
+        is_in_incomplete_block = self._gossip.is_in_incomplete_block(received.tx_id)
+        if tx is None:
+            raw = received.raw
+            if is_in_incomplete_block:
+                return self._engine.check_block_transaction(raw)
+            if (self._engine.pool.is_full and not may_be_urgent(raw)) or not self._has_room(raw):
+                # Members may send faster than blocks are sealed.
+                raise Overloaded("too many records are waiting for finality")
+            tx = self._check(raw)
+        if not is_in_incomplete_block:
+            self._check_usable(tx)
+        return tx
+
+    def _refuse_received(self, received: ReceivedTransaction, error: LedgerError | None) -> None:
+        is_invalid = isinstance(error, InvalidTransaction | EncodingError) and not self._may_follow_other_rules(
+            received.raw, received.sender
+        )
+        self._gossip.transaction_refused(received.tx_id, received.sender, invalid=is_invalid, now_ms=steady_ms())
+        if is_invalid:
+            assert error is not None
+            self._reject(received.sender, error)
+        elif isinstance(error, UnusableTransaction):
+            spent_us = SIGNATURE_US + len(received.raw) // CHECKED_BYTES_PER_US
+            self._gossip.wasted_time.add(received.sender, spent_us, now_ms=steady_ms())
+            self._sync.transaction_refused(received.tx_id)
+
+    def _check_usable(self, tx: CheckedTransaction) -> None:
+        """Raise UnusableTransaction if no block can contain a transaction now, or the pool is full."""
+        # [IGNORE] Its key has not ended
+        envelope, state = tx.envelope, self._engine.head.chain.state
+        if self._signers[0] is not state:
+            self._signers = state, set()
+        if tx.payload is not None or envelope.key_id not in self._signers[1]:
+            if state.key_with_role(envelope.key_id, role_of(envelope.kind)) is None:
+                raise UnusableTransaction("the key has been revoked", where="envelope.key_id", actual=envelope.key_id)
+            if tx.payload is None:
+                self._signers[1].add(envelope.key_id)
+        # [IGNORE] Its member has not filled its share of the pool
+        if not self._engine.pool.has_room_for(tx):
+            raise UnusableTransaction(NO_ROOM, where="pool")
+        self._allowances.check(tx, now_ms=self._time_ms)
+        # [IGNORE] A decision can take effect now, for peers with an older program do not know these transactions
+        if tx.envelope.kind is Kind.AMEND:
+            self._check_governance_payload(tx)
+
+    def _check_governance_payload(self, tx: CheckedTransaction) -> None:
+        """Raise UnusableTransaction if a governance transaction is not valid in the next block."""
+        head, time_ms = self._engine.head, self._time_ms
+        chain = head.chain
+        if isinstance(tx.payload, SignedDecision):
+            # It may take effect in the first block of a new epoch.
+            slot = max(self._engine.slot_at(time_ms), head.slot + 1)
+            chain = replace(chain, state=head.state_before_child(slot, head.finality))
+        check_payload(tx, chain, time_ms)
+        if isinstance(tx.payload, SignedDecision):
+            try:
+                self._engine.rule_changes.check_support(tx.payload.decision)
+            except ProgramTooOld as error:
+                raise UnusableTransaction.from_error(error, where="decision") from None
+
+    def _may_follow_other_rules(self, raw: bytes, sender: PeerId) -> bool:
+        """Return whether a refused transaction may be valid under the older or newer rules that the peer uses."""
+        engine, peer = self._engine, self._sync.peer_status(sender)
+        protocol = engine.head.chain.state.protocol
+        is_behind = protocol.decisions > 0 and (peer is None or peer.head_height < protocol.height + LAG_BLOCKS)
+        if not is_behind and not engine.pool.decision_transactions and self._sync.status().state != "syncing":
+            return False
+        try:
+            engine.check_block_transaction(raw)
+        except LedgerError:
+            return False
+        return True

@@ -1,0 +1,166 @@
+"""Types for the status of a node, as shown by API, commands and metrics.
+
+Source: docs/operate/troubleshooting.md, "The node lags".
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.schemas.types import choices
+from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
+
+SYNC_STATES: Final = ("in-step", "syncing", "joining", "alone", "stalled")
+"""Values of ``SyncState.state``, in API, commands, metrics and docs."""
+
+
+@dataclass(frozen=True, slots=True)
+class BlockPosition:
+    """Height, id and slot of a block."""
+
+    height: int
+    block_id: bytes
+    slot: int
+
+
+@dataclass(frozen=True, slots=True)
+class SyncState:
+    """Whether the node is synchronised with its peers.
+
+    Attributes:
+        state: ``in-step``; ``syncing``: a peer has blocks that this node lacks; ``joining``: the node's key
+            belongs to no member yet; ``alone``: not connected to a quorum of producers; ``stalled``: records
+            wait for finality for too long.
+    """
+
+    state: Annotated[str, choices(*SYNC_STATES)]
+    behind_blocks: int
+    target_height: int
+
+
+@dataclass(frozen=True, slots=True)
+class PeerInfo:
+    """A connected peer.
+
+    Attributes:
+        head_height, final_height: from its last status message; None before that.
+        agent: its program and version.
+        is_open_plaintext: it is on another machine, and connected without TLS.
+    """
+
+    key_id: bytes
+    member_id: str
+    endpoint: str
+    is_producer: bool
+    head_height: int | None
+    final_height: int | None
+    agent: str
+    is_open_plaintext: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveStatus:
+    """Which blocks are only in the archive.
+
+    Attributes:
+        from_height: the lowest complete block in the store; of lower ones it has only headers.
+        problem: why archiving fails at present, or empty.
+    """
+
+    from_height: int
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class KafkaExportStatus:
+    """Progress of the export of final records to a Kafka topic.
+
+    Attributes:
+        topic: address of the topic.
+        height: of the last block that was exported completely.
+        records: exported since the start of the program.
+        problem: why the export fails at present, or empty.
+    """
+
+    topic: str
+    height: int
+    records: int
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubStatus:
+    """Progress of the scrubber.
+
+    Attributes:
+        finished_ms: end of the last complete round, or None.
+        done_percent: progress of the current round.
+        found: a sentence for each damaged place.
+    """
+
+    finished_ms: int | None
+    done_percent: int
+    found: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class StartSnapshot:
+    """The snapshot from which a node began. The node lacks all blocks up to the snapshot's ``height``.
+
+    Attributes:
+        at_ms: when it joined, by its clock.
+    """
+
+    height: int
+    at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class NodeStatus:
+    """The status of a node.
+
+    Attributes:
+        now_ms: time of the node's wall clock.
+        rule_set: id of the rules in force.
+        disk: size and free space of the data directory; None if they are not measured.
+        archive: which blocks are only in the archive; None if the node keeps all blocks.
+        scrub: progress of verifying all stored data; None if the node does not do that.
+        joined: the snapshot by which the node joined; None if it has all blocks.
+        handing_on: the export to Kafka; None without one.
+        unread_numbers: how many numbers in national format could not be read, because ``region`` is not
+            configured.
+        unsettled_records: how many answered calls were submitted since the start that name no partner, although the
+            member has an agreement.
+        call_impairments: why protection against forged calls is off or reduced; empty if it is not.
+    """
+
+    version: str
+    chain_id: bytes
+    chain_name: str
+    member_id: str | None
+    is_producer: bool
+    sync: SyncState
+    head: BlockPosition
+    justified_height: int
+    final: BlockPosition
+    final_age_ms: int
+    slot: int
+    peers: int
+    pool_transactions: int
+    pool_records: int
+    is_disk_full: bool
+    is_store_damaged: bool
+    clock_skew_ms: int
+    signing: SigningPermission
+    now_ms: int
+    rule_set: bytes
+    disk: DiskUsage | None
+    archive: ArchiveStatus | None = None
+    scrub: ScrubStatus | None = None
+    joined: StartSnapshot | None = None
+    unread_numbers: int = 0
+    handing_on: KafkaExportStatus | None = None
+    unsettled_records: int = 0
+    call_impairments: tuple[str, ...] = ()

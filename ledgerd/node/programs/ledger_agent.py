@@ -1,0 +1,360 @@
+"""The program ``ledger-agent``: starts an agent with its HTTP server and signal handlers.
+
+Source: docs/connect/agent.md, "Options".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from ledger.cdr import Leg, Service
+from ledger.crypto import key_id_of
+from ledger.errors import ConfigError
+from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, genesis_from_json
+from ledger.state.rule_set_cache import RuleInputs
+from ledger.storage.durable_files import replace_file, store_error_of
+from ledgerd.base.http.http_server import HttpServer, listen_error
+from ledgerd.base.http.messages import ROLE
+from ledgerd.base.runtime.c_modules import log_missing_modules
+from ledgerd.base.runtime.disk_usage import size_of, warn_world_readable
+from ledgerd.base.runtime.file_limit import raise_file_limit
+from ledgerd.base.runtime.keyfile import (
+    DEVELOPMENT_NAMES,
+    ReloadableFile,
+    Token,
+    read_key,
+    read_secret,
+    read_small_file,
+    read_token,
+    read_tokens,
+    with_included_roles,
+)
+from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.python_process import run_main
+from ledgerd.base.runtime.threads import run_in_thread
+from ledgerd.intake.agent.agent import Agent
+from ledgerd.intake.agent.building.call_assembly import KEEP_MS, JoinTimeouts
+from ledgerd.intake.agent.building.record_builder import genesis_rules
+from ledgerd.intake.agent.chain_agent import AgentSettings
+from ledgerd.intake.agent.inputs.watches import Watches
+from ledgerd.intake.cdr.builder import CarrierProfile
+from ledgerd.intake.cdr.energy_profile import EnergyProfile
+from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
+from ledgerd.intake.cdr.platforms import radius
+from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.intake.cdr.platforms.streaming import logs as streaming_logs
+from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
+from ledgerd.intake.config.energy_options import parse_energy_profile
+from ledgerd.intake.config.option_values import parse_count
+from ledgerd.intake.config.options import Address, AgentConfig, secret_paths
+from ledgerd.intake.config.reloading import ConfigReloader, watch_file
+from ledgerd.intake.vault.reference_secrets import read_reference_secrets
+from ledgerd.intake.vault.vault import Vault
+from ledgerd.intake.vault.vault_check import check_vault
+from ledgerd.node.backup.files_to_copy import SCRUB_PROGRESS_FILE, BackupParts
+from ledgerd.node.backup.live_backup import serve_backups
+from ledgerd.node.core.scrubber import Scrubber
+from ledgerd.node.programs.agent_call_queries import AgentHttpApiWithQueries
+from ledgerd.node.programs.agent_sources import ConfiguredSources, cdr_source_settings, default_consumer_group
+from ledgerd.node.programs.agent_trunks import TrunkAssignments
+from ledgerd.remote.certificate_errors import explain_no_answer
+
+T = TypeVar("T")
+STOP_S: Final = 5.0
+"""Time for open requests to end."""
+MIB: Final = 1024 * 1024
+
+
+def run_agent(config: AgentConfig, reread: Callable[[], AgentConfig] | None = None) -> int:
+    """Run an agent until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start.
+
+    reread: reads the configuration again, after SIGHUP.
+    """
+    return run_main(_serve(config, ConfigReloader(config, reread)))
+
+
+async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig]) -> int:
+    log = get_log("ledger-agent")
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    async with running_agent(config) as (agent, listen):
+        reloading.reload_on_sighup(stop.set)
+        log_missing_modules("ledger-agent")
+        raise_file_limit()
+        log.info("ready", listen=f"http://{listen}")
+        # The files of CDR sources were checked when these were opened.
+        warn_world_readable(
+            path for path in secret_paths(config) if path not in {config.radius_clients, config.hep_key_file}
+        )
+        if not listen.is_loopback:
+            log.warning("CDRs come in unencrypted from other machines", listen=str(listen))
+        # A script that chose port 0 reads the actual address here.
+        sys.stdout.write(f"http://{listen}\n")
+        sys.stdout.flush()
+        waiting = [asyncio.create_task(event.wait()) for event in (stop, agent.ended)]
+        await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+        for task in waiting:
+            task.cancel()
+        log.info("stopping", reason="signal" if agent.failure is None else "delivery ended")
+    if agent.failure is not None:
+        # Everything is in the spool: a service manager that starts it again loses nothing.
+        log.error("delivery ended", exc_info=agent.failure)
+        return 1
+    return 0
+
+
+@asynccontextmanager
+async def running_agent(config: AgentConfig) -> AsyncIterator[tuple[Agent, Address]]:
+    """Run an agent with backups and regular checks of its vault while the context is open; yield it and its address.
+
+    Raises ConfigError or StoreError.
+    """
+    token = ReloadableFile(config.token_file, read_token) if config.token_file is not None else None
+    settings = _agent_settings(config, (lambda: token.value) if token is not None else str)
+    tokens = read_proxy_tokens(config.ingest_tokens, "--ingest-tokens")
+    following = run_in_background(watch_file(token, "token for the nodes")) if token is not None else None
+    try:
+        watch = cdr_source_settings(config)
+        async with serving_agent(
+            settings,
+            tokens,
+            config.listen,
+            watch=watch,
+            kafka_config=config.kafka_config,
+            partners=config.partners,
+            links=config.links,
+        ) as serving:
+            with serve_backups(BackupParts("agent", settings.spool, None, serving[0].vault, settings.spool)):
+                scrubbing = run_in_background(_make_vault_scrubber(serving[0], settings.spool).run())
+                try:
+                    yield serving
+                finally:
+                    scrubbing.cancel()
+    finally:
+        if following is not None:
+            following.cancel()
+
+
+def _make_vault_scrubber(agent: Agent, spool: Path) -> Scrubber:
+    """Return the task that regularly verifies the vault. The spool needs none: the agent reads it anyway."""
+    note = spool / SCRUB_PROGRESS_FILE
+
+    async def keep(row: bytes) -> None:
+        try:
+            await run_in_thread(partial(replace_file, note, row))
+        except OSError as error:
+            raise store_error_of(error, note) from error
+
+    kept = note.read_bytes() if note.is_file() else None
+    scrubber = Scrubber(
+        None,
+        {"vault": partial(check_vault, agent.vault)},
+        progress=kept,
+        save_progress=keep,
+        size=partial(size_of, agent.vault.directory),
+    )
+    agent.vault_damaged = partial(scrubber.count_damaged_places, "vault")
+    return scrubber
+
+
+@asynccontextmanager
+async def serving_agent(
+    settings: AgentSettings,
+    tokens: ReloadableFile[list[Token]],
+    listen: Address,
+    *,
+    option: str = "--listen",
+    vault: Vault | None = None,
+    watch: Mapping[str, Mapping[str, Any]] | None = None,
+    kafka_config: Path | None = None,
+    partners: Mapping[str, Mapping[str, Any]] | None = None,
+    links: Path | None = None,
+) -> AsyncIterator[tuple[Agent, Address]]:
+    """Run an agent with its CDR sources and HTTP server while the context is open; yield it and its address.
+
+    vault: an open vault that the caller closes; by default the agent opens its own. watch: configuration of the CDR
+    sources, by name. kafka_config: file with the access data for Kafka clusters. partners, links: the options
+    of these names; without ``partners``, users cannot assign trunks.
+    Raises ConfigError or StoreError.
+    """
+    watched = ConfiguredSources(watch or {}, Adapters(settings.sources), kafka_config)
+    agent = Agent(settings, vault)
+    watches = Watches(watched.open(agent, default_consumer_group(settings.genesis, settings.member_id)))
+    trunks = None if partners is None else TrunkAssignments(agent, settings.member_id, partners, links)
+    app = AgentHttpApiWithQueries(agent, tokens.value, watches.watches, trunks)
+    server = HttpServer(app)
+    tasks = [run_in_background(watch_file(tokens, "tokens of proxies", app.set_tokens))]
+    try:
+        if trunks is not None:
+            await trunks.start()
+            tasks.append(run_in_background(trunks.watch_links()))
+        agent.start()
+        watches.start()
+        yield agent, await start_server(server, listen, option)
+    finally:
+        for task in tasks:
+            task.cancel()
+        # First accept no more CDRs, then finish those that were received.
+        await server.close(STOP_S)
+        await watches.stop()
+        await agent.stop()
+
+
+async def start_server(server: HttpServer, address: Address, option: str) -> Address:
+    """Listen at ``address``; return it with the actual port. Raises ConfigError that names ``option``."""
+    try:
+        return Address(address.host, await server.start(address.host, address.port))
+    except OSError as error:
+        raise listen_error(error, f"{option} {address}") from None
+
+
+def _agent_settings(config: AgentConfig, token: Callable[[], str]) -> AgentSettings:
+    if not config.nodes:
+        raise ConfigError(
+            "at least one node is required",
+            where="--nodes",
+            hint="Specify a node's API address, e.g. http://127.0.0.1:8080",
+        )
+    key_file = _required_path(config.submit_key, "--submit-key", "Create a key with: ledgerctl keygen FILE")
+    secret_file = _required_path(
+        config.member_secret, "--member-secret", "Create a secret with: ledgerctl keygen --secret FILE"
+    )
+    genesis_file = _required_path(
+        config.genesis, "--genesis", "Specify the same genesis.json that the chain's nodes use"
+    )
+    genesis = genesis_from_json(
+        read_small_file(genesis_file, "genesis file", bytes_max=GENESIS_BYTES_MAX), where=str(genesis_file)
+    )
+    # A development key is not secret, so it is only accepted for a development chain.
+    key = read_key(key_file, is_dev=genesis.name in DEVELOPMENT_NAMES)
+
+    def energy_on(terms: RuleInputs) -> EnergyProfile | None:
+        return parse_energy_profile(config.energy, carbon_basis=terms.carbon_basis, rules=terms.rules)
+
+    secret = read_secret(secret_file)
+    linking = partner_references_of(config, secret)
+    return AgentSettings(
+        spool=config.spool,
+        nodes=config.nodes,
+        genesis=genesis,
+        member_id=_owner_of_submit_key(config, genesis, key.key_id),
+        submit_key=key,
+        profile=CarrierProfile(
+            secret,
+            leg=Leg[config.leg.upper()],
+            service=Service[config.service.upper()],
+            region=config.region,
+            energy=energy_on(genesis_rules(genesis).terms),
+            linking=linking,
+            sensitive=parse_sensitive(config.sensitive, config.region, linking),
+        ),
+        energy_on=energy_on,
+        vault=config.vault or config.spool / "vault",
+        token=token,
+        reserve_bytes=config.reserve_mib * MIB,
+        sources=config.sources,
+        times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s),
+        why_not_trusted=explain_no_answer,
+    )
+
+
+def partner_references_of(config: AgentConfig, secret: bytes) -> PartnerReferences | None:
+    """Return the settings for partner references in records; None if records get none. Raises ConfigError."""
+    if not config.partners and config.links_on == "partners":
+        return None
+    partners = parse_partners(config.partners)
+    if not partners:
+        return PartnerReferences((), (), is_for_all=True)
+    file = _required_path(
+        config.links,
+        "--links",
+        "The file is created by ledgerctl agreement accept, on the machine where that command is run",
+    )
+    links = read_reference_secrets(file, secret)
+    missing = sorted({each.member_id for each in partners} - {link.member_id for link in links})
+    if missing:
+        get_log("ledger-agent").warning(
+            "partners without agreement: calls with them have no partner reference",
+            partners=missing,
+            links=str(file) if file.exists() else f"{file} does not exist",
+        )
+    return PartnerReferences(partners, tuple(links), is_for_all=config.links_on == "all")
+
+
+def read_join_timeouts(sources: Mapping[str, Mapping[str, Any]], keep_s: int = KEEP_MS // 1000) -> JoinTimeouts:
+    """Return for how long a CDR waits for other documents of the same call, by platform. Raises ConfigError."""
+    tables = [(name, f"sources.{name}", table) for name, table in sources.items()]
+    # Each mapping is a separate source with its own table.
+    mappings = sources.get("mapped", {})
+    tables += [(name, f"sources.mapped.{name}", table) for name, table in mappings.items()]
+    # A mapping with the name of a built-in platform does not inherit its default.
+    defaults = [platform for platform in (streaming_logs, radius) if platform.NAME not in mappings]
+    waits = {platform.NAME: platform.JOIN_WAIT_S * 1000 for platform in defaults} | {
+        name: parse_count(table["join_wait_s"], where=f"{where}.join_wait_s") * 1000
+        for name, where, table in tables
+        if isinstance(table, Mapping) and "join_wait_s" in table
+    }
+    return JoinTimeouts(keep_s * 1000, waits)
+
+
+def _required_path(path: Path | None, option: str, hint: str) -> Path:
+    if path is None:
+        raise ConfigError("this option is required to sign records", where=option, hint=hint)
+    return path
+
+
+def _owner_of_submit_key(config: AgentConfig, genesis: Genesis, key_id: bytes) -> str:
+    """Return the member that owns the submit key. Raises ConfigError."""
+    known = [(one.member_id, key) for one in genesis.members for key in one.keys if key_id_of(key.public_key) == key_id]
+    found = known[0][0] if known else ""
+    if known and not known[0][1].roles & Role.SUBMIT:
+        # The roles of a key never change, so those in the genesis file are still right.
+        raise ConfigError(
+            "this key is not allowed to sign records",
+            where="--submit-key",
+            expected="a key with the submit role",
+            actual="a key for " + " and ".join(str(role.name).lower() for role in Role if known[0][1].roles & role),
+            hint="Use the member's submit key, or create one: ledgerctl keygen FILE, then ledgerctl key add",
+        )
+    if config.member and found not in {"", config.member}:
+        raise ConfigError(
+            "the key belongs to a different member", where="--member", expected=found, actual=config.member
+        )
+    if not (config.member or found):
+        raise ConfigError(
+            "the submit key is not in the genesis file",
+            where="--submit-key",
+            actual=key_id,
+            hint="If the key was added after genesis, specify its owner with --member",
+        )
+    return config.member or found
+
+
+def read_proxy_tokens(path: Path | None, option: str) -> ReloadableFile[list[Token]]:
+    """Read the tokens of proxies from the file of ``option``.
+
+    Raises ConfigError without a file, or if no token in it may submit CDRs.
+    """
+    if path is None:
+        raise ConfigError(
+            "a tokens file is required",
+            where=option,
+            hint="Create one with: ledgerctl token new kamailio-1 --role cdr --file FILE",
+        )
+    tokens = ReloadableFile(path, read_tokens)
+    if not any(ROLE in with_included_roles(token.roles) for token in tokens.value):
+        raise ConfigError(
+            "no token in this file is allowed to submit CDRs",
+            where=f"{option} {path}",
+            expected=f"a token with the {ROLE} role",
+        )
+    return tokens

@@ -1,0 +1,580 @@
+"""The program ``ledgerd``: starts a node with its files, servers and signal handlers.
+
+Source: docs/start/install.md, "Start and stop".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import ssl
+import sys
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol
+
+from aiohttp import web
+
+from ledger.errors import ConfigError, StoreDamaged
+from ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
+from ledger.storage.leveldb import LevelStore
+from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY, delete_leftovers
+from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage, open_storage
+from ledgerd.audit.transparency_log.chain_notes import log_name_of
+from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, parse_note_key
+from ledgerd.base.http.client_limits import ClientLimits
+from ledgerd.base.http.connection_limits import PortLimits, PortListener
+from ledgerd.base.http.http_server import listen_error
+from ledgerd.base.http.local_api import LOCAL_API, LocalApi
+from ledgerd.base.runtime.c_modules import log_missing_modules
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.control_socket import SOCKET_NAME
+from ledgerd.base.runtime.disk_usage import DiskMonitor, warn_world_readable
+from ledgerd.base.runtime.file_limit import raise_file_limit
+from ledgerd.base.runtime.keyfile import (
+    ReloadableFile,
+    Token,
+    make_private_directory,
+    read_key,
+    read_secret,
+    read_small_file,
+    read_tokens,
+)
+from ledgerd.base.runtime.listeners import stop_listening
+from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.node_counters import measure_loop_lag
+from ledgerd.base.runtime.python_process import run_main
+from ledgerd.carrier.account_pages.page_requests import RequestPage, page_requester
+from ledgerd.client.connection_errors import describe_certificate
+from ledgerd.intake.cdr.builder import CarrierProfile
+from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
+from ledgerd.intake.config.energy_options import parse_energy_profile
+from ledgerd.intake.config.options import NO_ENDPOINT, Address, NodeConfig, secret_paths
+from ledgerd.intake.config.reloading import ConfigReloader, watch_file
+from ledgerd.intake.vault.vault import Vault
+from ledgerd.node.api.app import make_app
+from ledgerd.node.api.context import CONTEXT, ApiParts
+from ledgerd.node.api.phone_proxy import read_phone_proxy
+from ledgerd.node.api.public_api import make_public_app
+from ledgerd.node.backup.files_to_copy import ADOPTED_FILE, CLOSED_FILE, SPOOL_PATH_FILE, BackupParts, save_spool_path
+from ledgerd.node.backup.live_backup import serve_backups
+from ledgerd.node.calls.service.call_options import CallOptions
+from ledgerd.node.calls.service.fraud_monitor import FILE as USUAL_CALLS
+from ledgerd.node.core.node_keys import read_transparency_log_key
+from ledgerd.node.core.scrubber import describe_damage
+from ledgerd.node.service.call_supervisor import CallSupervisor
+from ledgerd.node.service.maintenance import maintenance_tasks
+from ledgerd.node.service.node import Node
+from ledgerd.node.service.peer_transport import make_transport
+from ledgerd.node.service.snapshot_start import SNAPSHOT, Stopped, join_by_snapshot, needs_snapshot
+from ledgerd.node.service.store_rebuild import can_rebuild, rebuild_store
+from ledgerd.node.service.vault_maintenance import apply_retention, report_erasures
+from p2p.limits import HANDSHAKES_MAX
+from p2p.transport import PATH, Transport
+
+if TYPE_CHECKING:
+    from ledgerd.base.http.certificates import ServerCertificate
+    from ledgerd.intake.agent.chain_agent import ChainAgent
+
+DATA_NAMES = frozenset(
+    {
+        "FORMAT",
+        "FORMAT.new",
+        "LOCK",
+        SOCKET_NAME,
+        SPOOL_PATH_FILE,
+        "db",
+        "segments",
+        "vault",
+        "records",
+        "archive",
+        "dev",
+    }
+    | {REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY, USUAL_CALLS, "lost+found"}
+)
+"""Names that may be in a data directory, including ``lost+found`` of an empty file system."""
+FOR_CLIENTS = PortLimits()
+FOR_PEERS = PortLimits(
+    silent_max=2 * HANDSHAKES_MAX, request_s=10.0, keep_alive_s=0.0, line_bytes=512, header_bytes=512, headers_max=32
+)
+"""Limits for connections of peers. Their only HTTP request opens a WebSocket, and has a few hundred bytes."""
+FOR_CUSTOMERS = PortLimits(silent_max=256, request_s=10.0, line_bytes=8 * 1024)
+"""Limits for the public API."""
+STOP_SECONDS = 5.0
+"""Time for open requests to end."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunningNode:
+    """A running node and its addresses."""
+
+    node: Node
+    api: Address
+    listen: Address
+    apply_config: Callable[[NodeConfig], None]
+    """Applies a changed configuration: TLS certificate and logging. Raises ConfigError."""
+    index_damage: asyncio.Future[StoreDamaged]
+    """Gets a result, the error that describes the damage, once the node has to stop and rebuild its index."""
+    public_api: Address | None = None
+    """Address of the public API."""
+    calls: Address | None = None
+    """Additional address for proxies' requests about calls."""
+    agent: ChainAgent | None = None
+    agent_listen: Address | None = None
+
+
+class ServeApp(Protocol):
+    """Makes an application reachable, as ``serve_app`` does."""
+
+    async def __call__(
+        self,
+        stack: AsyncExitStack,
+        app: web.Application,
+        address: Address,
+        option: str,
+        tls: ssl.SSLContext | None = None,
+        limits: PortLimits = FOR_CLIENTS,
+        clients: ClientLimits | None = None,
+    ) -> Address:
+        """Serve ``app`` until ``stack`` is closed; return its address. Raises ConfigError."""
+
+
+StartAgent = Callable[[Node, Vault], AbstractAsyncContextManager["ChainAgent"]]
+"""Returns a context that runs the agent of a node, with the node's vault."""
+
+
+def run_node(config: NodeConfig, reread: Callable[[], NodeConfig] | None = None) -> int:
+    """Run a node until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start.
+
+    reread: reads the configuration again, after SIGHUP.
+    """
+    token, asked = "", config
+    if config.dev:
+        from ledgerd.setup.development import make_development_chain
+
+        made = make_development_chain(config, now_ms())
+        config, token = made.config, made.token
+    return run_main(_serve(config, token, ConfigReloader(asked, reread)))
+
+
+async def _serve(config: NodeConfig, token: str, reloading: ConfigReloader[NodeConfig]) -> int:
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    while True:
+        # Joining and rebuilding may take long.
+        reloading.reload_on_sighup(stop.set)
+        try:
+            return await _serve_until_stopped(config, token, reloading, stop)
+        except Stopped:
+            return 0
+        except StoreDamaged as error:
+            if not can_rebuild(config, error):
+                raise
+            damage = error
+        try:
+            if not await rebuild_store(config, read_genesis(config), damage, serve_app, stop):
+                # Not tried again as long as the damaged index works: the chain lacks a node during each attempt.
+                config = replace(config, rebuild="no")
+        except Stopped:
+            return 0
+
+
+async def _serve_until_stopped(
+    config: NodeConfig, token: str, reloading: ConfigReloader[NodeConfig], stop: asyncio.Event
+) -> int:
+    """Serve until ``stop`` is set; return the exit status. Raises StoreDamaged if the index must be rebuilt."""
+    log = get_log("ledgerd")
+    async with AsyncExitStack() as stack:
+        running = await stack.enter_async_context(running_node(config, stop))
+        reloading.reload_on_sighup(stop.set, running.apply_config)
+        api, listen = f"http://{running.api}", f"{'wss' if config.tls_certificate else 'ws'}://{running.listen}"
+        log_missing_modules("ledgerd")
+        raise_file_limit()
+        log.info("ready", api=api, listen=listen, chain=running.node.genesis.name, member=running.node.member_id)
+        warn_world_readable(secret_paths(config))
+        running.node.warn_without_fault_tolerance()
+        if now_ms() < running.node.genesis.genesis_time_ms:
+            begins = datetime.fromtimestamp(running.node.genesis.genesis_time_ms // 1000, UTC)
+            log.warning("chain not started yet", begins=begins.isoformat())
+        if not running.node.identity.is_known:
+            log.warning("waiting for admission", key_id=running.node.identity.connection_key.key_id.hex())
+        if token:
+            sys.stdout.write(f"API {api}  token {token}\n")
+            sys.stdout.flush()
+        for event, name, address in (
+            ("public API ready", "public API", running.public_api),
+            ("calls ready", "calls", running.calls),
+            ("agent ready", "agent", running.agent_listen),
+        ):
+            if address is not None:
+                log.info(event, listen=f"http://{address}")
+                sys.stdout.write(f"{name} http://{address}\n")
+                sys.stdout.flush()
+        driver = running.node.start()
+        if config.dev:
+            from ledgerd.setup.development import newest_version_decision
+
+            await running.node.add_decisions(
+                newest_version_decision(config.data, running.node.state, running.node.chain_id)
+            )
+        ends = [
+            asyncio.create_task(event.wait()) for event in (stop, *([running.agent.ended] if running.agent else []))
+        ]
+        over: set[asyncio.Future[Any]] = {driver, *ends, running.index_damage}
+        await asyncio.wait(over, return_when=asyncio.FIRST_COMPLETED)
+        failure = running.index_damage.result() if running.index_damage.done() else running.node.driver.failure
+        if driver.done() and not driver.cancelled() and driver.exception() is not None:
+            raise driver.exception() or AssertionError
+        for task in ends:
+            task.cancel()
+        agent_failure = running.agent.failure if running.agent is not None else None
+        if agent_failure is not None:
+            # Everything is in its spool, so nothing is lost after a restart.
+            log.error("agent process has ended", exc_info=agent_failure)
+        log.info("stopping", reason="signal" if failure is None else describe_damage(failure))
+    if failure is not None:
+        raise failure
+    return 0 if agent_failure is None else 1
+
+
+@asynccontextmanager
+async def running_node(
+    config: NodeConfig,
+    stop: asyncio.Event | None = None,
+    *,
+    serve: ServeApp | None = None,
+    start_agent: StartAgent | None = None,
+    vault: Vault | None = None,
+    request_page: RequestPage | None = None,
+    has_own_accounts: bool = False,
+) -> AsyncIterator[RunningNode]:
+    """Run a node while the context is open. Raises ConfigError or StoreError.
+
+    stop: set when the process is to end. If the node is still fetching a snapshot then, raises Stopped.
+    serve, start_agent, request_page, has_own_accounts: for a node that shares its process with other chains.
+    vault: the node's vault, if the caller keeps it open.
+    """
+    genesis, serve = read_genesis(config), serve or serve_app
+    if config.key is None:
+        raise ConfigError("a node key is required", where="--key", hint="Create one with: ledgerctl keygen FILE")
+    key = read_key(config.key, is_dev=config.dev)
+    next_key = read_key(config.next_key, is_dev=config.dev) if config.next_key else None
+    submit_key = read_key(config.submit_key, is_dev=config.dev) if config.submit_key else None
+    secret = read_secret(config.member_secret) if config.member_secret else None
+    tokens = ReloadableFile(config.tokens, read_tokens) if config.tokens else None
+    async with AsyncExitStack() as stack:
+        make_private_directory(config.data)
+        refuse_foreign_files(config.data)
+        archive = open_archive(config)
+        store = stack.enter_context(closing(LevelStore(config.data)))
+        if needs_snapshot(config, store):
+            api = await join_by_snapshot(config, genesis, store, key, serve, stop or asyncio.Event())
+            config = replace(config, api=api)
+        node = Node(
+            genesis,
+            store,
+            key=key,
+            next_key=next_key,
+            submit_key=submit_key,
+            member_secret=secret,
+            # The key may have been admitted after the final block of the snapshot.
+            is_joining=config.await_admission or config.initial_sync == SNAPSHOT,
+            archive=archive,
+        )
+        # The index is readable: remains of a rebuild can be deleted.
+        await asyncio.to_thread(delete_leftovers, config.data, keep_replaced=config.rebuild != "yes")
+        _run_in_background(stack, _measure_disk_usage(node, config.data))
+        _run_in_background(stack, measure_loop_lag(node.counters.loop_lag_s))
+        listen, transport, renew_certificate = await _serve_peers(stack, config, node, serve)
+        stack.push_async_callback(node.stop)
+        apply_config, calls = await _serve_calls(stack, config, node, renew_certificate)
+        # Before the driver starts: after a crash, missing vault entries are restored from pending transactions.
+        vault = _open_vault(stack, config, node) if vault is None else vault
+        app = _make_api(stack, config, node, tokens, vault, request_page, has_own_accounts=has_own_accounts)
+        api, public_api = await _serve_api(stack, config, app, serve)
+        # Connect to peers only after everything else has started.
+        node.driver.attach(transport)
+        await transport.start()
+        node.start()
+        index_damage = asyncio.get_running_loop().create_future()
+        for work in maintenance_tasks(config, node, store, archive, vault, index_damage):
+            _run_in_background(stack, work)
+        if vault is not None:
+            _run_in_background(stack, apply_retention(vault, node))
+            if config.agent_spool is None:
+                # An agent in this process uses the same vault, and reports its erasures.
+                _run_in_background(stack, report_erasures(vault, node))
+        stack.enter_context(serve_backups(BackupParts("node", config.data, store, vault, config.agent_spool)))
+        agent, agent_listen = await _start_agent(stack, config, node, vault, (api, app[LOCAL_API]), start_agent)
+        save_spool_path(config.data, config.agent_spool)
+        yield RunningNode(node, api, listen, apply_config, index_damage, public_api, calls, agent, agent_listen)
+
+
+async def _start_agent(
+    stack: AsyncExitStack,
+    config: NodeConfig,
+    node: Node,
+    vault: Vault | None,
+    access: tuple[Address, LocalApi],
+    start_agent: StartAgent | None,
+) -> tuple[ChainAgent | None, Address | None]:
+    """Run the node's agent, if it has one; return it and its address. access: the API's address and routes."""
+    if config.agent_spool is None:
+        return None, None
+    if start_agent is not None and vault is not None:
+        agent, listen = await stack.enter_async_context(start_agent(node, vault)), None
+    else:
+        from ledgerd.node.programs.agent_in_node import agent_in_node
+
+        profile_of = partial(_make_record_settings, config, node)
+        agent, listen = await stack.enter_async_context(agent_in_node(config, node, *access, vault, profile_of))
+    if node.scrubber is not None:
+        agent.vault_damaged = partial(node.scrubber.count_damaged_places, "vault")
+    return agent, listen
+
+
+def _run_in_background(stack: AsyncExitStack, work: Coroutine[object, object, None]) -> None:
+    """Run a coroutine as a task, which is cancelled when ``stack`` is closed."""
+    task = run_in_background(work)
+
+    async def end() -> None:
+        task.cancel()
+        await asyncio.wait([task])
+
+    stack.push_async_callback(end)
+
+
+async def _measure_disk_usage(node: Node, data: Path) -> None:
+    """Measure disk usage in the background: counting the files may take long."""
+    node.disk = await asyncio.to_thread(DiskMonitor, data)
+    await node.disk.run()
+
+
+def open_archive(config: NodeConfig) -> ArchiveStorage | None:
+    """Return the storage for archived blocks, None if the node archives nothing. Raises ConfigError."""
+    own = config.data / "archive"
+    if config.archive:
+        return open_storage(config.archive)
+    return FolderStorage(own) if config.retention is not None or own.is_dir() else None
+
+
+def refuse_foreign_files(data: Path) -> None:
+    """Raise ConfigError for a closed or moved chain, or for files of other programs, which suggest a wrong path."""
+    try:
+        names = {entry.name for entry in data.iterdir()}
+    except OSError:
+        return
+    if ADOPTED_FILE in names and "FORMAT" in names:
+        hint = f"Run ledgerd serve with the directory named in {data / ADOPTED_FILE}, or rerun an interrupted move"
+        raise ConfigError("this node was moved by ledgerctl adopt", where=f"--data {data}", hint=hint)
+    if CLOSED_FILE in names and "FORMAT" in names:
+        hint = "A closed chain cannot be restarted. Continue on a successor chain with ledgerctl carry-over"
+        raise ConfigError("this chain was closed", where=f"--data {data}", hint=hint)
+    foreign = sorted(names - DATA_NAMES)
+    if foreign and "FORMAT" not in names:
+        raise ConfigError(
+            "the directory is not empty and is not a ledgerd data directory",
+            where=f"--data {data}",
+            actual=", ".join(foreign[:5]),
+            hint=(
+                "Use an empty directory for a new node. A node that has run before must keep its data directory, "
+                "which records its votes"
+            ),
+        )
+
+
+def read_genesis(config: NodeConfig) -> Genesis:
+    """Return the chain's genesis. Raises ConfigError."""
+    if config.genesis is None:
+        raise ConfigError(
+            "a genesis file is required",
+            where="--genesis",
+            hint="Specify the chain's genesis.json, or use --dev for a development chain",
+        )
+    data = read_small_file(config.genesis, "genesis file", bytes_max=GENESIS_BYTES_MAX)
+    return genesis_from_json(data, where=str(config.genesis))
+
+
+async def serve_app(
+    stack: AsyncExitStack,
+    app: web.Application,
+    address: Address,
+    option: str,
+    tls: ssl.SSLContext | None = None,
+    limits: PortLimits = FOR_CLIENTS,
+    clients: ClientLimits | None = None,
+) -> Address:
+    """Serve ``app``; return its address with the actual port. Raises ConfigError, for example for a port in use."""
+    port = PortListener(app, option, limits, clients)
+    runner = web.AppRunner(app, shutdown_timeout=STOP_SECONDS)
+    await runner.setup()
+    stack.push_async_callback(runner.cleanup)
+    assert runner.server is not None
+    if LOCAL_API in app:
+        await stack.enter_async_context(app[LOCAL_API].serving(runner.server, STOP_SECONDS))
+    try:
+        listener = await port.open(runner.server, address.host, address.port, tls)
+    except OSError as error:
+        raise listen_error(error, f"{option} {address}") from None
+    stack.push_async_callback(stop_listening, listener)
+    return Address(address.host, listener.sockets[0].getsockname()[1])
+
+
+async def _serve_peers(
+    stack: AsyncExitStack, config: NodeConfig, node: Node, serve: ServeApp
+) -> tuple[Address, Transport, Callable[[NodeConfig], None]]:
+    """Listen for peers; return the address, the transport, and a function that applies a changed TLS certificate.
+
+    Raises ConfigError.
+    """
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        transport = node.driver.transport
+        return await transport.handle(request) if transport is not None else web.Response(status=503)
+
+    app = web.Application()
+    app.router.add_get(PATH, handle)
+    tls = read_peer_certificate(config)
+    context = None
+    if tls is not None:
+        from ledgerd.base.http.certificates import has_expired
+
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        tls.load_into(context)
+        if has_expired(tls.first):
+            # Peers accept it, because they verify the node key.
+            get_log("peering").warning(
+                "certificate expired", file=str(tls.file), certificate=describe_certificate(tls.first)
+            )
+    listen = await serve(stack, app, config.listen, "--listen", context, FOR_PEERS)
+    # With port 0, the actual port is only known now.
+    endpoint = config.endpoint or f"{'wss' if tls else 'ws'}://{listen}"
+    transport = make_transport(node, config, "" if endpoint == NO_ENDPOINT else endpoint, tls.der if tls else None)
+    stack.push_async_callback(transport.stop)
+
+    def apply_certificate(fresh: NodeConfig) -> None:
+        found = read_peer_certificate(fresh)
+        if context is not None and found is not None:
+            found.load_into(context)
+            transport.certificate = found.der
+
+    return listen, transport, apply_certificate
+
+
+def read_peer_certificate(config: NodeConfig) -> ServerCertificate | None:
+    """Return the TLS certificate for peers, None if none is configured. Raises ConfigError.
+
+    The certificate may be self-signed or expired: peers verify the node key, which signs its fingerprint.
+    """
+    file, key_file = config.tls_certificate, config.tls_key
+    if file is None and key_file is None:
+        return None
+    if file is None or key_file is None:
+        raise ConfigError("a TLS certificate and its key must be given together", where="--tls-certificate, --tls-key")
+    from ledgerd.base.http.certificates import read_certificate
+
+    return read_certificate(file, key_file)
+
+
+async def _serve_calls(
+    stack: AsyncExitStack, config: NodeConfig, node: Node, apply_config: Callable[[NodeConfig], None]
+) -> tuple[Callable[[NodeConfig], None], Address | None]:
+    """Set up the call service, in a process of its own if proxies get an address of their own.
+
+    Returns a function that calls ``apply_config`` and also configures the call service, and the address for proxies.
+    The address is None if proxies use that of the API.
+    """
+    node.calls.numbers.option = config.region
+    if config.calls_api is None:
+        if config.calls_listen is not None:
+            raise ConfigError("requires --calls-api", where="--calls-listen")
+        assert node.call_service is not None
+        await node.call_service.set_up(stack, CallOptions.from_config(config))
+        return apply_config, None
+    node.call_service, supervisor = None, CallSupervisor(node.calls, node.chain_id, config)
+    stack.push_async_callback(supervisor.close)
+    await supervisor.start()
+    _run_in_background(stack, supervisor.run())
+
+    def apply_to_both(fresh: NodeConfig) -> None:
+        apply_config(fresh)
+        supervisor.set_log_options(fresh)
+
+    return apply_to_both, supervisor.address
+
+
+def _open_vault(stack: AsyncExitStack, config: NodeConfig, node: Node) -> Vault | None:
+    """Return the vault, or None if the node accepts no records."""
+    if node.member_secret is None or node.submit_key is None:
+        return None
+    vault = Vault(config.data / "vault", node.member_secret, get_log("vault").warning)
+    stack.callback(vault.close)
+    return vault
+
+
+def _make_record_settings(config: NodeConfig, node: Node, secret: bytes) -> CarrierProfile:
+    """Return the carrier's settings for building call records from CDRs. Raises ConfigError."""
+    state = node.engine.head.chain.state
+    energy = parse_energy_profile(config.energy, carbon_basis=state.parameters.carbon_basis, rules=state.rules)
+    sensitive = parse_sensitive(config.sensitive, config.region)
+    return CarrierProfile(secret, energy=energy, region=config.region, sensitive=sensitive)
+
+
+def _make_api(
+    stack: AsyncExitStack,
+    config: NodeConfig,
+    node: Node,
+    tokens: ReloadableFile[list[Token]] | None,
+    vault: Vault | None,
+    request_page: RequestPage | None,
+    *,
+    has_own_accounts: bool,
+) -> web.Application:
+    """Return the application of the API, which follows the file of tokens until ``stack`` is closed."""
+    if request_page is None and config.settle_folder is not None:
+        request_page = page_requester(config.settle_folder)
+    profile = _make_record_settings(config, node, node.member_secret) if node.member_secret is not None else None
+    # An agent in this process shows this address in its log and metrics.
+    hosts = config.allowed_hosts if config.agent_spool is None else (*config.allowed_hosts, config.api.host)
+    log_key = None if config.checkpoint_key is None else read_transparency_log_key(config.checkpoint_key)
+    witnesses = [parse_note_key(text, where="--witnesses", kinds=[COSIGNATURE]) for text in config.witnesses]
+    if log_key is not None:
+        get_log("api").info("checkpoint signing enabled", key=log_key.note_key(log_name_of(node.chain_id)).to_text())
+    parts = ApiParts(
+        tokens=tokens.value if tokens is not None else [],
+        hosts=hosts,
+        vault=vault,
+        profile=profile,
+        log_key=log_key,
+        witnesses=witnesses,
+        records=config.data / "records",
+        records_secret=node.member_secret or b"",
+        records_retention_ms=config.records_retention,
+        records_archive=open_storage(config.records_archive) if config.records_archive else None,
+        shortens_links=has_own_accounts and open_archive(config) is None and not config.records_archive,
+        settlement=request_page,
+        phone=read_phone_proxy(config.phone_url, config.phone_address, config.phone_secret),
+    )
+    app = make_app(node, parts)
+    app[LOCAL_API] = LocalApi("agent", ["transactions"])
+    if tokens is not None:
+        _run_in_background(stack, watch_file(tokens, "tokens", app[CONTEXT].tokens.set_tokens))
+    return app
+
+
+async def _serve_api(
+    stack: AsyncExitStack, config: NodeConfig, app: web.Application, serve: ServeApp
+) -> tuple[Address, Address | None]:
+    """Serve the API and the public API; return their addresses."""
+    api = await serve(stack, app, config.api, "--api")
+    if config.public_api is None:
+        return api, None
+    clients = ClientLimits(config.trusted_proxies)
+    public = make_public_app(app, clients)
+    return api, await serve(stack, public, config.public_api, "--public-api", None, FOR_CUSTOMERS, clients)

@@ -1,0 +1,111 @@
+"""Background tasks of a running node: checks and repair of stored data, archiving, and the export to Kafka."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Iterator
+
+from consensus.rows import read_dropped_blocks
+from ledger.errors import StoreDamaged
+from ledger.storage.leveldb import LevelStore
+from ledger.storage.store import read_if_available
+from ledgerd.audit.archive.storage import ArchiveStorage
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import make_private_directory
+from ledgerd.intake.config.options import NodeConfig
+from ledgerd.intake.vault.vault import Vault
+from ledgerd.intake.vault.vault_check import check_vault
+from ledgerd.node.core.archive_repair import ArchiveRepair
+from ledgerd.node.core.block_archiver import BlockArchiver
+from ledgerd.node.core.peer_fetcher import PeerFetcher
+from ledgerd.node.core.scrubber import SCRUB_ROW, Check, Scrubber
+from ledgerd.node.core.segment_repair import SegmentRepair
+from ledgerd.node.service.index_rebuild_preparation import watch_index_damage
+from ledgerd.node.service.kafka_export import make_kafka_export
+from ledgerd.node.service.node import Node
+from ledgerd.node.service.store_rebuild import is_rebuild_enabled
+from p2p.messages import Message
+from p2p.peer_scores import PeerId
+
+
+def maintenance_tasks(
+    config: NodeConfig,
+    node: Node,
+    store: LevelStore,
+    archive: ArchiveStorage | None,
+    vault: Vault | None,
+    index_damage: asyncio.Future[StoreDamaged],
+) -> Iterator[Coroutine[object, object, None]]:
+    """Yield the background tasks of a node. Raises ConfigError.
+
+    index_damage: gets the error that describes the damage, once the node has to stop and rebuild its index.
+    """
+    fetcher = _make_fetcher(node)
+    yield _make_segment_repair(node, store, fetcher).run()
+    if is_rebuild_enabled(config):
+        yield watch_index_damage(node, store, config.data, index_damage)
+    parts: dict[str, Check] = {}
+    if vault is not None:
+        parts["vault"] = lambda at: check_vault(vault, at)
+    if archive is not None:
+        files = ArchiveRepair(store, node.chain_id, archive, fetcher, write=node.driver.run_between_writes)
+        parts["archive"] = files.check_files
+        if config.retention is not None or read_dropped_blocks(store).floor:
+            node.archiver = _make_archiver(config, node, store, archive, files)
+            yield node.archiver.run()
+    node.scrubber = Scrubber(
+        store,
+        parts,
+        progress=read_if_available(store.get, SCRUB_ROW),
+        save_progress=lambda row: node.write_rows([(SCRUB_ROW, row)]),
+        size=lambda: node.disk.usage.store_bytes if node.disk is not None else 0,
+        period_ms=config.scrub_interval,
+    )
+    yield node.scrubber.run()
+    export = make_kafka_export(config, node, vault)
+    if export is not None:
+        yield export.run()
+
+
+def _make_fetcher(node: Node) -> PeerFetcher:
+    """Return the object that fetches lost data from peers, and pass the node's messages to it."""
+
+    def send(peer_id: PeerId, message: Message) -> None:
+        if node.driver.transport is not None:
+            node.driver.transport.send(peer_id, message)
+
+    fetcher = PeerFetcher(
+        key_of=node.engine.key_entry,
+        peers=lambda: [peer.key_id for peer in node.driver.transport.peers] if node.driver.transport else [],
+        send=send,
+    )
+    node.driver.interceptors.append(lambda message, _peer_id: fetcher.receive(message))
+    return fetcher
+
+
+def _make_segment_repair(node: Node, store: LevelStore, fetcher: PeerFetcher) -> SegmentRepair:
+    """Return the task that repairs segment files, in which the store keeps transactions."""
+
+    def is_needed(tx_id: bytes) -> bool:
+        status = node.transaction_status(tx_id)
+        return status is not None and status.state not in {"expired", "void"}
+
+    return SegmentRepair(store, fetcher, write=node.driver.run_between_writes, is_needed=is_needed)
+
+
+def _make_archiver(
+    config: NodeConfig, node: Node, store: LevelStore, storage: ArchiveStorage, files: ArchiveRepair
+) -> BlockArchiver:
+    """Return the task that archives old blocks and repairs archive ``files``. Raises ConfigError."""
+    work = config.data / "archive"
+    make_private_directory(work)
+    return BlockArchiver(
+        store,
+        node.genesis,
+        storage,
+        keep_ms=config.retention,
+        work=work,
+        write=node.driver.run_between_writes,
+        now_ms=now_ms,
+        files=files,
+    )

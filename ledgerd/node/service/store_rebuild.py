@@ -1,0 +1,244 @@
+"""Rebuilds the damaged index of a node's store from peers; meanwhile its API reports the progress.
+
+Source: docs/operate/troubleshooting.md, "The store is damaged".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Final
+
+from aiohttp import web
+
+from ledger.crypto import PrivateKey
+from ledger.errors import StoreDamaged, StoreError
+from ledger.genesis import Genesis
+from ledger.state.daily_record_digests import will_allow_snapshots
+from ledger.storage.data_directory import lock
+from ledger.storage.leveldb import LevelStore
+from ledger.storage.rebuilt_rows import begin_rebuild, open_damaged_rows, replace_rows
+from ledger.storage.store import WriteBatch
+from ledgerd.base.http.access import host_check_middleware
+from ledgerd.base.http.json_responses import json_response, problem_middleware, problem_response
+from ledgerd.base.http.request_log import log_requests
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.base.runtime.logs import get_log
+from ledgerd.intake.config.options import NodeConfig
+from ledgerd.node.api.chain.checkpoints import NOTES_ROW
+from ledgerd.node.core.decisions import DECISIONS_ROW
+from ledgerd.node.core.scrubber import describe_damage
+from ledgerd.node.service.index_rebuild_preparation import (
+    PreservedRows,
+    is_caught_up,
+    is_index_damage,
+    read_preserved_rows,
+    write_preserved_rows,
+)
+from ledgerd.node.service.node import Node
+from ledgerd.node.service.peer_transport import make_transport
+from ledgerd.node.service.snapshot_start import SNAPSHOT, Listen, Stopped, join_by_snapshot
+from p2p.messages import Message, Stored
+from p2p.peer_scores import PeerId
+from p2p.transport import Transport
+
+CHECK_S: Final = 0.5
+"""Interval of checks for completion."""
+TIMEOUT_S: Final = 600.0
+"""If no block arrives for this long, the node continues with the damaged index as long as it can."""
+
+
+def is_rebuild_enabled(config: NodeConfig) -> bool:
+    """Return whether rebuilding is enabled and there are peers."""
+    return config.rebuild != "no" and bool(config.peers)
+
+
+def can_rebuild(config: NodeConfig, error: StoreDamaged) -> bool:
+    """Return whether rebuilding the index can repair ``error``."""
+    return is_rebuild_enabled(config) and is_index_damage(error, config.data)
+
+
+class _UnconfirmingTransport(Transport):
+    """Connects to peers, but never confirms stored transactions: they are not safe before the rebuild is complete."""
+
+    def send(self, peer: PeerId, message: Message) -> bool:
+        """Send a message to a peer, unless it confirms stored transactions; return whether it was sent."""
+        return not isinstance(message, Stored) and super().send(peer, message)
+
+
+class _TimedStore(LevelStore):
+    """A store that remembers the time of its last write, to detect that no more parts of a snapshot arrive."""
+
+    written_s = 0.0
+
+    def write(self, batch: WriteBatch) -> None:
+        """Write a batch of rows and transactions, and remember the time."""
+        super().write(batch)
+        self.written_s = time.monotonic()
+
+
+class _Progress:
+    """The progress of a rebuild, for users of the API."""
+
+    def __init__(self, target: int) -> None:
+        self._target = target
+        self.node: Node | None = None
+
+    @property
+    def height(self) -> int:
+        """Return the final height so far."""
+        return 0 if self.node is None else self.node.engine.final.height
+
+    def sentence(self) -> str:
+        """Return the progress as a sentence."""
+        if self.node is None:
+            return "the store is damaged: its transactions are being checked to rebuild the index"
+        target = max(self._target, self.node.sync.status().target_height)
+        return f"the store is damaged: the index is being rebuilt (block {self.height} of {target})"
+
+
+async def rebuild_store(
+    config: NodeConfig, genesis: Genesis, damage: StoreDamaged, listen: Listen, stop: asyncio.Event
+) -> bool:
+    """Rebuild the index of the store in ``config.data``, and replace the damaged one.
+
+    Returns False if the rebuild fails, for example because peers lack blocks. Then the damaged index is kept. Raises
+    ProgramTooOld, StoreLocked and, once ``stop`` is set, Stopped.
+    """
+    # No other process may use the damaged index meanwhile.
+    lock_fd = lock(config.data)
+    try:
+        height = await _rebuild_index(config, genesis, damage, listen, stop)
+    except StoreError as error:
+        get_log("store").warning("repair of damaged rows failed, trying again", reason=error.sentence())
+        return False
+    finally:
+        os.close(lock_fd)
+    get_log("store").info("damaged rows repaired", height=height)
+    return True
+
+
+async def _rebuild_index(
+    config: NodeConfig, genesis: Genesis, damage: StoreDamaged, listen: Listen, stop: asyncio.Event
+) -> int:
+    """Rebuild the index; return its final height. Raises StoreError if that fails."""
+    keys = [read_key(path, is_dev=config.dev) for path in (config.key, config.next_key) if path is not None]
+    key_ids = [key.key_id for key in keys]
+    kept = await asyncio.to_thread(_read_preserved, config.data, key_ids)
+    is_partial = kept.has_all is False or (
+        kept.has_all is None and (config.retention or config.initial_sync == SNAPSHOT)
+    )
+    if is_partial and not will_allow_snapshots(genesis):
+        raise StoreError(
+            "cannot rebuild the index: this node is missing old blocks, and its chain does not support snapshots",
+            where=str(config.data),
+        )
+    get_log("store").error("repairing damaged rows", error=describe_damage(damage), height=kept.final_height)
+    progress = _Progress(kept.final_height)
+    async with _serve_progress(config, progress, listen):
+        path = await asyncio.to_thread(begin_rebuild, config.data)
+    store = _TimedStore(path)
+    try:
+        if is_partial:
+            await _fetch_snapshot(config, genesis, store, keys[0], listen, stop)
+        next_key = keys[1] if keys[1:] else None
+        progress.node = Node(genesis, store, key=keys[0], next_key=next_key, is_joining=True, is_observer=True)
+        async with _serve_progress(config, progress, listen):
+            await _catch_up(config, progress.node, kept.final_height, stop)
+            await asyncio.to_thread(write_preserved_rows, store, progress.node.engine, kept, key_ids, now_ms())
+    finally:
+        store.close()
+    await asyncio.to_thread(replace_rows, config.data)
+    return progress.height
+
+
+def _read_preserved(data: Path, key_ids: Sequence[bytes]) -> PreservedRows:
+    try:
+        with open_damaged_rows(data) as rows:
+            return read_preserved_rows(rows, key_ids, (DECISIONS_ROW, NOTES_ROW))
+    except StoreDamaged:
+        return PreservedRows()
+
+
+@asynccontextmanager
+async def _serve_progress(config: NodeConfig, progress: _Progress, listen: Listen) -> AsyncIterator[None]:
+    """Serve an API that reports the progress while the context is open."""
+
+    async def get_health(_request: web.Request) -> web.Response:
+        height = progress.height
+        document = {"status": "damaged", "head_height": height, "final_height": height, "reason": progress.sentence()}
+        return json_response(document, status=503)
+
+    async def get_metrics(_request: web.Request) -> web.Response:
+        return web.Response(text=f"ledgerd_store_damaged 1.0\nledgerd_final_height {progress.height}.0\n")
+
+    async def refuse(_request: web.Request) -> web.Response:
+        return problem_response(StoreDamaged(progress.sentence(), hint="Retry later, or query another node"))
+
+    app = web.Application(middlewares=[log_requests, problem_middleware, host_check_middleware(config.allowed_hosts)])
+    app.router.add_get("/healthz", get_health)
+    app.router.add_get("/metrics", get_metrics)
+    app.router.add_route("*", "/{path:.*}", refuse)
+    async with AsyncExitStack() as stack:
+        await listen(stack, app, config.api, "--api")
+        yield
+
+
+async def _fetch_snapshot(
+    config: NodeConfig, genesis: Genesis, store: _TimedStore, key: PrivateKey, listen: Listen, stop: asyncio.Event
+) -> None:
+    """Fetch a snapshot into ``store``. Raises StoreError if no peer sends one."""
+    over = asyncio.Event()
+    joining = asyncio.create_task(join_by_snapshot(config, genesis, store, key, listen, over))
+    began_s = time.monotonic()
+    while not joining.done():
+        await asyncio.wait({joining}, timeout=CHECK_S)
+        if stop.is_set() or time.monotonic() > max(began_s, store.written_s) + TIMEOUT_S:
+            over.set()
+    try:
+        await joining
+    except Stopped:
+        if stop.is_set():
+            raise
+        raise StoreError("no peer provided a snapshot", where="--peers") from None
+
+
+async def _catch_up(config: NodeConfig, node: Node, final_height: int, stop: asyncio.Event) -> None:
+    """Sync a node at least to ``final_height``, without signing. Raises StoreError if blocks stop arriving."""
+    async with _running_driver(config, node) as driver:
+        stopped = asyncio.create_task(stop.wait())
+        height, received_s = -1, time.monotonic()
+        try:
+            while not is_caught_up(node, final_height):
+                if node.engine.final.height != height:
+                    height, received_s = node.engine.final.height, time.monotonic()
+                if time.monotonic() > received_s + TIMEOUT_S:
+                    raise StoreError(f"no peer has a complete copy of block {height + 1}", where="--peers")
+                await asyncio.wait({driver, stopped}, timeout=CHECK_S, return_when=asyncio.FIRST_COMPLETED)
+                if stopped.done():
+                    raise Stopped
+                if driver.done():
+                    driver.result()
+                    raise node.driver.failure or StoreError("the node stopped", where=str(config.data))
+        finally:
+            stopped.cancel()
+
+
+@asynccontextmanager
+async def _running_driver(config: NodeConfig, node: Node) -> AsyncIterator[asyncio.Task[None]]:
+    """Run a node with connections to its peers while the context is open; yield the task that runs it."""
+    transport = make_transport(node, config, "", None, _UnconfirmingTransport)
+    node.driver.attach(transport)
+    driver = asyncio.create_task(node.driver.run(), name="driver")
+    try:
+        await transport.start()
+        yield driver
+    finally:
+        await transport.stop()
+        driver.cancel()
+        await asyncio.wait([driver])

@@ -1,0 +1,10 @@
+"""Samples and helpers that several test files share."""
+
+from __future__ import annotations
+
+from ledgerd.carrier.settlement.disputes.disputes import Dispute
+
+OPENED = Dispute(
+    *("ab" * 32, "bravo", "alfa", "duration", "2026-12-01", "2026-12-31", "EUR", "waiting"),
+    *([], None, "", "1.00", "1.00", None, 1, []),
+)

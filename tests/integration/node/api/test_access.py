@@ -1,0 +1,167 @@
+"""Who gets an answer from which route: the server against the table in docs/operate/security.md, route by route."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from aiohttp import ClientResponse, web
+from aiohttp.test_utils import TestClient, TestServer
+
+from ledgerd.base.http.client_limits import ClientLimits
+from ledgerd.base.http.messages import Forbidden, Head, TokenCheck
+from ledgerd.base.runtime.keyfile import ROLES, new_token, with_included_roles
+from ledgerd.carrier.account_pages.page_requests import WebPageRequest, WebPageResponse
+from ledgerd.intake.cdr.builder import CarrierProfile
+from ledgerd.intake.vault.vault import Vault
+from ledgerd.node.api.app import make_app
+from ledgerd.node.api.calls.call_endpoints import CallEndpoints
+from ledgerd.node.api.context import ApiParts
+from ledgerd.node.api.openapi import openapi_document
+from ledgerd.node.api.public_api import make_public_app
+from tests.integration.api_node import MEMBER, SECRET, ApiNode
+
+SECURITY_MD = (Path(__file__).parents[4] / "docs" / "operate" / "security.md").read_text()
+TOKENS = {role: new_token(role, [role]) for role in ROLES}
+CREDENTIALS = {"none": "", "unknown": "lt_unknown", **{role: text for role, (text, _) in TOKENS.items()}}
+VALUES = {
+    "block": "1", "dispute_id": "ab" * 32, "file": "dom.js", "id": "ab" * 16, "index": "0", "level": "0",
+    "member_id": MEMBER, "name": "kamailio-1", "number": "0", "partner": "beta", "period": "2026-12", "task_id": "1",
+    "tile": "000", "tx_id": "ab" * 32, "correction_id": "ab" * 32, "note_id": "ab" * 32, "notice_id": "ab" * 32,
+    "directory": "lib", "offer_id": "ab" * 32,
+}  # fmt: skip
+
+Route = tuple[str, str]
+
+
+def routes_in(text: str) -> list[Route]:
+    return re.findall(r"`(GET|POST|PUT) (/\S*)`", text)
+
+
+def roles_in(needs: str) -> list[str]:
+    """Return the roles that a token must have, all of them."""
+    roles = [role.strip("`") for role in needs.split(" and ")]
+    return roles if set(roles) <= set(ROLES) else []
+
+
+def table() -> dict[Route, str]:
+    """Return what each route needs, as docs/operate/security.md says."""
+    rows = re.findall(r"^\| ([^|]+) \| (`(?:GET|POST|PUT) /.+) \|$", SECURITY_MD, flags=re.MULTILINE)
+    found = [(route, needs) for needs, routes in rows for route in routes_in(routes)]
+    assert len(found) == len(dict(found)), "a route has two rows"
+    return dict(found)
+
+
+PLACEMENT_SERVICE = "/cps/"
+"""Its routes are at an address of their own, for carriers with certificates: see tests/ledgerd/node/calls/service."""
+TABLE = {route: needs for route, needs in table().items() if not route[1].startswith(PLACEMENT_SERVICE)}
+
+
+async def settlement(_asked: WebPageRequest) -> WebPageResponse:
+    return WebPageResponse(msgspec.Raw(b"{}"))
+
+
+@pytest.fixture
+async def apps(tmp_path: Path) -> AsyncIterator[tuple[web.Application, web.Application]]:
+    """Return the applications of the ordinary address and of that for customers."""
+    vault, node = Vault(tmp_path / "vault", SECRET), ApiNode(version=2)
+    tokens = [kept for _, kept in TOKENS.values()]
+    parts = ApiParts(tokens, vault=vault, profile=CarrierProfile(SECRET), now_ms=node.clock, settlement=settlement)
+    api = make_app(node, parts)
+    # A second passes with each request: nobody asks too often.
+    yield api, make_public_app(api, ClientLimits([], now_ms=iter(range(0, 10**9, 1_000)).__next__))
+    vault.close()
+
+
+async def ask(client: TestClient[Any, Any], route: Route, token: str) -> ClientResponse:
+    """Return the answer to a request whose body and parameters say nothing; streams are not read."""
+    method, path = route
+    body = {"data": b"{}", "headers": {"Content-Type": "application/json"}} if method != "GET" else {"headers": {}}
+    if token:
+        body["headers"]["Authorization"] = f"Bearer {token}"  # type: ignore[index]
+    return await client.request(method, path.format(**VALUES), **body)
+
+
+def test_the_table_the_document_and_the_server_have_the_same_routes() -> None:
+    document = msgspec.json.decode(openapi_document())["paths"]
+    documented = {(method.upper(), path) for path, operations in document.items() for method in operations}
+    assert set(TABLE) == documented
+
+
+async def test_server_routes_match_the_access_table(apps: tuple[web.Application, web.Application]) -> None:
+    for app, expected in zip(apps, (set(TABLE), {r for r in TABLE if "public_api" in TABLE[r]}), strict=True):
+        served = {(one.method, one.resource.canonical) for one in app.router.routes() if one.resource is not None}
+        assert {route for route in served if route[0] != "HEAD"} == expected
+
+
+def test_openapi_roles_match_the_access_table() -> None:
+    document = msgspec.json.decode(openapi_document())["paths"]
+    for (method, path), needs in TABLE.items():
+        security = document[path][method.lower()].get("security", [{}])
+        assert security[0] == ({"token": roles_in(needs)} if roles_in(needs) else {}), path
+
+
+@pytest.mark.parametrize("who", CREDENTIALS)
+async def test_each_route_enforces_the_roles_in_the_access_table(
+    apps: tuple[web.Application, web.Application], who: str
+) -> None:
+    async with TestClient(TestServer(apps[0])) as client:
+        for route, needs in TABLE.items():
+            roles = set(roles_in(needs))
+            async with await ask(client, route, CREDENTIALS[who]) as response:
+                if not roles:
+                    # Where a token shows more, an unknown one is refused.
+                    assert response.status != 403, route
+                    assert response.status != 401 or who == "unknown", route
+                elif who in ROLES:
+                    assert (response.status == 403) == (not roles <= with_included_roles([who])), (
+                        route,
+                        response.status,
+                    )
+                    assert response.status != 401, route
+                else:
+                    assert response.status == 401, route
+
+
+@pytest.mark.parametrize("who", CREDENTIALS)
+async def test_public_api_serves_only_public_routes(apps: tuple[web.Application, web.Application], who: str) -> None:
+    async with TestClient(TestServer(apps[0])), TestClient(TestServer(apps[1])) as client:
+        for route, needs in TABLE.items():
+            async with await ask(client, route, CREDENTIALS[who]) as response:
+                is_there = response.status != 404 or (await response.json(content_type=None)).get("field") != "path"
+                assert is_there == ("public_api" in needs), (route, response.status)
+                assert response.status not in {401, 403}, route
+
+
+async def test_public_api_refuses_to_reveal_private_fields_even_with_a_token(
+    apps: tuple[web.Application, web.Application],
+) -> None:
+    async with TestClient(TestServer(apps[0])), TestClient(TestServer(apps[1])) as client:
+        path = f"/v1/records/{'ab' * 32}/0/receipt?reveal=all"
+        async with client.get(path, headers={"Authorization": f"Bearer {CREDENTIALS['private']}"}) as response:
+            assert response.status == 401
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_proxy_endpoints_require_the_calls_or_cdr_role(role: str) -> None:
+    text, kept = TOKENS[role]
+    head = Head("POST", b"/v1/calls", {b"authorization": f"Bearer {text}".encode()})
+    calls, agent = CallEndpoints(ApiNode().verification, [kept]), TokenCheck([kept])
+    for needed, check in (
+        ("calls", lambda: calls.check_head(head)),
+        ("cdr", lambda: agent.check(head.headers[b"authorization"])),
+    ):
+        if needed in with_included_roles([role]):
+            check()
+        else:
+            with pytest.raises(Forbidden, match=f"role {needed}"):
+                check()
+
+
+def test_the_guide_explains_each_role_as_the_help_does() -> None:
+    rows = dict(re.findall(r"^\| `([\w-]+)` \| ([^|`]+) \| [^|]+ \| [^|]+ \|$", SECURITY_MD, flags=re.MULTILINE))
+    assert rows == ROLES

@@ -1,8 +1,0 @@
-"""Samples and helpers that several test files share."""
-
-from __future__ import annotations
-
-from ledgerd.runtime.spool_files import SpoolPosition
-
-START = SpoolPosition(1, 70, 5)
-DOCUMENTS = [(1, b""), (127, b"\xffCDR"), *((number, bytes(range(number * 7))) for number in range(1, 30))]

@@ -1,0 +1,27 @@
+"""Which role of a token includes others: tokens made for an earlier release go on doing what they did."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledgerd.base.runtime.keyfile import ROLES, with_included_roles
+
+
+@pytest.mark.parametrize(
+    ("role", "included"),
+    [
+        ("submit", {"cdr", "transactions", "calls", "registrations"}),
+        ("settle", {"settle-read"}),
+    ],
+)
+def test_the_roles_of_earlier_releases_include_the_narrow_ones(role: str, included: set[str]) -> None:
+    assert with_included_roles([role]) == {role, *included}
+
+
+@pytest.mark.parametrize("role", sorted(set(ROLES) - {"submit", "settle"}))
+def test_a_narrow_role_includes_no_other(role: str) -> None:
+    assert with_included_roles([role]) == {role}
+
+
+def test_a_token_may_have_several_roles() -> None:
+    assert with_included_roles(["cdr", "private"]) == {"cdr", "private"}

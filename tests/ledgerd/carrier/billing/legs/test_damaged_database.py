@@ -1,0 +1,54 @@
+"""DuckDB's own errors about a damaged file are recognised, and nothing else is."""
+
+import struct
+from contextlib import closing
+
+import duckdb
+import pytest
+
+from ledger.errors import LedgerError
+from ledgerd.carrier.billing.legs.call_database import CallDatabase
+from ledgerd.carrier.billing.legs.damaged_database import is_damage, is_locked
+
+HEADER_BYTES = 3 * 4096
+DAMAGES = {
+    "empty": lambda _: b"",
+    "half": lambda data: data[: len(data) // 2],
+    "zeros": lambda data: bytes(len(data)),
+    "blocks": lambda data: data[:HEADER_BYTES] + b"x" * (len(data) - HEADER_BYTES),
+    "newer version": lambda data: with_checksum(data[8:12] + (998).to_bytes(8, "little") + data[20:4096]) + data[4096:],
+}
+
+
+def with_checksum(block):
+    checksum = 5381
+    for (word,) in struct.iter_unpack("<Q", block):
+        checksum ^= word * 0xBF58476D1CE4E5B9 % 2**64
+    return struct.pack("<Q", checksum) + block
+
+
+def open_database(path):
+    return closing(CallDatabase(path, bytes(32), "alpha", 1))
+
+
+def test_damage_is_recognised(tmp_path):
+    path = tmp_path / "calls.duckdb"
+    with open_database(path) as tables, pytest.raises(duckdb.Error):
+        tables.fetch_rows("SELECT ?::INTEGER", ["IO Error: Corrupt database file"])
+    assert tables.damage is None
+    data = path.read_bytes()
+    for name, damage in DAMAGES.items():
+        path.write_bytes(damage(data))
+        with pytest.raises((LedgerError, duckdb.Error)) as caught, open_database(path) as tables:
+            tables.fetch_rows("FROM book.about")
+        assert is_damage(caught.value), (name, caught.value)
+    assert "version number 998" in str(caught.value)
+
+
+def test_damaged_block_is_not_taken_for_a_lock(tmp_path):
+    with open_database(path := tmp_path / "calls.duckdb"):
+        pass
+    path.write_bytes(DAMAGES["blocks"](path.read_bytes()))
+    with pytest.raises(duckdb.Error, match="block") as caught:
+        duckdb.connect(path)
+    assert not is_locked(caught.value)

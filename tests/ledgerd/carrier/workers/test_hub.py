@@ -1,0 +1,22 @@
+"""A closing sees every message that the topic had when it began."""
+
+from ledgerd.carrier.workers.hub import WorkerHub
+from ledgerd.intake.agent.inputs.kafka_topic import parse_topic_settings
+from ledgerd.intake.kafka.partition_states import PartitionState
+from tests.ledgerd.carrier.router.test_router import Installation
+
+
+async def test_a_closing_does_not_reuse_the_check_of_one_that_is_still_running(tmp_path, monkeypatch):
+    ends = iter([0, 5])
+
+    async def read_partition_states(*_):
+        return {0: PartitionState(0, end := next(ends), end)}
+
+    monkeypatch.setattr("ledgerd.carrier.workers.shared_topic.read_partition_states", read_partition_states)
+    settings = parse_topic_settings("cdrs", {"source": "kamailio", "topic": "kafka://127.0.0.1/cdrs"})
+    async with Installation(tmp_path) as alpha:
+        hub = WorkerHub(tmp_path, alpha.router, None, ())
+        hub.share_topic(settings, alpha.router.adapters.by_name["kamailio"])
+        async with hub.checking_once() as first, hub.checking_once() as second:
+            checks = first, second, await hub.check_topics()
+        assert [check.topics[0].partitions[0].unread for check in checks] == [0, 5, 5]

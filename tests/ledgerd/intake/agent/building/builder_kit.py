@@ -1,0 +1,56 @@
+"""Builds records from Kamailio CDRs, in C and in Python."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger.cdr import DeviceClass, EnergyBoundary, EnergyMethod, Leg, Service
+from ledger.rules.ruleset import RuleSet
+from ledgerd.intake.agent.building import kamailio_record_builder
+from ledgerd.intake.agent.building.build_results import BuildResult
+from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
+from ledgerd.intake.agent.building.record_builder import ChainRules, RecordBuilder
+from ledgerd.intake.agent.spool.frames import Frame
+from ledgerd.intake.cdr.builder import CarrierProfile, EnergyProfile
+from ledgerd.intake.cdr.platforms.base import DocumentKind
+from ledgerd.intake.cdr.platforms.registry import Adapters
+from tests.ledgerd.intake.agent.agent_kit import GENESIS, MEMBER, SECRET
+from tests.ledgerd.intake.cdr.kit import linking
+
+ENERGY = EnergyProfile(
+    DeviceClass.PHONE,
+    2_000,
+    EnergyMethod.POWER_ATTRIBUTED,
+    EnergyBoundary.CORE_ACCESS_CPE,
+    150,
+    1_400,
+    "GB",
+    "ember-2026",
+)
+PROFILES = (
+    CarrierProfile(SECRET),
+    CarrierProfile(SECRET, leg=Leg.TERMINATING, service=Service.VIDEO, energy=ENERGY, region="GB"),
+    CarrierProfile(SECRET, leg=Leg.TRANSIT),
+    CarrierProfile(SECRET, linking=linking("bora", {"address": ["192.0.2.0/25"]})),
+    CarrierProfile(SECRET, linking=linking("bora", {"address": ["192.0.2.0/25"]}, is_for_all=True)),
+)
+RULES = RuleSet(GENESIS.rules, carbon_basis="lifecycle", version=2)
+
+
+def makers(profile: CarrierProfile, monkeypatch: pytest.MonkeyPatch) -> tuple[RecordBuilder, RecordBuilder]:
+    """Return a maker, and one that makes every record with care."""
+
+    def maker() -> RecordBuilder:
+        chain = ChainRules(RULES, GENESIS.parameters)
+        return RecordBuilder(
+            adapters=Adapters().by_kind, profile=profile, chain=chain, member_id=MEMBER, times=JoinTimeouts()
+        )
+
+    usual = maker()
+    with monkeypatch.context() as patched:
+        patched.setattr(kamailio_record_builder, "make_drafter", lambda *_: None)
+        return usual, maker()
+
+
+def made(maker: RecordBuilder, documents: list[bytes], now_ms: int) -> list[BuildResult]:
+    return maker.build_all([Frame(1, now_ms, int(DocumentKind.KAMAILIO), document) for document in documents], now_ms)

@@ -1,0 +1,95 @@
+"""What a maker makes: records whose commitment is to the very bytes that the vault keeps."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ledger.cdr import CallRecord, record_key_of
+from ledger.codec import decode, encode
+from ledger.commitment import PRIVATE_FIELDS, commitment_of_fields, encode_fields, make_private_part, party_commitment
+from ledger.errors import FieldError
+from ledgerd.intake.agent.building.build_results import BuiltRecord, PostponedDocument, RejectedDocument
+from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
+from ledgerd.intake.agent.building.record_builder import ChainRules, RecordBuilder
+from ledgerd.intake.agent.spool.frames import Frame
+from ledgerd.intake.cdr.builder import CarrierProfile, build_record, encoded_private_fields, fresh_salts, private_fields
+from ledgerd.intake.cdr.platforms.base import DocumentKind
+from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.intake.vault.vault import Vault
+from tests.ledgerd.intake.agent.agent_kit import GENESIS, MEMBER, NOW_MS, RULES, SECRET, cdr
+
+MAKER = RecordBuilder(
+    adapters=Adapters().by_kind,
+    profile=CarrierProfile(SECRET),
+    chain=ChainRules(RULES, GENESIS.parameters),
+    member_id=MEMBER,
+    times=JoinTimeouts(),
+)
+
+
+def frames(*documents: bytes) -> list[Frame]:
+    return [Frame(number, NOW_MS, int(DocumentKind.KAMAILIO), document) for number, document in enumerate(documents, 1)]
+
+
+def test_stored_private_part_matches_the_record_commitment(tmp_path: Path) -> None:
+    made = MAKER.build_all(frames(cdr(1), cdr(2, to="sip:anna@host.test", src_ip="192.0.2.1")), NOW_MS)
+    vault = Vault(tmp_path, SECRET)
+    try:
+        vault.store([one.entry for one in made if isinstance(one, BuiltRecord)])
+        for one in made:
+            assert isinstance(one, BuiltRecord)
+            record, part = decode(one.data, CallRecord), vault.private_part(one.entry.record_key)
+            assert part is not None
+            assert party_commitment(part) == record.party_commitment
+            assert record_key_of(MEMBER, record) == one.entry.record_key
+        assert len(vault.records_of("sip:anna@host.test")) == 1
+        assert len(vault.records_of("+442071838750")) == 2
+    finally:
+        vault.close()
+
+
+def test_bad_call_affects_no_other_and_has_its_own_error() -> None:
+    documents = [cdr(number) for number in range(300)]
+    documents[7] = cdr(7, end_ms=NOW_MS - 10 * 86_400_000)
+    documents[260] = cdr(260, end_ms=NOW_MS + 30_000)
+    documents[270] = cdr(270, start_time="x")
+    made = MAKER.build_all(frames(*documents), NOW_MS)
+    others = {index: one for index, one in enumerate(made) if not isinstance(one, BuiltRecord) or one.refusal}
+    assert {index: type(one) for index, one in others.items()} == {
+        7: BuiltRecord,
+        260: PostponedDocument,
+        270: RejectedDocument,
+    }
+    assert "record window" in others[7].refusal
+    alone = MAKER.build_all(frames(documents[8]), NOW_MS)[0]
+    assert isinstance(alone, BuiltRecord)
+    assert isinstance(made[8], BuiltRecord)
+    assert alone.entry.record_key == made[8].entry.record_key
+
+
+@given(st.lists(st.text(max_size=60), min_size=7, max_size=7), st.binary(min_size=224, max_size=224))
+def test_fields_are_encoded_as_those_of_a_private_part(texts: list[str], salts: bytes) -> None:
+    each = [salts[start : start + 32] for start in range(0, 224, 32)]
+    try:
+        part = make_private_part(dict(zip(PRIVATE_FIELDS, texts, strict=True)), each)
+    except FieldError:
+        return
+    fields = encode_fields([text.encode() for text in texts], salts)
+    assert fields == [encode(field) for field in part.fields]
+    assert commitment_of_fields(fields) == party_commitment(part)
+
+
+def test_private_field_encoding_keeps_raw_bytes_and_rejects_long_values() -> None:
+    call = MAKER.parse(frames(cdr(1))[0])
+    assert not isinstance(call, RejectedDocument)
+    call.to_tag = "J\udcf6rg"
+    built = build_record(call, CarrierProfile(SECRET), fresh_salts())
+    assert encoded_private_fields(call, "") == [field.value for field in built.private.fields]
+    assert list(private_fields(call)) == list(PRIVATE_FIELDS)
+    call.to_tag = "x" * 70_000
+    with pytest.raises(FieldError, match="to_tag"):
+        encoded_private_fields(call, "")

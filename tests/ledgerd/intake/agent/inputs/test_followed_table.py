@@ -1,0 +1,221 @@
+"""Each row of a growing table is stored once, despite database and agent failures."""
+
+from __future__ import annotations
+
+import random
+import tempfile
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from ledgerd.intake.agent.inputs import followed_table
+from ledgerd.intake.agent.inputs.followed_table import TableFollower
+from ledgerd.intake.agent.inputs.table_progress import TableProgress
+from ledgerd.intake.cdr.databases.call_table import CallTable, KeyColumn, KeyedRow
+from ledgerd.intake.cdr.databases.known_tables import KNOWN_TABLES
+
+TABLE = CallTable("calls", ("call", "end"), KeyColumn("id", is_numbered=True), "", None, ("end",))
+PAGE = 7
+
+
+class Table:
+    """The rows of a table, as its transactions and its owner leave them; reads like ``TableReader``."""
+
+    def __init__(self) -> None:
+        self.rows: dict[int, tuple[str, str | None]] = {}
+        self.open: list[dict[int, tuple[str, str | None]]] = []
+        self.next_id = 1
+        self.calls = 0
+
+    def begin(self, count: int, *, is_over: bool) -> None:
+        """Write rows that nobody sees yet."""
+        written = {}
+        for _ in range(count):
+            self.calls += 1
+            written[self.next_id] = (f"call-{self.calls}", "over" if is_over else None)
+            self.next_id += 1
+        self.open.append(written)
+
+    def commit(self, place: int) -> None:
+        if self.open:
+            self.rows |= self.open.pop(place % len(self.open))
+
+    def hang_up(self) -> None:
+        """End all calls that go on."""
+        self.rows = {number: (name, "over") for number, (name, _) in self.rows.items()}
+
+    def restore(self, kept: int) -> None:
+        """Lose the newest rows, and give their numbers to the next ones."""
+        self.open = []
+        self.rows = {number: row for number, row in self.rows.items() if number <= kept}
+        self.next_id = max(self.rows, default=0) + 1
+
+    def read_page(self, first: str, limit: int = PAGE) -> list[KeyedRow]:
+        found = sorted(number for number in self.rows if number >= int(first or 0))
+        return self._keyed(found[:limit])
+
+    def last_rows(self, limit: int) -> list[KeyedRow]:
+        return self._keyed(sorted(self.rows)[-limit:])
+
+    def rows_with_keys(self, keys: Sequence[str]) -> list[KeyedRow]:
+        return self._keyed([int(key) for key in keys if int(key) in self.rows])
+
+    def first_key_since(self, day: str) -> str:
+        return ""
+
+    def _keyed(self, numbers: Sequence[int]) -> list[KeyedRow]:
+        return [KeyedRow(str(number), self.rows[number]) for number in numbers]
+
+
+@pytest.fixture(autouse=True, scope="module")
+def short_pages() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(followed_table, "PAGE_ROWS", PAGE)
+        yield
+
+
+STEPS = st.lists(
+    st.one_of(
+        st.tuples(st.just("begin"), st.integers(1, 20)),
+        st.tuples(st.just("begin running"), st.integers(1, 3)),
+        st.tuples(st.just("commit"), st.integers(0, 5)),
+        st.tuples(st.just("read"), st.integers(0, 40)),
+        st.tuples(st.just("crash"), st.integers(0, 300)),
+        st.tuples(st.just("hang up"), st.just(0)),
+        st.tuples(st.just("restore"), st.integers(0, 60)),
+    ),
+    max_size=40,
+)
+
+
+@settings(max_examples=25)
+@given(steps=STEPS)
+def test_each_row_is_stored_once(steps: list[tuple[str, int]]) -> None:
+    table, stored, now_s = Table(), [], 1_800_000_000
+    with tempfile.TemporaryDirectory() as folder:
+
+        def opened() -> TableFollower:
+            return TableFollower(table, TABLE, TableProgress(Path(folder) / "state", "calls"), begin="start")  # type: ignore[arg-type]
+
+        def read(followed: TableFollower, *, is_crash: bool = False) -> None:
+            for _ in range(200):
+                batch = followed.next_batch(now_s)
+                if is_crash:
+                    return
+                stored.extend(row.cells[0] for row in batch.rows)
+                followed.save(batch, now_s)
+                if not (batch.rows or batch.has_more or batch.back):
+                    return
+
+        followed = opened()
+        for step, number in [*steps, ("hang up", 0), *[("commit", 0)] * 40, ("hang up", 0)]:
+            if step.startswith("begin"):
+                table.begin(number, is_over=step == "begin")
+            elif step == "commit":
+                table.commit(number)
+            elif step == "hang up":
+                table.hang_up()
+            elif step == "restore":
+                table.restore(number)
+            else:
+                now_s += number
+                read(followed, is_crash=step == "crash")
+            if step == "crash":
+                followed.close()
+                followed = opened()
+        # What came late is found at the latest by an agent that starts.
+        for _ in range(2):
+            followed.close()
+            followed, now_s = opened(), now_s + 10
+            read(followed)
+        followed.close()
+    assert {name for name, _ in table.rows.values()} <= set(stored)
+    assert len(stored) == len(set(stored))
+
+
+def test_starting_at_the_end_reads_only_rows_committed_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also one that was being written when the agent began."""
+    monkeypatch.setattr(followed_table, "REREAD_BY_NUMBER_S", dict.fromkeys(followed_table.REREAD_BY_NUMBER_S, 0))
+    table = Table()
+    table.begin(5, is_over=True)
+    table.begin(1, is_over=True)
+    table.begin(3, is_over=True)
+    table.commit(0)
+    table.commit(1)
+    followed = TableFollower(table, TABLE, TableProgress(tmp_path / "state", "calls"), begin="end")  # type: ignore[arg-type]
+    assert followed.next_batch(1_800_000_000).rows == []
+    table.commit(0)
+    table.begin(1, is_over=True)
+    table.commit(0)
+    found: list[str | None] = []
+    for _ in range(5):
+        batch = followed.next_batch(1_800_000_001)
+        found += [row.cells[0] for row in batch.rows]
+        followed.save(batch, 1_800_000_001)
+    assert sorted(map(str, found)) == ["call-10", "call-6"]
+    followed.close()
+
+
+def test_the_order_of_rows_does_not_matter(tmp_path: Path) -> None:
+    """A hundred transactions that overlap, read while they end."""
+    table, chance, stored = Table(), random.Random(3), []
+    followed = TableFollower(table, TABLE, TableProgress(tmp_path / "state", "calls"), begin="start")  # type: ignore[arg-type]
+    for second in range(100):
+        table.begin(chance.randrange(1, 9), is_over=True)
+        if chance.random() < 0.8:
+            table.commit(chance.randrange(9))
+        batch = followed.next_batch(1_800_000_000 + second)
+        stored += [row.cells[0] for row in batch.rows]
+        followed.save(batch, 1_800_000_000 + second)
+    followed.close()
+    assert len(stored) == len(set(stored)) > 100
+    # An agent that starts looks for late rows at once.
+    followed = TableFollower(table, TABLE, TableProgress(tmp_path / "state", "calls"), begin="start")  # type: ignore[arg-type]
+    for _ in range(1_000):
+        batch = followed.next_batch(1_800_000_100)
+        stored += [row.cells[0] for row in batch.rows]
+        followed.save(batch, 1_800_000_100)
+        if not (batch.rows or batch.has_more or batch.back):
+            break
+    followed.close()
+    assert sorted(map(str, stored)) == sorted(name for name, _ in table.rows.values())
+
+
+def test_late_rows_are_found_in_a_table_that_has_new_rows_at_every_look(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(followed_table, "REREAD_BY_NUMBER_S", dict.fromkeys(followed_table.REREAD_BY_NUMBER_S, 0))
+    table, stored = Table(), []
+    followed = TableFollower(table, TABLE, TableProgress(tmp_path / "state", "calls"), begin="start")  # type: ignore[arg-type]
+    table.begin(1, is_over=True)
+    for second in range(8):
+        table.begin(1, is_over=True)
+        table.commit(-1)
+        if second == 3:
+            table.commit(0)
+        batch = followed.next_batch(1_800_000_000 + second)
+        stored += [row.cells[0] for row in batch.rows]
+        followed.save(batch, 1_800_000_000 + second)
+    followed.close()
+    assert "call-1" in stored
+
+
+def test_rows_are_still_recognised_when_a_preset_reads_more_columns(tmp_path: Path) -> None:
+    """Otherwise an upgrade would read a day of rows again, and each would conflict with its record."""
+    freepbx = next(known for known in KNOWN_TABLES if known.source == "freepbx")
+    table, counts = Table(), []
+    table.begin(3, is_over=True)
+    table.commit(0)
+    for columns in (TABLE.columns, (*TABLE.columns, "linkedid")):
+        table.rows = {number: (*row, "1.0")[: len(columns)] for number, row in table.rows.items()}  # type: ignore[misc]
+        described = replace(TABLE, columns=columns, known=freepbx)
+        followed = TableFollower(table, described, TableProgress(tmp_path / "state", "calls"), begin="start")  # type: ignore[arg-type]
+        batch = followed.next_batch(1_800_000_000)
+        followed.save(batch, 1_800_000_000)
+        followed.close()
+        counts.append(len(batch.rows))
+    assert counts == [3, 0]

@@ -1,0 +1,123 @@
+"""The configurations, their document and the adapters name the same fields."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from ledgerd.intake.cdr.platforms.registry import Adapters
+
+ROOT = Path(__file__).parents[4]
+CONFIG, INCLUDE, ACC, REPORTS, CALLS = (
+    (ROOT / "docs" / "kamailio" / f"{name}.cfg").read_text()
+    for name in ("kamailio", "ledger", "kamailio-acc", "vq-reports", "calls")
+)
+DOCUMENT = (ROOT / "docs" / "connect" / "kamailio.md").read_text()
+VOICE_METRICS = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
+ARRANGED = (ROOT / "docs" / "connect" / "calls.md").read_text()
+
+
+UNPREFIXED = INCLUDE.replace("ledger_", "").replace("LEDGER_", "")
+
+
+def cdr_fields() -> list[str]:
+    """Return the fields that ledger.cfg copies from dialog variables. test_existing_proxy.py checks the others."""
+    fields = re.findall(r'\$var\(field\) = "(\w+)"; \$var\(text\) = "" \+ \$dlg_var\(\1\);', UNPREFIXED)
+    assert len(fields) == len(set(fields)) == UNPREFIXED.count("route(ADD_FIELD);") - 1
+    return fields
+
+
+def documented() -> set[str]:
+    """Return every name in the first column of the document's tables."""
+    first = [line.split("|")[1] for line in DOCUMENT.splitlines() if line.startswith("|")]
+    return {name for cell in first for name in re.findall(r"`([a-z0-9_]+)`", cell)}
+
+
+def test_every_field_is_documented():
+    """A field added to the configuration needs its row."""
+    assert set(cdr_fields()) - documented() == set()
+
+
+def test_include_uses_only_prefixed_names():
+    code = re.sub(r"(?m)^ *#(?!!).*", "", INCLUDE)
+    pattern = r"\b(?:(?:dlg_var|var|avp|sht|shv|mqv)\(|(?<!event_)route[\[(]|define |name=|mq_\w+\(\")(\w+)"
+    names = set(re.findall(pattern, code))
+    assert len(names) > 100
+    assert {name for name in names if not name.startswith(("ledger_", "LEDGER_"))} == set()
+
+
+def test_include_overrides_no_setting():
+    """It only adds to lists, and configures the dialog module if it has loaded that itself."""
+    own_dialog = re.compile(r"(?ms)^#!ifndef MOD_dialog\n.*?^#!endif")
+    parameters = set(re.findall(r'modparam\("(\w+)", "(\w+)"', own_dialog.sub("", INCLUDE)))
+    assert parameters == {("htable", "htable"), ("mqueue", "mqueue"), ("rtimer", "timer"), ("rtimer", "exec")}
+    assert re.findall(r"(?m)^\w+ *=.*", INCLUDE) == []
+    assert re.findall(r'(?m)^loadmodule "(\w+)', INCLUDE) == re.findall(r"#!ifndef MOD_(\w+)\nloadmodule", INCLUDE)
+
+
+def test_every_field_is_set_somewhere():
+    """A dialog variable that nothing sets would be null for ever."""
+    set_by_script = set(re.findall(r"\$dlg_var\((\w+)\) =", UNPREFIXED + CONFIG + CALLS))
+    assert set(cdr_fields()) - set_by_script == set()
+
+
+@pytest.mark.parametrize("config", [CONFIG, INCLUDE, ACC, REPORTS, CALLS])
+def test_every_local_setting_is_documented(config):
+    """What kamailio-local.cfg may define is in the document. Kamailio and calls.cfg define the excluded names."""
+    settings = set(re.findall(r"^#!ifndef (?!MOD_|CALLS_REPORTS_DIALOG_EVENTS)(\w+)", config, re.MULTILINE))
+    assert settings == {name for name in settings if name in DOCUMENT + VOICE_METRICS + ARRANGED}
+
+
+def test_accounting_by_transaction_is_documented():
+    """Each field that kamailio-acc.cfg adds has its row; so have those that acc writes by itself."""
+    found = re.search(r'"acc_extra", "([^"]+)"', ACC)
+    assert found
+    section = DOCUMENT.split("## Accounting by transaction")[1].split("\n## ")[0]
+    first = " ".join(line.split("|")[1] for line in section.splitlines() if line.startswith("|"))
+    written = {"time", "method", "from_tag", "to_tag", "callid", "sip_code", "sip_reason"}
+    assert set(re.findall(r"`(\w+)`", first)) == written | {pair.partition("=")[0] for pair in found[1].split(";")}
+
+
+def test_attempts_and_delivery_are_the_same_in_both_configurations():
+    """One text, in two files that each can be tried alone."""
+    acc, include = (
+        re.sub(r"(?m)^# ----- .*", "", text).partition("# These routes watch")[2] for text in (ACC, UNPREFIXED)
+    )
+    assert acc == include != ""
+
+
+@pytest.mark.parametrize("config", [CONFIG, INCLUDE, ACC, REPORTS])
+def test_every_ingest_path_names_an_adapter(config):
+    paths = re.findall(r"/v1/ingest/([a-z-]+)", config)
+    assert paths
+    assert set(paths) <= set(Adapters().by_name)
+
+
+def delivery(code: int, config: str = UNPREFIXED, name: str = "CDR_POST") -> str:
+    """Return what a configuration does with an answer: ``again``, ``singly`` or ``done``; ``code`` as it has it."""
+    route = config.partition(f"route[{name}] {{")[2].partition("\n}\n")[0]
+    condition = re.findall(r"if \((\$var\(code\).*)\) \{", route)[0]
+    expression = condition.replace("$var(code)", str(code)).replace("||", "or").replace("&&", "and")
+    assert re.fullmatch(r"[0-9 ()<>=!andor]+", expression)
+    if eval(expression):
+        return "again"
+    return "singly" if code > 299 else "done"
+
+
+def test_only_what_is_about_the_cdr_is_a_dead_letter():
+    """A wrong token or address, which a person mends, must not cost a CDR; nor must libcurl's small numbers."""
+    codes = [*range(100), *range(100, 600)]
+    found = {way: [code for code in codes if delivery(code) == way] for way in ("singly", "done")}
+    assert found == {"singly": [400, 409, 413, 422], "done": list(range(200, 300))}
+    assert [delivery(code) for code in codes] == [delivery(code, REPORTS, "REPORT_POST") for code in codes]
+
+
+def test_the_queue_is_drained_in_batches():
+    """Up to 50 CDRs are one post, a JSON array, and the worker stays within Kamailio's default of 100 iterations."""
+    worker, batch = (UNPREFIXED.split(f"route[{name}] {{")[1].split("\n}\n")[0] for name in ("CDR_WORKER", "CDR_BATCH"))
+    assert "while ($var(count) < 50 &&" in batch
+    assert '$var(body) = $var(list) + $var(separator) + $mqv(cdrs) + "]";' in batch
+    assert UNPREFIXED.count("mq_fetch") == 1
+    assert "while ($var(posts) < 99 &&" in worker

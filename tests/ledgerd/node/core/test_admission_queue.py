@@ -1,0 +1,126 @@
+"""Short transactions are validated in batches, and each gets its own result."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec import structs
+
+from ledger.codec import decode, encode
+from ledger.errors import BadSignature
+from ledger.transaction import Transaction, tx_id_of
+from ledgerd.node.core import admission_queue
+from ledgerd.node.service.node import Node
+from ledgerd.node.simulator.sim_chain import producer_key
+from p2p.inventory_entries import ReceivedTransaction
+from p2p.messages import Transactions
+from tests.ledgerd.node.core.driver_kit import Place
+from tests.waiting import WAIT_S, until
+
+COUNT = 40
+SPOILT = 7
+
+
+@pytest.fixture
+def raws() -> list[bytes]:
+    """Return transactions of two members, of which one has the signature of its neighbour."""
+    place = Place()
+    made = [place.transaction(call, member=call % 2)[1] for call in range(COUNT)]
+    good, other = decode(made[SPOILT], Transaction), decode(made[SPOILT + 2], Transaction)
+    made[SPOILT] = encode(structs.replace(good, signature=other.signature))
+    return made
+
+
+def node_of(raws: list[bytes]) -> Node:
+    """Return a node of their chain."""
+    node = Place().node()
+    assert node.chain_id == decode(raws[0], Transaction).envelope.chain_id
+    return node
+
+
+async def test_bad_signature_in_a_batch_affects_no_other_submitter(raws: list[bytes]) -> None:
+    node = node_of(raws)
+    waiting = [node.driver.submit(raw) for raw in raws]
+    node.start()
+    answers = await asyncio.wait_for(asyncio.gather(*waiting, return_exceptions=True), WAIT_S)
+    await node.stop()
+    assert isinstance(answers.pop(SPOILT), BadSignature)
+    assert answers == [True] * (COUNT - 1)
+    assert len(node.engine.pool) == COUNT - 1
+
+
+async def test_peer_is_penalised_for_the_forged_transaction(raws: list[bytes]) -> None:
+    node, peer = node_of(raws), producer_key(1).key_id
+    node.driver.peer_up(peer)
+    node.driver.receive(peer, Transactions(raws))
+    node.start()
+    await until(lambda: len(node.engine.pool) == COUNT - 1 and bool(node.counters.rejected))
+    await node.stop()
+    assert node.counters.rejected == {BadSignature.code: 1}
+
+
+async def test_small_write_is_filled_up_with_waiting_transactions(
+    raws: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(admission_queue, "CHECK_BUDGET_S", 60)
+    monkeypatch.setattr(admission_queue, "GROUP_MAX", COUNT // 2)
+    node = node_of(raws)
+    desk, waiting = node.driver._admission_queue, [node.driver.submit(raw) for raw in raws]
+    assert desk.check_next()
+    passed = len(desk.checked)
+    assert 0 < passed < COUNT - 1
+    monkeypatch.setattr(admission_queue, "SMALL_WRITE_BYTES", 1)
+    await desk.fill_next_write()
+    assert len(desk.checked) == passed, "it is large enough"
+    monkeypatch.setattr(admission_queue, "SMALL_WRITE_BYTES", 64 * 1024)
+    await desk.fill_next_write()
+    assert len(desk.checked) == COUNT - 1
+    assert [future.done() for future in waiting].count(True) == 1, "the one that was refused"
+
+
+async def test_the_oldest_is_checked_first_whoever_sent_it(raws: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a busy node accepts more from its submitters than its peers can check."""
+    monkeypatch.setattr(admission_queue, "GROUP_MAX", 1)
+    monkeypatch.setattr(admission_queue, "steady_ms", lambda: 50)
+    queue = node_of(raws).driver._admission_queue
+    early, late = received(raws[0], since_ms=40), received(raws[1], since_ms=60)
+    queue.submit(raws[2])
+    queue.receive(early)
+    queue.receive(late)
+    for _ in range(3):
+        assert queue.check_next()
+    assert [one.raw for one in queue.checked] == [raws[0], raws[2], raws[1]]
+
+
+async def test_peers_cannot_keep_submissions_waiting(raws: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(admission_queue, "GROUP_MAX", 1)
+    monkeypatch.setattr(admission_queue, "RECEIVED_GROUPS_MAX", 3)
+    queue = node_of(raws).driver._admission_queue
+    for raw in raws[:5]:
+        queue.receive(received(raw, since_ms=0))
+    queue.submit(raws[5])
+    for _ in range(4):
+        assert queue.check_next()
+    assert [one.raw for one in queue.checked] == [*raws[:3], raws[5]]
+
+
+async def test_transactions_needed_by_a_block_are_checked_first(
+    raws: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(admission_queue, "GROUP_MAX", 1)
+    node = node_of(raws)
+    queue, needed = node.driver._admission_queue, received(raws[4], since_ms=9)
+    for raw in raws[:4]:
+        queue.receive(received(raw, since_ms=0))
+    queue.receive(needed)
+    node.driver.gossip._inventory.request_missing([needed.tx_id], [], now_ms=0, delay_ms=1)
+    queue.put_needed_first()
+    for _ in range(2):
+        assert queue.check_next()
+    assert [raws.index(one.raw) for one in queue.checked] == [4, 0]
+
+
+def received(raw: bytes, *, since_ms: int) -> ReceivedTransaction:
+    """Return a transaction as it comes from a peer."""
+    return ReceivedTransaction(raw, producer_key(1).key_id, tx_id_of(decode(raw, Transaction).envelope), since_ms)
