@@ -23,6 +23,7 @@ from ledger.crypto import TAGS
 from ledger.state import agreements, decision, governance, governance_payloads, transition
 from ledger.state.state import EMPTY_STATE, state_changes
 from ledger.storage.store import FORMAT_VERSION, KeySpace
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.node.api.openapi import openapi_document
 from ledgerd.node.calls.messages import TYPE_BYTES as CALL_TYPES
 from p2p import messages
@@ -296,6 +297,6 @@ def bounds_of(kind: type[Wire]) -> dict[str, tuple[int | None, int | None]]:
     ids=lambda kind: kind.__name__,
 )
 def test_the_api_document_has_the_bounds_of_a_record(kind: type[Wire]) -> None:
-    schema = json.loads(openapi_document())["components"]["schemas"][kind.__name__]
+    schema = json.loads(openapi_document(SETTLEMENT_API))["components"]["schemas"][kind.__name__]
     found = {name: schema["properties"][name] for name in bounds_of(kind)}
     assert {name: (s.get("minimum"), s.get("maximum")) for name, s in found.items()} == bounds_of(kind)

@@ -16,6 +16,7 @@ from manual.markup import to_markdown
 from markdown_it import MarkdownIt
 
 import ledgerd
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.node.api.openapi import openapi_document
 from tests.interface.snapshot import all_commands
 from tests.manual import DOCS
@@ -52,7 +53,7 @@ def test_the_reference_has_every_command_route_and_client_class(site: Path) -> N
     documented = set().union(*map(headings, (site / "reference").glob("*.html")))
     hidden = tuple(f"{words} " for words, command in all_commands() if command.hidden or "TARGET" in words)
     commands = {words for words, _ in all_commands() if not f"{words} ".startswith(hidden)}
-    paths = json.loads(openapi_document())["paths"]
+    paths = json.loads(openapi_document(SETTLEMENT_API))["paths"]
     routes = {f"{method.upper()} {path}" for path in paths for method in paths[path] if method != "parameters"}
     assert {*commands, *routes, *ledgerd.__all__} - documented == set()
 

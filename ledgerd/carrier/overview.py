@@ -27,8 +27,8 @@ from ledgerd.carrier.books.service.money import CHAINS_AT_ONCE, MoneyKeeper
 from ledgerd.carrier.books.views import MoneyOverview
 from ledgerd.carrier.installation.reconciliation import Reconciliation
 from ledgerd.carrier.reconciliation.service.reconcile import reconcile
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_query
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 
 WAIT_S: Final = 20.0
 """How long a request waits for changed chains, before it answers with their previous state."""

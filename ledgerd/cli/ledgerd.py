@@ -13,6 +13,7 @@ from ledger.errors import LedgerError, ProgramTooOld
 from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.common.command_groups import Command, CommandGroup, Version, accept_old_options
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
+from ledgerd.cli.common.extensions import node_extensions
 from ledgerd.cli.common.option_spelling import command_line_spellings, options_as_given
 from ledgerd.intake.config.options import NodeConfig, load_config, option_origins
 from ledgerd.intake.config.renamed_options import RENAMED_NODE_OPTIONS
@@ -98,7 +99,7 @@ def serve(
     import_structlog()
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.carrier.app.main import run_service
-    from ledgerd.carrier.installation.location import home_path
+    from ledgerd.setup.carrier_location import home_path
 
     set_up_logs(log_level, log_format)
     try:
@@ -131,7 +132,7 @@ def _run(context: typer.Context, flags: dict[str, Any], config_file: Path | None
         with options_as_given(lambda: origins | command_line_spellings(context)):
             config = load_config(flags, os.environ, config_file)
             set_up_logs(config.log_level, config.log_format)
-            return run_node(config, lambda: load_config(flags, os.environ, config_file))
+            return run_node(config, lambda: load_config(flags, os.environ, config_file), node_extensions(config))
     except LedgerError as error:
         typer.echo(f"ledgerd: {error.sentence()}", err=True)
         return EXIT_PROGRAM_TOO_OLD if isinstance(error, ProgramTooOld) else 1

@@ -1,1 +1,1 @@
-"""Creates what a node needs before its first start: configuration, keys, genesis, or a whole test network."""
+"""What a program needs before it starts: configuration, keys, a genesis, a test network, or a carrier's location."""

@@ -7,11 +7,28 @@ from collections.abc import Sequence
 from importlib import import_module
 from importlib.abc import Loader
 from importlib.machinery import ModuleSpec
-from importlib.util import spec_from_file_location
+from importlib.util import find_spec, spec_from_file_location
 from pathlib import Path
 from types import ModuleType
 from typing import Final
 
+REGROUPED: Final = {
+    **{f"base.{name}": name for name in ("http", "runtime", "schemas", "tables")},
+    **{f"intake.{name}": name for name in ("agent", "cdr", "config", "kafka", "sip", "vault")},
+    **{f"node.{name}": name for name in ("api", "backup", "calls", "programs", "simulator")},
+    **{f"carrier.{name}": name for name in ("account_pages", "billing", "settlement", "traffic", "workers")},
+    "carrier.app": "carrier_service",
+    "carrier.billing.postings": "billing.accounts",
+    "carrier.erasures": "agent.erasure",
+    "carrier.installation": "carrier",
+    "carrier.service": "carrier_service",
+    "carrier.trunks": "carrier",
+    "intake.agent.inputs": "agent.intake",
+    "intake.cdr.trunks.assigned": "agent.routing.trunks",
+    "node.core": "node",
+    "node.service": "node_service",
+}
+"""Current name of a package or module in ``ledgerd`` -> its name in release 1.4. The longest name applies."""
 MOVED: Final = {
     "consensus.pending_transactions": "consensus.transaction_pool",
     "ledgerd.account_pages.database_socket": "ledgerd.settlement.service.database_socket",
@@ -30,9 +47,17 @@ MOVED: Final = {
     "ledgerd.settlement.messages.agreement_terms": "ledgerd.settlement.messages.terms",
     "ledgerd.setup.free_ports": "ledgerd.setup.cluster",
 }
-"""Current name of a module -> the module of an earlier release that has what the benchmarks import from it."""
+"""Name of a module in 1.4 -> the module of an earlier release that has what the benchmarks import from it."""
 BORROWED: Final = {"ledger.util.time_units": Path(__file__).parents[2] / "ledger" / "util" / "time_units.py"}
 """Modules with constants only, which are taken from the current checkout."""
+
+
+def earlier_name(name: str) -> str | None:
+    """Return the name that a module had before its last move; None if it has not moved."""
+    for current in sorted(REGROUPED, key=len, reverse=True):
+        if f"{name}.".startswith(f"ledgerd.{current}."):
+            return name.replace(f"ledgerd.{current}", f"ledgerd.{REGROUPED[current]}", 1)
+    return MOVED.get(name)
 
 
 class MovedModules(Loader):
@@ -42,15 +67,19 @@ class MovedModules(Loader):
         """Return how to import a module; None if it is not one of these."""
         if name in BORROWED:
             return spec_from_file_location(name, BORROWED[name])
-        if name in MOVED:
-            return ModuleSpec(name, self)
-        if any(module.startswith(f"{name}.") for module in MOVED | BORROWED):
+        earlier = earlier_name(name)
+        spec = find_spec(earlier) if earlier else None
+        if spec is not None and spec.submodule_search_locations is None:
+            return ModuleSpec(name, self, loader_state=earlier)
+        # A package stays empty. With the earlier one's directory, its modules would be imported a second time.
+        known = (*MOVED, *BORROWED, *(f"ledgerd.{current}" for current in REGROUPED))
+        if spec is not None or any(module.startswith(f"{name}.") for module in known):
             return ModuleSpec(name, None, is_package=True)
         return None
 
     def exec_module(self, module: ModuleType) -> None:
         """Put the earlier module in the place of the current one."""
-        sys.modules[module.__name__] = import_module(MOVED[module.__name__])
+        sys.modules[module.__name__] = import_module(module.__spec__.loader_state)
 
 
 def install() -> None:

@@ -20,6 +20,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from ledgerd.cli.common.extensions import node_extensions
+
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 
@@ -136,7 +138,7 @@ def main(arguments: list[str] | None = None) -> int:
         for number in (signal.SIGUSR1, signal.SIGUSR2):
             signal.signal(number, order)
         node_module.Engine = Equivocator  # type: ignore[misc]
-        return run_node(config)
+        return run_node(config, extensions=node_extensions(config))
     except LedgerError as error:
         sys.stderr.write(f"equivocator: {error.sentence()}\n")
         return 1

@@ -13,6 +13,8 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
 
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import ledgerd
@@ -70,7 +72,7 @@ def _generated_pages() -> Iterator[tuple[str, str]]:
         uri = f"reference/{program}.md"
         yield uri, program_page(program, DOCS / uri)
     uri = "reference/http-api.md"
-    yield uri, http_api_page("HTTP API reference", openapi_document(), DOCS / uri)
+    yield uri, http_api_page("HTTP API reference", openapi_document(SETTLEMENT_API), DOCS / uri)
     uri = "reference/service-api.md"
     yield uri, http_api_page("Service API reference", service_document(), DOCS / uri)
     names = sorted(ledgerd.__all__, key=lambda name: (name != "Client", name != "AsyncClient"))

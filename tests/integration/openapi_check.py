@@ -8,9 +8,10 @@ from typing import Any
 
 import msgspec
 
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.node.api.openapi import openapi_document
 
-DOCUMENT: dict[str, Any] = msgspec.json.decode(openapi_document())
+DOCUMENT: dict[str, Any] = msgspec.json.decode(openapi_document(SETTLEMENT_API))
 KNOWN_WORDS = {
     "$ref", "additionalProperties", "default", "description", "enum", "format", "items", "maxItems", "maximum",
     "minItems", "minimum", "oneOf", "pattern", "properties", "required", "type",

@@ -22,6 +22,7 @@ import msgspec
 import typer
 from manual.metrics import collect_families, kind_of, labels_of, name_of
 
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.app import gateway
 from ledgerd.carrier.app.extensions import api_routes
 from ledgerd.node.api.openapi import openapi_document
@@ -151,7 +152,7 @@ def carrier_configuration():
 
 
 def routes(root, *, follow_references):
-    yield from http_interface(json.loads(openapi_document()), follow_references=follow_references)
+    yield from http_interface(json.loads(openapi_document(SETTLEMENT_API)), follow_references=follow_references)
     yield (
         "routes of the agent",
         re.findall(r'_PATH: Final = b?"(/v1/[^"]*)"', source_text(root, "intake/agent", "node/programs")),

@@ -6,6 +6,7 @@ import dataclasses
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
+from functools import cached_property
 from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
 
 from aiohttp import web
@@ -19,7 +20,7 @@ JSON: Final = "application/json"
 Binary = Annotated[str, Meta(extra_json_schema={"format": "binary"})]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Parameter:
     """A path or query parameter. It is a path parameter if the route's path contains its name in braces."""
 
@@ -31,7 +32,7 @@ class Parameter:
     default: object = None
     example: object = None
 
-    @property
+    @cached_property
     def is_repeatable(self) -> bool:
         """Return whether a request may contain the parameter more than once: its type is a list."""
         kind = get_args(self.kind)[0] if get_origin(self.kind) is Annotated else self.kind
@@ -49,7 +50,7 @@ class Content:
     example: object = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Route:
     """An operation of the API.
 
@@ -80,12 +81,12 @@ class Route:
     is_public: bool = False
     allows_head: bool = True
 
-    @property
+    @cached_property
     def template(self) -> str:
         """Return the path without the patterns of its parameters."""
         return re.sub(r":[^}]*", "", self.path)
 
-    @property
+    @cached_property
     def query_parameters(self) -> list[Parameter]:
         """Return the parameters that are not part of the path."""
         return [parameter for parameter in self.parameters if f"{{{parameter.name}}}" not in self.template]
@@ -103,6 +104,12 @@ def add_routes(app: web.Application, routes: Iterable[Route]) -> None:
             app.router.add_get(route.path, route.handle, allow_head=route.allows_head)
         else:
             app.router.add_route(route.method, route.path, route.handle)
+
+
+def route_of(request: web.Request) -> Route | None:
+    """Return the declaration of the route that a request has matched; None unless ``add_routes`` added it."""
+    owner = getattr(request.match_info.handler, "__self__", None)
+    return owner if isinstance(owner, Route) else None
 
 
 def parameters_of(kind: type[Struct], names: Collection[str]) -> list[Parameter]:

@@ -1,7 +1,7 @@
 """The one grammar for amounts in rate decks, invoices, call files and typed input.
 
 Its regular expressions mean the same to Python and to DuckDB (RE2). ``amounts`` applies them to single cells, and
-``amount_sql`` to whole columns. tests/ledgerd/base/tables/test_amounts.py has the table of spellings that both must satisfy.
+``amount_sql`` to whole columns. tests/ledgerd/base/tables/test_amounts.py has the spellings that both must satisfy.
 
 Only known words may touch the number, so that a mistyped ``l5.00`` or ``0.2S`` is not an amount.
 """

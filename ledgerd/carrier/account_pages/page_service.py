@@ -101,7 +101,7 @@ from ledgerd.carrier.statements.files.statement_files import render_statement_pd
 from ledgerd.carrier.statements.issuer_keys import IssuerKeys
 from ledgerd.carrier.statements.period_totals import with_period_totals
 from ledgerd.carrier.statements.shared_particulars import read_closed_destinations
-from ledgerd.carrier.trunks.seen_trunks import TrunkList
+from ledgerd.intake.cdr.trunks.trunk_lists import TrunkList
 from ledgerd.intake.vault.call_destinations import CallParties
 from ledgerd.rating.periods import Days, format_period, parse_period_days
 

@@ -53,9 +53,9 @@ from ledgerd.carrier.partners.service.rate_review.routes import RATE_REVIEW_ROUT
 from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
 from ledgerd.carrier.routed_calls.withdrawn_calls import Release
 from ledgerd.carrier.router.route_corrections import RouteQuery, RouteState, correct_routes
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.json_requests import read_json
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ROUTES, add_uploads
 from ledgerd.carrier.sources.service.call_source import CALL_SOURCE_ROUTE
 from ledgerd.carrier.sources.service.importing import IMPORT_ROUTE

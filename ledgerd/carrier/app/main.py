@@ -38,10 +38,10 @@ from ledgerd.carrier.books.service.anchoring import anchoring
 from ledgerd.carrier.books.service.money_routes import MONEY
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.last_run import check_clock, keep_noting_run
-from ledgerd.carrier.installation.location import is_standby, is_worker
 from ledgerd.carrier.overview import OVERVIEW
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_settings import node_options, settlement_options
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.sources.service.intake import running_intake
 from ledgerd.carrier.standby.follower import follow
 from ledgerd.carrier.standby.link import WAITING_ADVICE
 from ledgerd.carrier.standby.primary import Primary
@@ -51,6 +51,7 @@ from ledgerd.carrier.workers.worker import run_worker
 from ledgerd.intake.config.options import load_config, parse_address
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
+from ledgerd.setup.carrier_location import is_standby, is_worker
 from p2p.transport import PATH
 
 STANDBY_POLL_S: Final = 0.1
@@ -162,7 +163,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
     settlement_options(carrier)
     check_clock(carrier, now_ms())
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    service = CarrierService(carrier)
+    service = CarrierService(carrier, running_intake)
     certificate = read_certificate(carrier.tls_certificate, carrier.tls_key)
     certificate.load_into(tls)
     service.certificate = certificate.der

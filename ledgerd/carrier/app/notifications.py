@@ -25,8 +25,8 @@ from ledgerd.carrier.app.status import service_status
 from ledgerd.carrier.books import reminders
 from ledgerd.carrier.books.facts import OpenOffer
 from ledgerd.carrier.books.service.money import MoneyKeeper
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_settings import read_carrier_webhook
-from ledgerd.carrier.service.service import CarrierService
 
 POLL_S: Final = 15.0
 EXPIRY_INTERVAL_MS: Final = 10 * MINUTE_MS

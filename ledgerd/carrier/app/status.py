@@ -24,9 +24,9 @@ from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStat
 from ledgerd.carrier.reconciliation.service.reconcile import reconcile
 from ledgerd.carrier.routed_calls.held_calls import AMBIGUOUS
 from ledgerd.carrier.routed_calls.table import HISTORY_MS, HOLD_MS
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import chain_of_each_partner, takes_other_calls
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.carrier.sources.service.review_questions import find_review_tasks
 from ledgerd.intake.agent.http_api import Metrics as AgentMetrics
 from ledgerd.node.api.context import CONTEXT

@@ -19,12 +19,12 @@ from ledger.errors import ConfigError, StoreLocked
 from ledger.genesis import Genesis, genesis_from_json
 from ledgerd.audit.archive.storage import FolderStorage
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
-from ledgerd.carrier.installation.location import SETTINGS_FILE
 from ledgerd.carrier.installation.own_chains import OWN_SUFFIX, account_folders, read_own_partner
 from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.node.backup.whole_backup import restore_whole_backup
 from ledgerd.node.core.store_with_archive import StoreWithArchive
+from ledgerd.setup.carrier_location import SETTINGS_FILE
 
 EXPORT_FILE: Final = "audit-export.json"
 EXPORT_FORMAT: Final = 1

@@ -29,7 +29,6 @@ from ledgerd.carrier.installation.books_log import (
     open_books_log,
     read_if_present,
 )
-from ledgerd.upgrades.from_1_2.books import decode_first_format
 
 _CONVERTED: Final = b'{"format":3,"moved_to":"books.log"}'
 """Replaces a converted ``books.json``. Without the file, an earlier release would start with empty books."""
@@ -41,6 +40,8 @@ class _Format(msgspec.Struct):
 
 
 def _decode_earlier(data: bytes) -> CarrierBooks:
+    from ledgerd.upgrades.from_1_2.books import decode_first_format
+
     try:
         is_first_format = msgspec.json.decode(data, type=_Format).format == 1
         return decode_first_format(data) if is_first_format else msgspec.json.decode(data, type=CarrierBooks)

@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.duplicates.doubts.cut_calls import CutCalls
 from ledgerd.carrier.duplicates.doubts.doubtful_cdrs import DoubtfulCdrs
 from ledgerd.carrier.duplicates.doubts.parallel_sources import ParallelSources
@@ -48,11 +47,10 @@ from ledgerd.carrier.routed_calls.fingerprint import (
     Fingerprint,
     first_key_at,
 )
+from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.routed_calls.withdrawn_calls import WithdrawnCall
 from ledgerd.intake.vault.vault import Vault
 
-KEEP_MS: Final = 400 * DAY_MS
-"""Longer than the record window of the carrier's chain."""
 _INSERT_ROWS: Final = 90
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS delivered_call (

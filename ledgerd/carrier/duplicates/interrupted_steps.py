@@ -14,10 +14,9 @@ from typing import Final
 
 import msgspec
 
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
 from ledgerd.carrier.duplicates.sightings import Passage, decode_passage, encode_passage
 from ledgerd.carrier.routed_calls.fingerprint import Fingerprint
-from ledgerd.carrier.routed_calls.table import Delivery
+from ledgerd.carrier.routed_calls.table import KEEP_MS, Delivery
 from ledgerd.intake.vault.vault import Vault
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS begun_step (

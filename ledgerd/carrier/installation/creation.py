@@ -22,7 +22,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledgerd.base.runtime.keyfile import ROLES, make_private_directory, new_secret, new_token
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, locked
-from ledgerd.carrier.installation.location import is_initialised
+from ledgerd.setup.carrier_location import is_initialised
 
 CERTIFICATE_DAYS: Final = 3650
 INCOMPLETE_MARK: Final = ".incomplete"

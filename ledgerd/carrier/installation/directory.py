@@ -65,14 +65,6 @@ from ledgerd.base.runtime.keyfile import (
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
 from ledgerd.carrier.installation.endpoint import parse_endpoint
-from ledgerd.carrier.installation.location import (
-    HOME_VARIABLE,
-    SETTINGS_FILE,
-    home_path,
-    is_initialised,
-    is_standby,
-    is_worker,
-)
 from ledgerd.carrier.installation.own_chains import (
     FORMER_SUFFIX,
     JOURNAL_DIRECTORY,
@@ -84,6 +76,14 @@ from ledgerd.carrier.installation.own_chains import (
 from ledgerd.intake.config.option_values import convert_table
 from ledgerd.intake.config.options import parse_address, read_toml
 from ledgerd.node.backup.installation import TRAFFIC_DATABASE
+from ledgerd.setup.carrier_location import (
+    HOME_VARIABLE,
+    SETTINGS_FILE,
+    home_path,
+    is_initialised,
+    is_standby,
+    is_worker,
+)
 from ledgerd.setup.founding import parse_public_key
 
 S = TypeVar("S", bound=msgspec.Struct)

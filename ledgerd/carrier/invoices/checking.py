@@ -47,8 +47,8 @@ from ledgerd.carrier.invoices.answers import (
 from ledgerd.carrier.invoices.missing_calls import find_gaps, missing_call_questions
 from ledgerd.carrier.partners.own_rates import OwnRates
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.carrier.service.uploads.job_process import ShowProgress, run_in_process
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import page_controls

@@ -15,7 +15,7 @@ from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.invoices.account_files import CallTimes
 from ledgerd.carrier.reconciliation.service.reconcile import DAYS_MAX, Scope, reconcile
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.messages import Answer, Question
 from ledgerd.intake.agent.call_counts import DISCARDED, DISCARDED_UNDATED, read_call_counts

@@ -23,9 +23,9 @@ from ledgerd.carrier.books.service.money_routes import MONEY
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.invoice_checks import FINDINGS, PACKAGE, CheckSummary, StoredChecks
 from ledgerd.carrier.invoices.checking import CheckRequest, CheckResult, CheckSettings, SupplierFile, check_file
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.json_requests import read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
 from ledgerd.carrier.service.uploads.uploaded_files import UploadState
 

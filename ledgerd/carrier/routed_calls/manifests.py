@@ -15,7 +15,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
+from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.intake.agent.building.routed_sides import BatchReceipt
 from ledgerd.intake.vault.vault import Vault
 

@@ -23,7 +23,7 @@ from ledgerd.intake.cdr.call_routes import (
     leg_by_trunks,
     talk_seconds,
 )
-from ledgerd.intake.cdr.partner_references import CallPartners, PartnerReferences, parse_partners
+from ledgerd.intake.cdr.partner_references import CallPartners, PartnerReferences, parse_all_trunks
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
@@ -31,11 +31,14 @@ from ledgerd.intake.cdr.trunks.assigned import IMPORTED, Trunk
 from ledgerd.intake.cdr.trunks.call_sides import CallSides, parse_cdr
 from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration
 from ledgerd.intake.cdr.trunks.matching import MatchedTrunks
+from ledgerd.intake.cdr.trunks.owners import find_owner
 
 HOLD_MS: Final = 35 * DAY_MS
 """How long after its arrival a call is held for a trunk that is not assigned."""
 HISTORY_MS: Final = 365 * DAY_MS
 """The greatest age of calls that are read from files: the record window of the carrier's chain, less a day."""
+KEEP_MS: Final = 400 * DAY_MS
+"""How long the router remembers a call: longer than the record window of the carrier's chain."""
 AGREEMENT_WAIT_MS: Final = HOLD_MS - DAY_MS
 """How long after its end a call waits for an agreement or a number format. Then it is recorded without them."""
 _CACHED_TRUNKS_MAX: Final = 32_768
@@ -219,11 +222,7 @@ class RoutingTable:
 
     def __post_init__(self) -> None:
         """Parse the tables. Raises ConfigError."""
-        # Where a field does not say which side it describes, the first match counts, so the carrier's own come last.
-        partners = sorted(
-            parse_partners(self.tables, self.declared), key=lambda partner: partner.member_id == self.carrier
-        )
-        everyone = PartnerReferences(tuple(partners), (), carrier=self.carrier)
+        everyone = parse_all_trunks(self.carrier, self.tables, self.declared)
         object.__setattr__(self, "references", everyone)
         object.__setattr__(self, "_directions", ChainReferences(everyone.partners, (), everyone=everyone))
         spans = (span for destination in self.destinations.values() for span in destination.cover)
@@ -251,19 +250,11 @@ class RoutingTable:
     def owner_of(self, trunk: Trunk) -> str:
         """Return the partner, or the carrier itself, that a trunk of a call is assigned to; empty if there is none."""
         if trunk.field == ADDRESS_FIELD:
-            rules = self.references.matcher.rules_at(trunk.value)
-            return next((rule.partner for rule in rules if rule.direction in {"", trunk.direction}), "")
+            return find_owner(self.references.matcher, trunk)
         if (owner := self._owners.get(trunk)) is None:
             if len(self._owners) >= _CACHED_TRUNKS_MAX:
                 self._owners.clear()
-            path = tuple(trunk.field.split("."))
-            owners = (
-                rule.partner
-                for rule in self.references.matcher.rules
-                for each in rule.fields
-                if each.path == path and each.pattern.match(_example_of(trunk.value))
-            )
-            owner = self._owners[trunk] = next(owners, "")
+            owner = self._owners[trunk] = find_owner(self.references.matcher, trunk)
         return owner
 
     def accepts(self, partner: str, setup_ms: int, end_ms: int, now_ms: int) -> bool:
@@ -460,10 +451,3 @@ def _with_earlier_routes(
         if former is None or former.partner not in sent:
             ends[route.direction(leg)] = route
     return tuple(ends[direction] for direction in (INCOMING, OUTGOING) if direction in ends)
-
-
-def _example_of(pattern: str) -> str:
-    """Return a value that a pattern from ``trunks_of_call`` matches."""
-    if pattern.endswith("-*"):
-        pattern = pattern.removesuffix("*") + "00000001"
-    return pattern.replace("[*]", "*").replace("[?]", "?").replace("[[]", "[")

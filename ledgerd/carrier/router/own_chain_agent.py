@@ -31,11 +31,11 @@ from ledgerd.intake.agent.delivery.record_window import WaitingCallScanner
 from ledgerd.intake.agent.delivery.routed_batches import read_last_batch, save_batch
 from ledgerd.intake.agent.recorder import Batch, CandidateRecord, PriceRecords
 from ledgerd.intake.agent.spool.frames import Frame, detach_slip
+from ledgerd.intake.agent.spool.spool import has_spool
 from ledgerd.intake.agent.spool_processor import AHEAD_RECORDS_MAX
 from ledgerd.intake.cdr.call_routes import decode_slip
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.vault.vault import Vault
-from ledgerd.upgrades.from_1_3.former_spool import FormerSpool
 
 
 class OwnChainAgent(ChainAgent):
@@ -70,11 +70,20 @@ class OwnChainAgent(ChainAgent):
             check_or_write_format(self.directory)
         except OSError as error:
             raise store_error_of(error, self.directory) from error
-        self._former_spool = FormerSpool(self.directory)
-        stack.callback(self._former_spool.close)
+        self._former_spool = None
+        if has_spool(self.directory):
+            from ledgerd.upgrades.from_1_3.former_spool import FormerSpool
+
+            self._former_spool = FormerSpool(self.directory)
+            stack.callback(self._former_spool.close)
+
+    @property
+    def _has_former_spool(self) -> bool:
+        return self._former_spool is not None and self._former_spool.exists
 
     def _compare_with_vault(self) -> None:
-        self._former_spool.compare_with(self._outbox, self._open_gap)
+        if self._former_spool is not None:
+            self._former_spool.compare_with(self._outbox, self._open_gap)
         self._last_batch = read_last_batch(self.vault)
         if self._last_batch < self._manifested_batch:
             self._open_gap()
@@ -132,7 +141,7 @@ class OwnChainAgent(ChainAgent):
     async def _record_waiting_calls(self) -> None:
         """Record the calls that are due, and those that an earlier release has spooled, until cancelled."""
         while True:
-            await poll_until(lambda: self._is_able and (self._waiting.count or self._former_spool.exists), IDLE_S)
+            await poll_until(lambda: self._is_able and (self._waiting.count or self._has_former_spool), IDLE_S)
             try:
                 while self._is_able and await self._in_thread(self._commit_waiting_calls):
                     self._announce_late_batch()
@@ -149,7 +158,7 @@ class OwnChainAgent(ChainAgent):
     def _commit_waiting_calls(self) -> bool:
         """Commit the next batch of them; return whether there was one."""
         batch = self._begin_batch()
-        if self._former_spool.exists:
+        if self._former_spool is not None and self._former_spool.exists:
             return self._former_spool.record_next(self._outbox, self._recorder, self._clock)
         self._recorder.add_due_calls(batch, batch.now_ms)
         if batch.is_empty:
@@ -212,13 +221,13 @@ class OwnChainAgent(ChainAgent):
         """Wait, at most ``PURGE_S``, until the spool of an earlier release is deleted."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PURGE_S):
-                while self._former_spool.exists and not self._is_stopping:  # noqa: ASYNC110 - a thread changes it
+                while self._has_former_spool and not self._is_stopping:  # noqa: ASYNC110 - a thread changes it
                     await asyncio.sleep(PURGE_POLL_S)
 
     @property
     def _unbuilt_count(self) -> int:
-        return self._former_spool.unread_count
+        return 0 if self._former_spool is None else self._former_spool.unread_count
 
     @property
     def _oldest_unbuilt_ms(self) -> int | None:
-        return self._former_spool.oldest_ms
+        return None if self._former_spool is None else self._former_spool.oldest_ms

@@ -50,7 +50,7 @@ from ledgerd.carrier.sources.source_log import SourceLog
 from ledgerd.carrier.trunks.missing_sides.single_legs import SingleLegs
 from ledgerd.carrier.trunks.missing_sides.unheld_sides import UnheldSides
 from ledgerd.carrier.trunks.open_moves import OpenMoves
-from ledgerd.carrier.trunks.seen_trunks import SeenTrunk, SeenTrunks
+from ledgerd.carrier.trunks.seen_trunks import SeenTrunks
 from ledgerd.intake.agent.agent_service import VaultLocation
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
@@ -64,6 +64,7 @@ from ledgerd.intake.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
 from ledgerd.intake.cdr.trunks.assigned import IMPORTED, Trunk, table_of, trunks_in
 from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
 from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
+from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
 
 GATHER_S: Final = 0.05
 """The shortest time for which documents are collected, so that a step's disk syncs serve many."""

@@ -20,9 +20,8 @@ from msgspec.structs import replace
 
 from ledger.errors import StoreDamaged, StoreError
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
 from ledgerd.carrier.routed_calls.recent_deliveries import RECENT_MS
-from ledgerd.carrier.routed_calls.table import RoutingTable
+from ledgerd.carrier.routed_calls.table import KEEP_MS, RoutingTable
 from ledgerd.carrier.router.router import Router
 from ledgerd.intake.agent.call_counts import OWN, CallCount
 from ledgerd.intake.cdr.trunks.assigned import IMPORTED

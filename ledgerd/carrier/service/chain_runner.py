@@ -29,6 +29,7 @@ from ledgerd.base.runtime.keyfile import Token, make_private_directory, read_sec
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.accounts.former_vaults import find_all_destinations
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.billing.journal.own_journal import Listing, Move
@@ -45,6 +46,7 @@ from ledgerd.carrier.router.own_chain_agent import OwnChainAgent
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.chain_settings import agent_settings, node_config, read_links, settlement_settings
 from ledgerd.carrier.service.closing_notice import recall_closing, remember_closing
+from ledgerd.carrier.service.conversions import convert_rejected_counts, keep_erased_numbers
 from ledgerd.carrier.service.destinations import cover_of_agreements
 from ledgerd.carrier.service.link_key_check import LinkKeyState, check_link_keys
 from ledgerd.carrier.service.local_settlement import local_page_requester, wake_after_final_blocks
@@ -63,14 +65,13 @@ from ledgerd.intake.vault.call_destinations import CallDestinations, Destination
 from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT
+from ledgerd.node.programs.extensions import Extensions
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, STOP_SECONDS, RunningNode, running_node, serve_app
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.snapshot_start import Stopped
 from ledgerd.node.service.store_rebuild import can_rebuild, rebuild_store
 from ledgerd.remote.local_client import LocalClient
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.upgrades.from_1_3.earlier_erasures import keep_erased_numbers
-from ledgerd.upgrades.from_1_3.former_counts import convert_rejected_counts
 from p2p.farewells import Farewells
 
 RESTART_MIN_S: Final = 1.0
@@ -339,7 +340,7 @@ class ChainRunner:
             self.stop,
             serve=self._serve,
             start_agent=self._running_agent,
-            request_page=pages,
+            extensions=Extensions(load_settlement_api=lambda: SETTLEMENT_API, ask_settlement=pages),
             has_own_accounts=self.chain.is_carriers_own,
         ) as running:
             assert running.agent is not None

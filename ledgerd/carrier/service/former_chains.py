@@ -18,6 +18,8 @@ from ledger.errors import ConfigError, LedgerError, StoreError
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+from ledgerd.carrier.account_pages.page_requests import page_requester
 from ledgerd.carrier.accounts.former_vaults import open_vault
 from ledgerd.carrier.installation.directory import Carrier, Chain, locked
 from ledgerd.carrier.installation.own_chains import account_names, read_own_partner
@@ -27,8 +29,8 @@ from ledgerd.carrier.service.chain_runner import ChainHost, ChainRunner
 from ledgerd.carrier.service.chain_settings import settlement_settings
 from ledgerd.intake.agent.chain_agent import RETAIN_S, ChainAgent
 from ledgerd.intake.config.options import AgentConfig, NodeConfig
+from ledgerd.node.programs.extensions import Extensions
 from ledgerd.node.programs.ledgerd import running_node
-from ledgerd.upgrades.from_1_2.account_move import adopt_retention, finish_move, move_account
 
 POLL_S: Final = 0.1
 STEP_INTERVAL_S: Final = 1.0
@@ -59,7 +61,11 @@ class _FormerRunner(ChainRunner):
     async def _run_node(self, config: NodeConfig) -> None:
         without_agent = replace(config, agent_spool=None)
         with open_vault(self.chain, wait_s=0) as vault:
-            async with running_node(without_agent, self.stop, serve=self._serve, vault=vault) as running:
+            pages = page_requester(self.chain.settlement)
+            extensions = Extensions(load_settlement_api=lambda: SETTLEMENT_API, ask_settlement=pages)
+            async with running_node(
+                without_agent, self.stop, serve=self._serve, vault=vault, extensions=extensions
+            ) as running:
                 self.running, self.error = running, ""
                 try:
                     await self.stop.wait()
@@ -206,6 +212,8 @@ class FormerChains:
         return None if own is None else own.agent
 
     async def _move(self, runner: ChainRunner) -> None:
+        from ledgerd.upgrades.from_1_2.account_move import adopt_retention, move_account
+
         host, chain = self._host, runner.chain
         if chain.read_settings().peers:
             raise ConfigError("another machine also runs this chain", hint="Remove the peers from its chain.toml")
@@ -281,6 +289,8 @@ class FormerChains:
 
 
 async def _finish(chain: Chain, own_agent: ChainAgent) -> None:
+    from ledgerd.upgrades.from_1_2.account_move import finish_move
+
     await asyncio.to_thread(finish_move, chain)
     await own_agent.reload_dead_letters()
 

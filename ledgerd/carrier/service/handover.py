@@ -16,9 +16,9 @@ from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.journal.own_journal import Handover, JournalEntry
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.rating.periods import format_day
 
 DRAIN_S: Final = 20.0

@@ -1,37 +1,24 @@
-"""Runs the intake that all chains share: the router, with the sources and the port of an agent.
-
-Source: docs/operate/service.md, "Connect your platform".
-"""
+"""What the service knows of the intake that all chains share, and what the intake knows of a chain."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
-from ledgerd.base.http.http_server import HttpServer
-from ledgerd.base.runtime.keyfile import Token, read_secret
+from ledgerd.base.runtime.keyfile import Token
 from ledgerd.carrier.duplicates.chain_vaults import ChainVault
 from ledgerd.carrier.duplicates.overlaps.recorded_numbers import PartyReader
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.routed_calls.table import RoutingTable
-from ledgerd.carrier.router.router import Router, RouterSettings
+from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls
+from ledgerd.carrier.service.partner_rates import ChainHost
 from ledgerd.carrier.service.recorded_parties import has_caught_up, read_parties
-from ledgerd.carrier.sources.service.checks.watch_observer import WatchObserver
-from ledgerd.carrier.sources.service.rereading.row_filter import RereadRowFilter
 from ledgerd.carrier.workers.hub import WorkerHub
 from ledgerd.intake.agent.http_api import AgentHttpApi
-from ledgerd.intake.agent.inputs.watches import Watches
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
-from ledgerd.intake.config.options import Address, AgentConfig, parse_address
-from ledgerd.node.backup.files_to_copy import BackupParts
-from ledgerd.node.backup.live_backup import serve_backups
-from ledgerd.node.programs.agent_sources import ConfiguredSources, cdr_source_settings
-from ledgerd.node.programs.ledger_agent import MIB, STOP_S, read_join_timeouts, start_server
+from ledgerd.intake.config.options import Address, AgentConfig
 
 
 class RunningIntake(NamedTuple):
@@ -41,6 +28,21 @@ class RunningIntake(NamedTuple):
     api: AgentHttpApi
     listen: Address
     workers: WorkerHub
+
+
+class OpenIntake(Protocol):
+    """Starts the intake. Its sources depend on the service, so the service is given this function."""
+
+    def __call__(
+        self,
+        carrier: Carrier,
+        config: AgentConfig,
+        table: RoutingTable,
+        tokens: Sequence[Token],
+        *,
+        accounts: ChainHost,
+    ) -> AbstractAsyncContextManager[RunningIntake]:
+        """Return a context that accepts and routes CDRs. Raises ConfigError or StoreError."""
 
 
 def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: bool = False) -> ChainVault:
@@ -58,40 +60,3 @@ def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: boo
         read_transaction=lambda tx_id: None if running is None else running.node.store.body(tx_id),
         parties=None if is_retired else PartyReader(partial(read_parties, runner), partial(has_caught_up, runner)),
     )
-
-
-@asynccontextmanager
-async def running_intake(
-    carrier: Carrier, config: AgentConfig, table: RoutingTable, tokens: Sequence[Token], *, accounts: ChainHost
-) -> AsyncIterator[RunningIntake]:
-    """Accept and route CDRs while the context is open. Raises ConfigError or StoreError."""
-    adapters, where = Adapters(config.sources), f"{carrier.settings_file}: agent_listen"
-    sources = ConfiguredSources(cdr_source_settings(config), adapters, config.kafka_config)
-    address = parse_address(carrier.settings.agent_listen, where=where)
-    settings = RouterSettings(
-        carrier.spool,
-        read_secret(carrier.secret),
-        adapters=adapters,
-        times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s),
-        sensitive=parse_sensitive(config.sensitive, config.region),
-        reserve_bytes=config.reserve_mib * MIB,
-        price_calls=partial(quote_calls, accounts),
-        vaults={chain.name: vault_of(chain) for chain in carrier.stored_chains()},
-    )
-    router = Router(settings, table)
-    router.intake.row_filter = RereadRowFilter(router)
-    async with AsyncExitStack() as stack:
-        stack.push_async_callback(router.stop)
-        stack.enter_context(serve_backups(BackupParts("agent", carrier.spool, None, router.vault, carrier.spool)))
-        workers = WorkerHub(carrier.path, router, config.kafka_config, sources.names)
-        stack.push_async_callback(workers.close)
-        observer = WatchObserver(router, accounts, carrier, config.region)
-        watches = Watches(sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic, observer))
-        stack.push_async_callback(watches.stop)
-        api = AgentHttpApi(router, tokens, watches.watches)
-        server = HttpServer(api)
-        stack.push_async_callback(server.close, STOP_S)
-        listen = await start_server(server, address, where)
-        router.start()
-        watches.start()
-        yield RunningIntake(router, api, listen, workers)

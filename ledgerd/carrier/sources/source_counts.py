@@ -15,10 +15,9 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import HOUR_MS
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.manifests import ManifestLog, RowCount, RowFate, RowSource
-from ledgerd.carrier.routed_calls.table import RoutingTable
+from ledgerd.carrier.routed_calls.table import KEEP_MS, RoutingTable
 from ledgerd.intake.agent.call_counts import read_received_by_day
 from ledgerd.intake.agent.dead_letters.queue import kind_name
 from ledgerd.intake.cdr.call_routes import talk_seconds

@@ -11,13 +11,13 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
-from typing import Final
+from typing import Final, Protocol
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS, DeliveredCalls
+from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.routed_calls.held_calls import UNASSIGNED, WAITING, RoutedCall
 from ledgerd.carrier.routed_calls.manifests import ManifestLog, RowCount, RowFate, RowSource
-from ledgerd.carrier.router.sorter import SortedCalls
+from ledgerd.carrier.routed_calls.table import KEEP_MS, RoutingTable
 from ledgerd.carrier.sources.doubts import DoubtLog
 from ledgerd.carrier.sources.dropped_copies import DroppedCopies
 from ledgerd.carrier.sources.file_log import FileLog
@@ -60,6 +60,15 @@ def source_in(kind: int, document: bytes) -> RowSource:
     return _row_source(kind, NO_FILE, named[1].decode() if (named := _MAPPING.match(document)) else "")
 
 
+class RoutedStep(Protocol):
+    """The rows that the router has read in one step, and the calls that it has routed."""
+
+    table: RoutingTable
+    now_ms: int
+    calls: list[RoutedCall]
+    rows: list[tuple[RowSource, RoutedCall | RowFate]]
+
+
 class SourceLog:
     """What the router knows of its sources. Methods block, and raise StoreError. Those with ``db`` use its transaction.
 
@@ -100,7 +109,7 @@ class SourceLog:
             titles[source] = title if taken[title] == 1 else f"{title} (format {taken[title]})"
         return lambda source: titles.get(source, source)
 
-    def name_sources(self, frames: Sequence[Frame], result: SortedCalls) -> None:
+    def name_sources(self, frames: Sequence[Frame], result: RoutedStep) -> None:
         """Add the mapping and the imported file to the sources of a step's rows, which are those of ``frames``."""
         with self._vault.read_connection() as db:
             awaited = self.unmarked.awaited_kinds(db) if frames else set()
@@ -124,7 +133,7 @@ class SourceLog:
         return source
 
     def save(
-        self, db: sqlite3.Connection, result: SortedCalls, counts: Sequence[RowCount]
+        self, db: sqlite3.Connection, result: RoutedStep, counts: Sequence[RowCount]
     ) -> dict[int, list[RoutedCall]]:
         """Account for a step, once its calls are held and before their CDRs are remembered; return them by file.
 
@@ -158,7 +167,7 @@ class SourceLog:
         return by_file
 
     def _by_source(
-        self, db: sqlite3.Connection, result: SortedCalls, *, has_unmarked: bool
+        self, db: sqlite3.Connection, result: RoutedStep, *, has_unmarked: bool
     ) -> Mapping[RowSource, list[RoutedCall]]:
         of_rows, awaited = {id(row): source for source, row in result.rows}, self.unmarked.awaited_kinds(db)
         by_source = defaultdict[RowSource, list[RoutedCall]](list)

@@ -14,11 +14,11 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS, DeliveredCalls
+from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.fingerprints import make_fingerprints
 from ledgerd.carrier.duplicates.sightings import CdrName, name_of
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
-from ledgerd.carrier.routed_calls.table import HOLD_MS
+from ledgerd.carrier.routed_calls.table import HOLD_MS, KEEP_MS
 from ledgerd.intake.vault.vault import Vault
 
 NO_FILE: Final = 0

@@ -26,13 +26,13 @@ from ledger.storage.durable_files import replace_file, store_error_of, sync_dire
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.directory import locked
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
-from ledgerd.carrier.installation.location import STANDBY_COPY, is_standby
 from ledgerd.carrier.installation.machine_links import check_owner
 from ledgerd.carrier.standby.changes import Commit, Inventory, apply_changes, encode_frame, read_changes, take_inventory
 from ledgerd.carrier.standby.connection import InventoryRequired, ask_primary
 from ledgerd.carrier.standby.link import PrimaryLink, read_primary_link, write_link
 from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupWriter, Root
 from ledgerd.node.backup.installation import service_user
+from ledgerd.setup.carrier_location import STANDBY_COPY, is_standby
 
 INTERVAL_S: Final = 5.0
 CHANGES_FILE: Final = "standby-changes"

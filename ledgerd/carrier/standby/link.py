@@ -16,10 +16,10 @@ from ledger.storage.durable_files import replace_file, sync_directory
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier, locked
 from ledgerd.carrier.installation.invitations.code import Code, parse_code
-from ledgerd.carrier.installation.location import PRIMARY_LINK_FILE
 from ledgerd.carrier.installation.machine_links import CODE_LIFETIME_MS, new_code, read_link_file
 from ledgerd.carrier.standby.changes import Inventory
 from ledgerd.node.backup.installation import STANDBY_LINK_FILE
+from ledgerd.setup.carrier_location import PRIMARY_LINK_FILE
 
 WAITING_ADVICE: Final = (
     "After a restart, the primary waits for its standby. If that is lost and has not taken over, run ledgerctl "

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from ledger.errors import PeerError
 from ledger.storage.durable_files import sync_directory
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.installation.location import PRIMARY_LINK_FILE, SETTINGS_FILE, STANDBY_COPY
 from ledgerd.carrier.installation.machine_links import check_owner
 from ledgerd.carrier.standby.connection import PrimaryBusy, PrimaryOutdated, PrimaryUnreachable, ask_primary
 from ledgerd.carrier.standby.follower import check_is_complete, locked_standby, update_copy
 from ledgerd.carrier.standby.link import PrimaryLink, write_link
 from ledgerd.node.backup.backup import finish_store
 from ledgerd.node.backup.whole_backup import mark_as_restored
+from ledgerd.setup.carrier_location import PRIMARY_LINK_FILE, SETTINGS_FILE, STANDBY_COPY
 
 STOP_TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.2

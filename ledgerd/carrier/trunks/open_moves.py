@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import QUARTER_HOUR_MS
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
+from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.routed_calls.withdrawn_calls import WithdrawnCall
 from ledgerd.intake.vault.vault import Vault
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
@@ -20,12 +20,11 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.routed_calls.table import HOLD_MS
 from ledgerd.intake.cdr.call_routes import CallRoute
 from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.cdr.trunks.assigned import Direction, Trunk
+from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
+from ledgerd.intake.cdr.trunks.trunk_lists import TRUNKS_MAX, SeenTrunk
 from ledgerd.intake.vault.vault import Vault
 
-TRUNKS_MAX: Final = 1_000
-"""The most trunks that are kept. Those with the fewest calls are deleted first."""
 FORMER_TRUNKS_MAX: Final = 10_000
 """The most networks and fields of deleted trunks that are kept. Any further calls may have had any trunk."""
 
@@ -62,38 +61,6 @@ _ADD: Final = """INSERT INTO seen_trunk VALUES (?, ?, ?, ?, ?)
     ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, last_ms = excluded.last_ms"""
 _ORDER: Final = "ORDER BY calls DESC, last_ms DESC"
 _decode_trunk: Final = msgspec.json.Decoder(Trunk | TrunkUse).decode
-
-
-class SeenTrunk(msgspec.Struct, frozen=True):
-    """A trunk, its number of calls, and the times of its first and last call."""
-
-    field: str
-    value: str
-    direction: Direction
-    calls: int
-    first_ms: int
-    last_ms: int
-    partner: str = ""
-    """Empty if the trunk is not assigned."""
-
-
-class PartnerTrunks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """All trunks of one partner."""
-
-    trunks: Annotated[list[Trunk], msgspec.Meta(max_length=TRUNKS_MAX)]
-
-
-class Assignment(PartnerTrunks, frozen=True):
-    """Replaces the trunks of a partner. The carrier's own name marks trunks that belong to no partner."""
-
-    partner: str
-
-
-class TrunkList(msgspec.Struct, frozen=True):
-    """The trunks of each partner and the trunks seen in recent calls, busiest first."""
-
-    assigned: dict[str, list[Trunk]]
-    seen: list[SeenTrunk]
 
 
 class SeenTrunks:

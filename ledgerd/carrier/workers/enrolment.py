@@ -20,8 +20,8 @@ from ledger.storage.durable_files import replace_file
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier, locked
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, parse_code
-from ledgerd.carrier.installation.location import SERVICE_LINK_FILE
 from ledgerd.carrier.installation.machine_links import CODE_LIFETIME_MS, check_owner, new_code, read_link_file
+from ledgerd.setup.carrier_location import SERVICE_LINK_FILE
 
 WORKERS_FILE: Final = "workers.json"
 CODE_PREFIX: Final = "worker-"

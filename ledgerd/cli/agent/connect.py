@@ -19,7 +19,6 @@ from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.installation.location import is_in_use
 from ledgerd.carrier.installation.site_energy import check_on_chains
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
 from ledgerd.cli.agent.call_samples import (
@@ -60,6 +59,7 @@ from ledgerd.intake.cdr.platforms.mapping.adapter import EXPORT
 from ledgerd.intake.cdr.platforms.registry import CAPTURES
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import AgentConfig, load_agent_config, parse_address, read_toml
+from ledgerd.setup.carrier_location import is_in_use
 
 WAIT_S: Final = 60
 

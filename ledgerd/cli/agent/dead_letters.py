@@ -18,7 +18,6 @@ from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.carrier.duplicates.rules.same_call import DOUBT
-from ledgerd.carrier.installation.location import is_in_use
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import Json
@@ -34,6 +33,7 @@ from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.intake.cdr.platforms.mapping.adapter import decode_document
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.platforms.row_documents import read_row
+from ledgerd.setup.carrier_location import is_in_use
 
 dead_app = command_group("Inspect, correct, retry or drop undeliverable CDRs.")
 SpoolOption = Annotated[

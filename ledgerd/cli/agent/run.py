@@ -19,15 +19,16 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_token
 from ledgerd.base.runtime.structlog_import import import_structlog
-from ledgerd.carrier.installation.location import is_in_use
 from ledgerd.cli.common.ca_file import set_trusted_ca
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
+from ledgerd.cli.common.extensions import read_export
 from ledgerd.cli.common.option_spelling import options_as_given
 from ledgerd.cli.common.options import warn_unused_options
 from ledgerd.cli.common.output import escape_unprintable, print_line
 from ledgerd.intake.config.options import AgentConfig, load_agent_config, option_origins
 from ledgerd.remote.certificate_errors import explain_certificate_error
+from ledgerd.setup.carrier_location import is_in_use
 
 if TYPE_CHECKING:
     from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
@@ -54,7 +55,7 @@ def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
     set_up_logs(options.log_level, options.log_format)
     origins = option_origins(AgentConfig, flags, os.environ, config)
     with options_as_given(lambda: origins):
-        raise typer.Exit(run_agent(options, lambda: load_agent_config(flags, os.environ, config)))
+        raise typer.Exit(run_agent(options, lambda: load_agent_config(flags, os.environ, config), read_export))
 
 
 def feed(

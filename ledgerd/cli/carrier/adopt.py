@@ -16,8 +16,8 @@ import typer
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.structlog_import import import_structlog
-from ledgerd.carrier.installation.location import HOME_VARIABLE, home_path
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path
 
 if TYPE_CHECKING:
     from ledgerd.upgrades.adoption.adopt import Adoption

@@ -11,12 +11,12 @@ import typer
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import CarrierSettings
 from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, parse_endpoint
-from ledgerd.carrier.installation.location import HOME_VARIABLE, home_path
 from ledgerd.cli.carrier.pairing import check_member_name
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.energy_assumptions import SITE_COUNTRY_HELP, print_assumptions
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import parse_address
+from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path
 
 
 def init(

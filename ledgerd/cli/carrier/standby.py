@@ -14,7 +14,6 @@ from ledger.storage.durable_files import store_error_of
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.endpoint import parse_endpoint
-from ledgerd.carrier.installation.location import home_path
 from ledgerd.carrier.installation.machine_links import check_owner
 from ledgerd.carrier.standby import promotion
 from ledgerd.carrier.standby.follower import create_standby, locked_standby, update_copy
@@ -23,6 +22,7 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.node.backup.installation import STANDBY_LINK_FILE
+from ledgerd.setup.carrier_location import home_path
 
 standby_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Set up a standby machine, or promote it.")
 

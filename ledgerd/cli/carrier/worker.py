@@ -15,7 +15,6 @@ from ledger.storage.durable_files import store_error_of
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.endpoint import parse_endpoint
-from ledgerd.carrier.installation.location import home_path
 from ledgerd.carrier.workers.connection import TIMEOUT_S, ask_service
 from ledgerd.carrier.workers.enrolment import invite_worker, new_service_link, remove_worker, write_service_link
 from ledgerd.carrier.workers.messages import Heartbeat, News
@@ -28,6 +27,7 @@ from ledgerd.doctor.worker_findings import examine_worker
 from ledgerd.intake.kafka.client_properties import read_client_properties
 from ledgerd.intake.kafka.clients import import_aiokafka
 from ledgerd.remote import Client
+from ledgerd.setup.carrier_location import home_path
 
 worker_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Add or remove workers on other machines.")
 Name = Annotated[str, typer.Argument(help="The worker's name, such as its host name.")]

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.installation.location import (
+from ledgerd.cli.common.options import TokenFile, read_token, set_parameters, typer_parameters
+from ledgerd.setup.carrier_location import (
     CHAIN_VARIABLE,
     DEFAULT_HOME,
     HOME_VARIABLE,
@@ -26,7 +27,6 @@ from ledgerd.carrier.installation.location import (
     is_in_use,
     is_initialised,
 )
-from ledgerd.cli.common.options import TokenFile, read_token, set_parameters, typer_parameters
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier, Chain

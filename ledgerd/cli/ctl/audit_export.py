@@ -11,9 +11,9 @@ from typing import Annotated
 import typer
 
 from ledger.storage.durable_files import store_error_of
-from ledgerd.carrier.installation.location import home_path
 from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.setup.carrier_location import home_path
 
 
 def audit_export(

@@ -17,7 +17,6 @@ from ledger.storage.durable_files import store_error_of, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
-from ledgerd.carrier.installation.location import home_path, is_in_use, is_initialised, is_standby
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.node.backup.backup_file import BackupReader
@@ -25,6 +24,7 @@ from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.node.backup.files_to_copy import CLOSED_FILE
 from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
 from ledgerd.node.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
+from ledgerd.setup.carrier_location import home_path, is_in_use, is_initialised, is_standby
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier

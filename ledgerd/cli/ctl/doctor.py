@@ -15,7 +15,6 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.installation.location import SETTINGS_FILE, home_path, is_in_use, is_standby, is_worker
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import Json, Urls, choose_urls, read_token
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
@@ -25,6 +24,7 @@ from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import EXIT_STATUS, Finding, Level, worst_level
 from ledgerd.doctor.gather import gather
 from ledgerd.remote.certificate_errors import explain_certificate_error
+from ledgerd.setup.carrier_location import SETTINGS_FILE, home_path, is_in_use, is_standby, is_worker
 
 TIMEOUT_S = 5.0
 CHECK_COLUMNS = 11

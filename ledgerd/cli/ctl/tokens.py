@@ -17,12 +17,12 @@ from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import now_ms, parse_time_ms
 from ledgerd.base.runtime.keyfile import EDITED_BYTES_MAX, ROLES, Token, edit_tokens, new_token, read_tokens
 from ledgerd.base.runtime.spelling import suggest_name
-from ledgerd.carrier.installation.location import is_in_use
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_json, print_line, print_rows
+from ledgerd.setup.carrier_location import is_in_use
 
 token_app = command_group("Manage the access tokens of a node or agent.")
 File = Annotated[

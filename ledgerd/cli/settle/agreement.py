@@ -97,7 +97,7 @@ class SettlementOptions:
     def find_home(self) -> Path:
         """Return the carrier's directory, in which the folder is ``chains/NAME/settlement``. Raises ConfigError."""
         from ledger.errors import ConfigError
-        from ledgerd.carrier.installation.location import is_initialised
+        from ledgerd.setup.carrier_location import is_initialised
 
         home = self.folder.absolute().parent.parent.parent
         if not is_initialised(home):

@@ -7,20 +7,20 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
-from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ledgerd.carrier.installation.location import CHAIN_VARIABLE, is_in_use
+from ledgerd.base.runtime.clock import now_utc
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.options import Json, TokenFile, read_token
 from ledgerd.cli.settle.balance import open_tables
 from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period_days
+from ledgerd.setup.carrier_location import CHAIN_VARIABLE, is_in_use
 
 if TYPE_CHECKING:
     from ledgerd.carrier.billing.legs.transit_margin import TransitRoute
@@ -58,7 +58,7 @@ def transit(
     from ledgerd.carrier.installation.directory import Carrier
     from ledgerd.cli.common.output import print_json
 
-    period = resolve_days(period) or f"{datetime.now(UTC):%Y-%m}"
+    period = resolve_days(period) or f"{now_utc():%Y-%m}"
     days = parse_period_days(period)
     sources = {name: getattr(context.get_parameter_source(name), "name", "") for name in ("folder", "chain")}
     uses_carrier = sources["folder"] == "DEFAULT" and (sources["chain"] == "COMMANDLINE" or is_in_use(home))

@@ -78,6 +78,15 @@ def join_partners(names: Iterable[str]) -> str:
     return _TRANSIT_SEPARATOR.join(filter(None, names))
 
 
+def parse_all_trunks(
+    carrier: str, tables: Mapping[str, Mapping[str, Any]], declared: Mapping[str, TrunkDeclaration]
+) -> PartnerReferences:
+    """Return what recognises all partners and the carrier's own trunks, without keys. Raises ConfigError."""
+    # Where a field does not say which side it describes, the first match counts, so the carrier's own come last.
+    partners = sorted(parse_partners(tables, declared), key=lambda partner: partner.member_id == carrier)
+    return PartnerReferences(tuple(partners), (), carrier=carrier)
+
+
 def parse_partners(
     tables: Mapping[str, Mapping[str, Any]], declared: Mapping[str, TrunkDeclaration] | None = None
 ) -> tuple[Partner, ...]:

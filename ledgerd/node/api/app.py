@@ -14,6 +14,7 @@ from ledger.errors import ArchiveUnavailable
 from ledgerd.audit.proofs.final_block import ProofReader
 from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware
 from ledgerd.base.http.json_responses import problem_middleware
+from ledgerd.base.http.lazy_routes import LazyRoutes
 from ledgerd.base.http.request_log import log_requests, request_count_middleware
 from ledgerd.base.http.routes import add_routes
 from ledgerd.base.runtime.logs import get_log
@@ -29,6 +30,7 @@ from ledgerd.node.api.query_parameters import reject_unknown_parameters
 from ledgerd.node.api.record_intake import RecordIntake, VaultWriter
 from ledgerd.node.api.records import figures
 from ledgerd.node.api.records import record_endpoints as records
+from ledgerd.node.api.settlement_api import SETTLEMENT_PATH
 from ledgerd.node.core.store_with_archive import StoreWithArchive
 
 
@@ -45,7 +47,7 @@ def make_app(node: Backend, parts: ApiParts) -> web.Application:
             request_count_middleware(node.counters),
             problem_middleware,
             host_check_middleware(parts.hosts),
-            reject_unknown_parameters(ROUTES),
+            reject_unknown_parameters,
             load_archived_blocks(node),
         ]
     )
@@ -61,6 +63,7 @@ def make_app(node: Backend, parts: ApiParts) -> web.Application:
     app[BODY_MEMORY] = BodyMemory()
     app[streamed_responses.EXPORT_SLOTS] = asyncio.Semaphore(streamed_responses.EXPORTS_MAX)
     add_routes(app, ROUTES)
+    app.router.register_resource(LazyRoutes(SETTLEMENT_PATH, lambda: parts.load_settlement_api().routes))
     app[streamed_responses.OPEN_STREAMS] = set()
     app.on_shutdown.append(streamed_responses.end_streams)
     app.cleanup_ctx.append(_run_vault_writer)

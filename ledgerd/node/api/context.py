@@ -15,13 +15,13 @@ from ledgerd.audit.transparency_log.signed_notes import LogKey, NoteKey
 from ledgerd.base.http.access import Tokens
 from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.keyfile import Token
-from ledgerd.carrier.account_pages.page_requests import RequestPage
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.api.phone_proxy import PhoneProxy
 from ledgerd.node.api.record_intake import RecordIntake, RecordStore, VaultWriter
+from ledgerd.node.api.settlement_api import AskSettlement, SettlementApi
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +42,7 @@ class ApiParts:
         records_archive: where closed partitions are copied to.
         shortens_links: as in ``RecordTable``.
         settlement: sends requests to the settlement service; None if there is no such service.
+        load_settlement_api: imports the routes under ``/v1/settlement``, when they are first needed.
         phone: the SIP proxy for telephones in browsers; None if there is none.
     """
 
@@ -57,7 +58,8 @@ class ApiParts:
     records_retention_ms: int | None = None
     records_archive: ArchiveStorage | None = None
     shortens_links: bool = False
-    settlement: RequestPage | None = None
+    settlement: AskSettlement | None = None
+    load_settlement_api: Callable[[], SettlementApi] = SettlementApi
     phone: PhoneProxy | None = None
 
 

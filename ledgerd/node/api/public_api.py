@@ -39,7 +39,7 @@ def make_public_app(api: web.Application, clients: ClientLimits) -> web.Applicat
             request_count_middleware(node.counters),
             problem_middleware,
             clients.middleware,
-            reject_unknown_parameters(ROUTES),
+            reject_unknown_parameters,
             load_archived_blocks(node),
         ]
     )

@@ -8,15 +8,14 @@ Source: docs/develop/api.md, "Access".
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final
 
-from aiohttp import hdrs, web
-from aiohttp.typedefs import Handler, Middleware
+from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from ledger.errors import EncodingError, FieldError
 from ledgerd.base.http.errors import NotFound
-from ledgerd.base.http.routes import Route
+from ledgerd.base.http.routes import route_of
 from ledgerd.base.runtime.spelling import check_names
 
 UNCHECKED_ROUTES: Final = frozenset({"/", "/explorer/{file}", "/explorer/{directory}/{file}", "/healthz", "/metrics"})
@@ -41,28 +40,17 @@ def number_in(request: web.Request, name: str, default: int, *, least: int = 0, 
     return int(text)
 
 
-def reject_unknown_parameters(routes: Iterable[Route]) -> Middleware:
-    """Return a middleware that rejects query parameters that the route does not declare, or that are repeated."""
-    declared = {
-        (route.method, route.template): (
-            [parameter.name for parameter in route.query_parameters],
-            frozenset(parameter.name for parameter in route.query_parameters if parameter.is_repeatable),
-        )
-        for route in routes
-    }
-
-    @web.middleware
-    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        resource = request.match_info.route.resource
-        if resource is not None and request.query_string and resource.canonical not in UNCHECKED_ROUTES:
-            method = hdrs.METH_GET if request.method == hdrs.METH_HEAD else request.method
-            names, repeatable = declared[method, resource.canonical]
-            try:
-                check_names([name for name, _ in request.query.items()], names, repeated=repeatable)
-            except FieldError as error:
-                if not resource.canonical.startswith(INGEST_PREFIX):
-                    raise
-                raise NotFound.from_error(error) from None
-        return await handler(request)
-
-    return middleware
+@web.middleware
+async def reject_unknown_parameters(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Reject query parameters that the route does not declare, or that are repeated."""
+    route = route_of(request) if request.query_string else None
+    if route is not None and route.template not in UNCHECKED_ROUTES:
+        names = [parameter.name for parameter in route.query_parameters]
+        repeatable = {parameter.name for parameter in route.query_parameters if parameter.is_repeatable}
+        try:
+            check_names([name for name, _ in request.query.items()], names, repeated=repeatable)
+        except FieldError as error:
+            if not route.template.startswith(INGEST_PREFIX):
+                raise
+            raise NotFound.from_error(error) from None
+    return await handler(request)

@@ -15,12 +15,12 @@ import msgspec
 from ledger.errors import FieldError, LedgerError
 from ledgerd.base.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
 from ledgerd.base.runtime.keyfile import Token
-from ledgerd.carrier.trunks.seen_trunks import Assignment
 from ledgerd.intake.agent.agent import Agent
 from ledgerd.intake.agent.http_api import AgentHttpApi, internal_error_reply
 from ledgerd.intake.agent.inputs.watches import Watch
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.partner_references import PartnerReferences
+from ledgerd.intake.cdr.trunks.trunk_lists import Assignment
 from ledgerd.intake.vault.call_destinations import find_all_parties, find_destinations, find_parties, parse_query
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.programs.agent_trunks import TrunkAssignments

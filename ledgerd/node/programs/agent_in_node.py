@@ -17,6 +17,7 @@ from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.config.energy_options import parse_energy_profile
 from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.intake.vault.vault import Vault
+from ledgerd.node.programs.agent_sources import ReadExport
 from ledgerd.node.programs.ledger_agent import read_join_timeouts, read_proxy_tokens, serving_agent
 from ledgerd.node.service.node import Node
 
@@ -28,6 +29,8 @@ def agent_in_node(
     local_api: LocalApi,
     vault: Vault | None,
     profile_of: Callable[[bytes], CarrierProfile],
+    *,
+    read_export: ReadExport | None,
 ) -> AbstractAsyncContextManager[tuple[Agent, Address]]:
     """Return a context that runs an agent, and yields the agent and its address.
 
@@ -43,6 +46,7 @@ def agent_in_node(
         vault=vault,
         watch=config.watch,
         kafka_config=config.kafka_config,
+        read_export=read_export,
     )
 
 

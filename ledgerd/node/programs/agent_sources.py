@@ -5,7 +5,7 @@ Source: docs/connect/agent.md, "Watched files", and docs/connect/kafka.md.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,11 @@ from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.disk_usage import warn_world_readable
 from ledgerd.intake.agent.inputs.call_journal import CallJournal
 from ledgerd.intake.agent.inputs.database_cdrs import adapter_for_mapping
-from ledgerd.intake.agent.inputs.document_reader import check_supports_growing_files
+from ledgerd.intake.agent.inputs.document_reader import (
+    DocumentChunk,
+    Read,
+    check_supports_growing_files,
+)
 from ledgerd.intake.agent.inputs.file_summary import FileObserver
 from ledgerd.intake.agent.inputs.followed_export import ExportFollower
 from ledgerd.intake.agent.inputs.followed_file import FileFollower
@@ -30,6 +34,7 @@ from ledgerd.intake.agent.inputs.watched_database import DatabaseSettings, Datab
 from ledgerd.intake.agent.inputs.watched_files import (
     FolderSettings,
     FollowedFileSettings,
+    ReadFile,
     WatchedFolder,
     parse_file_watch_settings,
 )
@@ -48,6 +53,8 @@ FROM: Final = "from"
 
 SourceSettings = FolderSettings | FollowedFileSettings | TopicSettings | DatabaseSettings | HepSettings | RadiusSettings
 ShareTopic = Callable[[TopicSettings, Adapter], Watch]
+ReadExport = Callable[[Path, str, Read], Iterator[DocumentChunk]]
+"""Yields the documents of a call file, given its profile, the name of its watch, and its contents."""
 
 
 def cdr_source_settings(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
@@ -104,10 +111,17 @@ def _settings_of_watch_and_from(config: AgentConfig) -> Mapping[str, Mapping[str
 class ConfiguredSources:
     """The CDR sources in the configuration, checked before the agent starts."""
 
-    def __init__(self, tables: Mapping[str, Mapping[str, Any]], adapters: Adapters, kafka_config: Path | None) -> None:
+    def __init__(
+        self,
+        tables: Mapping[str, Mapping[str, Any]],
+        adapters: Adapters,
+        kafka_config: Path | None,
+        read_export: ReadExport | None = None,
+    ) -> None:
         """Check the settings of the sources (``tables``, by name). Raises ConfigError.
 
         kafka_config: file with the access data for Kafka clusters.
+        read_export: required to open a watch that has a profile.
         """
         self._settings = [_parse_source(name, table) for name, table in tables.items()]
         self._built_in = adapters.built_in
@@ -120,6 +134,7 @@ class ConfiguredSources:
                 adapter_for(one, by_name)
         warn_world_readable(map(_secret_file, self._settings, tables.values()))
         self._kafka_config = kafka_config
+        self._read_export = read_export
         if any(isinstance(one, TopicSettings) for one in self._settings):
             # Checked again for each connection; here to report errors at the start.
             import_aiokafka()
@@ -163,7 +178,9 @@ class ConfiguredSources:
         else:
             adapter = adapter_for(source, self._by_name)
         if isinstance(source, FolderSettings | FollowedFileSettings) and source.profile is not None:
-            return _open_exports(source, source.profile, keep, positions, observer)
+            assert self._read_export is not None
+            read_file = partial(self._read_export, source.profile, source.name)
+            return _open_exports(source, read_file, keep, positions, observer)
         if isinstance(source, FolderSettings):
             return WatchedFolder(source, adapter, keep, steady_ms=steady_ms, directory=positions, observer=observer)
         if isinstance(source, HepSettings):
@@ -190,15 +207,12 @@ class ConfiguredSources:
 
 def _open_exports(
     source: FolderSettings | FollowedFileSettings,
-    profile: Path,
+    read_file: ReadFile,
     keep: StoreDocuments,
     positions: Path,
     observer: FileObserver | None,
 ) -> Watch:
-    # Most agents never need the file checks, which take time to load.
-    from ledgerd.file_checks.exports.worker import read_export
-
-    adapter, read_file = export_adapter(), partial(read_export, profile, source.name)
+    adapter = export_adapter()
     if isinstance(source, FolderSettings):
         return WatchedFolder(
             source, adapter, keep, read_file=read_file, steady_ms=steady_ms, directory=positions, observer=observer

@@ -17,12 +17,12 @@ import msgspec
 
 from ledger.errors import FieldError, LedgerError
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.carrier.routed_calls.table import RoutingTable
-from ledgerd.carrier.trunks.seen_trunks import TRUNKS_MAX, Assignment, SeenTrunk, TrunkList
 from ledgerd.intake.agent.agent import Agent
-from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
+from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_all_trunks, parse_partners
 from ledgerd.intake.cdr.trunks.assigned import Trunk, table_of, trunks_in, trunks_of_cdr
+from ledgerd.intake.cdr.trunks.owners import find_owner
 from ledgerd.intake.cdr.trunks.trunk_fields import without_numbers
+from ledgerd.intake.cdr.trunks.trunk_lists import TRUNKS_MAX, Assignment, SeenTrunk, TrunkList
 from ledgerd.intake.vault.reference_secrets import read_reference_secrets
 from ledgerd.intake.vault.vault import Vault
 
@@ -53,9 +53,10 @@ class TrunkAssignments:
             if (view := vault.private_view(record.record_key, record.number)) is not None:
                 texts = {name: field.value.decode("utf-8", "replace") for name, field in view.fields.items()}
                 calls.update(trunks_of_cdr(texts.get("addresses", ""), texts.get("raw", "")))
-        table = RoutingTable(self._member_id, {partner: table_of(trunks) for partner, trunks in assigned.items()})
+        tables = {partner: table_of(trunks) for partner, trunks in assigned.items()}
+        matcher = parse_all_trunks(self._member_id, tables, {}).matcher
         seen = [
-            SeenTrunk(trunk.field, trunk.value, trunk.direction, count, 0, 0, table.owner_of(trunk))
+            SeenTrunk(trunk.field, trunk.value, trunk.direction, count, 0, 0, find_owner(matcher, trunk))
             for trunk, count in calls.most_common(TRUNKS_MAX)
         ]
         return TrunkList(assigned, without_numbers(seen, may_see_numbers=True))

@@ -62,7 +62,12 @@ from ledgerd.node.backup.files_to_copy import SCRUB_PROGRESS_FILE, BackupParts
 from ledgerd.node.backup.live_backup import serve_backups
 from ledgerd.node.core.scrubber import Scrubber
 from ledgerd.node.programs.agent_call_queries import AgentHttpApiWithQueries
-from ledgerd.node.programs.agent_sources import ConfiguredSources, cdr_source_settings, default_consumer_group
+from ledgerd.node.programs.agent_sources import (
+    ConfiguredSources,
+    ReadExport,
+    cdr_source_settings,
+    default_consumer_group,
+)
 from ledgerd.node.programs.agent_trunks import TrunkAssignments
 from ledgerd.remote.certificate_errors import explain_no_answer
 
@@ -72,21 +77,21 @@ STOP_S: Final = 5.0
 MIB: Final = 1024 * 1024
 
 
-def run_agent(config: AgentConfig, reread: Callable[[], AgentConfig] | None = None) -> int:
+def run_agent(config: AgentConfig, reread: Callable[[], AgentConfig], read_export: ReadExport) -> int:
     """Run an agent until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start.
 
     reread: reads the configuration again, after SIGHUP.
     """
-    return run_main(_serve(config, ConfigReloader(config, reread)))
+    return run_main(_serve(config, ConfigReloader(config, reread), read_export))
 
 
-async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig]) -> int:
+async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig], read_export: ReadExport) -> int:
     log = get_log("ledger-agent")
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    async with running_agent(config) as (agent, listen):
+    async with running_agent(config, read_export) as (agent, listen):
         reloading.reload_on_sighup(stop.set)
         log_missing_modules("ledger-agent")
         raise_file_limit()
@@ -113,7 +118,9 @@ async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig]) ->
 
 
 @asynccontextmanager
-async def running_agent(config: AgentConfig) -> AsyncIterator[tuple[Agent, Address]]:
+async def running_agent(
+    config: AgentConfig, read_export: ReadExport | None = None
+) -> AsyncIterator[tuple[Agent, Address]]:
     """Run an agent with backups and regular checks of its vault while the context is open; yield it and its address.
 
     Raises ConfigError or StoreError.
@@ -132,6 +139,7 @@ async def running_agent(config: AgentConfig) -> AsyncIterator[tuple[Agent, Addre
             kafka_config=config.kafka_config,
             partners=config.partners,
             links=config.links,
+            read_export=read_export,
         ) as serving:
             with serve_backups(BackupParts("agent", settings.spool, None, serving[0].vault, settings.spool)):
                 scrubbing = run_in_background(_make_vault_scrubber(serving[0], settings.spool).run())
@@ -178,6 +186,7 @@ async def serving_agent(
     kafka_config: Path | None = None,
     partners: Mapping[str, Mapping[str, Any]] | None = None,
     links: Path | None = None,
+    read_export: ReadExport | None = None,
 ) -> AsyncIterator[tuple[Agent, Address]]:
     """Run an agent with its CDR sources and HTTP server while the context is open; yield it and its address.
 
@@ -186,7 +195,7 @@ async def serving_agent(
     of these names; without ``partners``, users cannot assign trunks.
     Raises ConfigError or StoreError.
     """
-    watched = ConfiguredSources(watch or {}, Adapters(settings.sources), kafka_config)
+    watched = ConfiguredSources(watch or {}, Adapters(settings.sources), kafka_config, read_export)
     agent = Agent(settings, vault)
     watches = Watches(watched.open(agent, default_consumer_group(settings.genesis, settings.member_id)))
     trunks = None if partners is None else TrunkAssignments(agent, settings.member_id, partners, links)

@@ -48,7 +48,6 @@ from ledgerd.base.runtime.listeners import stop_listening
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.node_counters import measure_loop_lag
 from ledgerd.base.runtime.python_process import run_main
-from ledgerd.carrier.account_pages.page_requests import RequestPage, page_requester
 from ledgerd.client.connection_errors import describe_certificate
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
@@ -66,6 +65,7 @@ from ledgerd.node.calls.service.call_options import CallOptions
 from ledgerd.node.calls.service.fraud_monitor import FILE as USUAL_CALLS
 from ledgerd.node.core.node_keys import read_transparency_log_key
 from ledgerd.node.core.scrubber import describe_damage
+from ledgerd.node.programs.extensions import NO_EXTENSIONS, Extensions
 from ledgerd.node.service.call_supervisor import CallSupervisor
 from ledgerd.node.service.maintenance import maintenance_tasks
 from ledgerd.node.service.node import Node
@@ -147,7 +147,9 @@ StartAgent = Callable[[Node, Vault], AbstractAsyncContextManager["ChainAgent"]]
 """Returns a context that runs the agent of a node, with the node's vault."""
 
 
-def run_node(config: NodeConfig, reread: Callable[[], NodeConfig] | None = None) -> int:
+def run_node(
+    config: NodeConfig, reread: Callable[[], NodeConfig] | None = None, extensions: Extensions = NO_EXTENSIONS
+) -> int:
     """Run a node until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start.
 
     reread: reads the configuration again, after SIGHUP.
@@ -158,10 +160,10 @@ def run_node(config: NodeConfig, reread: Callable[[], NodeConfig] | None = None)
 
         made = make_development_chain(config, now_ms())
         config, token = made.config, made.token
-    return run_main(_serve(config, token, ConfigReloader(asked, reread)))
+    return run_main(_serve(config, token, ConfigReloader(asked, reread), extensions))
 
 
-async def _serve(config: NodeConfig, token: str, reloading: ConfigReloader[NodeConfig]) -> int:
+async def _serve(config: NodeConfig, token: str, reloading: ConfigReloader[NodeConfig], extensions: Extensions) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -170,7 +172,7 @@ async def _serve(config: NodeConfig, token: str, reloading: ConfigReloader[NodeC
         # Joining and rebuilding may take long.
         reloading.reload_on_sighup(stop.set)
         try:
-            return await _serve_until_stopped(config, token, reloading, stop)
+            return await _serve_until_stopped(config, token, reloading, stop, extensions=extensions)
         except Stopped:
             return 0
         except StoreDamaged as error:
@@ -186,12 +188,17 @@ async def _serve(config: NodeConfig, token: str, reloading: ConfigReloader[NodeC
 
 
 async def _serve_until_stopped(
-    config: NodeConfig, token: str, reloading: ConfigReloader[NodeConfig], stop: asyncio.Event
+    config: NodeConfig,
+    token: str,
+    reloading: ConfigReloader[NodeConfig],
+    stop: asyncio.Event,
+    *,
+    extensions: Extensions,
 ) -> int:
     """Serve until ``stop`` is set; return the exit status. Raises StoreDamaged if the index must be rebuilt."""
     log = get_log("ledgerd")
     async with AsyncExitStack() as stack:
-        running = await stack.enter_async_context(running_node(config, stop))
+        running = await stack.enter_async_context(running_node(config, stop, extensions=extensions))
         reloading.reload_on_sighup(stop.set, running.apply_config)
         api, listen = f"http://{running.api}", f"{'wss' if config.tls_certificate else 'ws'}://{running.listen}"
         log_missing_modules("ledgerd")
@@ -251,13 +258,13 @@ async def running_node(
     serve: ServeApp | None = None,
     start_agent: StartAgent | None = None,
     vault: Vault | None = None,
-    request_page: RequestPage | None = None,
+    extensions: Extensions = NO_EXTENSIONS,
     has_own_accounts: bool = False,
 ) -> AsyncIterator[RunningNode]:
     """Run a node while the context is open. Raises ConfigError or StoreError.
 
     stop: set when the process is to end. If the node is still fetching a snapshot then, raises Stopped.
-    serve, start_agent, request_page, has_own_accounts: for a node that shares its process with other chains.
+    serve, start_agent, has_own_accounts: for a node that shares its process with other chains.
     vault: the node's vault, if the caller keeps it open.
     """
     genesis, serve = read_genesis(config), serve or serve_app
@@ -296,7 +303,7 @@ async def running_node(
         apply_config, calls = await _serve_calls(stack, config, node, renew_certificate)
         # Before the driver starts: after a crash, missing vault entries are restored from pending transactions.
         vault = _open_vault(stack, config, node) if vault is None else vault
-        app = _make_api(stack, config, node, tokens, vault, request_page, has_own_accounts=has_own_accounts)
+        app = _make_api(stack, config, node, tokens, vault, extensions, has_own_accounts=has_own_accounts)
         api, public_api = await _serve_api(stack, config, app, serve)
         # Connect to peers only after everything else has started.
         node.driver.attach(transport)
@@ -306,14 +313,19 @@ async def running_node(
         for work in maintenance_tasks(config, node, store, archive, vault, index_damage):
             _run_in_background(stack, work)
         if vault is not None:
-            _run_in_background(stack, apply_retention(vault, node))
-            if config.agent_spool is None:
-                # An agent in this process uses the same vault, and reports its erasures.
-                _run_in_background(stack, report_erasures(vault, node))
+            _maintain_vault(stack, config, node, vault)
         stack.enter_context(serve_backups(BackupParts("node", config.data, store, vault, config.agent_spool)))
-        agent, agent_listen = await _start_agent(stack, config, node, vault, (api, app[LOCAL_API]), start_agent)
+        access = api, app[LOCAL_API]
+        agent, agent_listen = await _start_agent(stack, config, node, vault, access, start_agent, extensions)
         save_spool_path(config.data, config.agent_spool)
         yield RunningNode(node, api, listen, apply_config, index_damage, public_api, calls, agent, agent_listen)
+
+
+def _maintain_vault(stack: AsyncExitStack, config: NodeConfig, node: Node, vault: Vault) -> None:
+    _run_in_background(stack, apply_retention(vault, node))
+    if config.agent_spool is None:
+        # An agent in this process uses the same vault, and reports its erasures.
+        _run_in_background(stack, report_erasures(vault, node))
 
 
 async def _start_agent(
@@ -323,6 +335,7 @@ async def _start_agent(
     vault: Vault | None,
     access: tuple[Address, LocalApi],
     start_agent: StartAgent | None,
+    extensions: Extensions,
 ) -> tuple[ChainAgent | None, Address | None]:
     """Run the node's agent, if it has one; return it and its address. access: the API's address and routes."""
     if config.agent_spool is None:
@@ -333,7 +346,8 @@ async def _start_agent(
         from ledgerd.node.programs.agent_in_node import agent_in_node
 
         profile_of = partial(_make_record_settings, config, node)
-        agent, listen = await stack.enter_async_context(agent_in_node(config, node, *access, vault, profile_of))
+        embedded = agent_in_node(config, node, *access, vault, profile_of, read_export=extensions.read_export)
+        agent, listen = await stack.enter_async_context(embedded)
     if node.scrubber is not None:
         agent.vault_damaged = partial(node.scrubber.count_damaged_places, "vault")
     return agent, listen
@@ -532,13 +546,11 @@ def _make_api(
     node: Node,
     tokens: ReloadableFile[list[Token]] | None,
     vault: Vault | None,
-    request_page: RequestPage | None,
+    extensions: Extensions,
     *,
     has_own_accounts: bool,
 ) -> web.Application:
     """Return the application of the API, which follows the file of tokens until ``stack`` is closed."""
-    if request_page is None and config.settle_folder is not None:
-        request_page = page_requester(config.settle_folder)
     profile = _make_record_settings(config, node, node.member_secret) if node.member_secret is not None else None
     # An agent in this process shows this address in its log and metrics.
     hosts = config.allowed_hosts if config.agent_spool is None else (*config.allowed_hosts, config.api.host)
@@ -558,7 +570,8 @@ def _make_api(
         records_retention_ms=config.records_retention,
         records_archive=open_storage(config.records_archive) if config.records_archive else None,
         shortens_links=has_own_accounts and open_archive(config) is None and not config.records_archive,
-        settlement=request_page,
+        settlement=extensions.ask_settlement,
+        load_settlement_api=extensions.load_settlement_api,
         phone=read_phone_proxy(config.phone_url, config.phone_address, config.phone_secret),
     )
     app = make_app(node, parts)

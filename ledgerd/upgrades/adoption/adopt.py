@@ -26,7 +26,6 @@ from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.keyfile import edit_tokens, make_private_directory, read_key, write_key
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, Chain, locked
-from ledgerd.carrier.installation.location import SETTINGS_FILE, is_initialised
 from ledgerd.carrier.service.chain_settings import node_config, read_links, read_platform, settlement_options
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.trunks.trunks_file import write_trunks
@@ -37,6 +36,7 @@ from ledgerd.intake.cdr.trunks.assigned import trunks_in
 from ledgerd.node.programs.agent_sources import ConfiguredSources
 from ledgerd.node.programs.ledgerd import read_peer_certificate, refuse_foreign_files
 from ledgerd.node.service.node import Node
+from ledgerd.setup.carrier_location import SETTINGS_FILE, is_initialised
 from ledgerd.upgrades.adoption.data_files import arrange_data, copy_data, sync_directories
 from ledgerd.upgrades.adoption.old_installation import OldInstallation
 from ledgerd.upgrades.adoption.retirement import reinstate, retire, set_node_keys_aside, stopped_services

@@ -9,9 +9,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from ledger.errors import LedgerError, StoreError
+from ledger.errors import StoreError
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccount, OwnAccounts
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, open_read_only
 from ledgerd.carrier.billing.legs.erased_calls import keep_numbers
@@ -21,30 +20,23 @@ from ledgerd.intake.vault.vault import Vault
 STEP_RECORDS: Final = 1_000
 
 
-def keep_erased_numbers(chain: Chain, vault: Vault) -> None:
+def store_erased_digits(chain: Chain, vault: Vault) -> None:
     """Store the digits in each account that this release has not changed yet. Blocks; the database must be closed.
 
-    A step with digests ends this for an account, so nobody without its key can have other digits stored later. After
-    a failure, the next start tries again.
+    A step with digests ends this for an account, so nobody without its key can have other digits stored later.
+    Raises LedgerError.
     """
     path = chain.settlement / FILE_NAME
-    try:
-        accounts = OwnAccounts(chain.settlement, read_secret(chain.member_secret), chain.carrier.name)
-        if not (path.exists() and _has_erased_subject(vault)):
-            return
-        if not (earlier := list(filter(_is_of_earlier_release, accounts.read().values()))):
-            return
-        places, partners = list(_find_erased_callees(vault)), {account.partner for account in earlier}
-        with open_read_only(path) as tables:
-            keep_numbers(accounts, tables, as_callee=places, as_caller=(), partners=partners)
-        for account in earlier:
-            account.journal.name_earlier_data()
-    except LedgerError as error:
-        get_log("service").warning("settlement: reading calls failed", chain=chain.name, error=error.sentence())
-
-
-def _has_erased_subject(vault: Vault) -> bool:
-    return any(erasure.kind == "subject" for erasure in vault.erasure.logged_erasures())
+    accounts = OwnAccounts(chain.settlement, read_secret(chain.member_secret), chain.carrier.name)
+    if not path.exists():
+        return
+    if not (earlier := list(filter(_is_of_earlier_release, accounts.read().values()))):
+        return
+    places, partners = list(_find_erased_callees(vault)), {account.partner for account in earlier}
+    with open_read_only(path) as tables:
+        keep_numbers(accounts, tables, as_callee=places, as_caller=(), partners=partners)
+    for account in earlier:
+        account.journal.name_earlier_data()
 
 
 def _is_of_earlier_release(account: OwnAccount) -> bool:

@@ -7,28 +7,24 @@ Source: docs/adr/0070.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from ledgerd.intake.agent.call_counts import DROPPED, REJECTED, RETRIED, CallCount, CountChanges, read_counts_since
+from ledgerd.intake.agent.call_counts import DROPPED, RETRIED, CallCount, CountChanges
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, sum_event
-from ledgerd.intake.vault.vault import Vault
 
 _CONVERTED: Final = CallCount(day=0, outcome="converted", partner="", chain="", calls=0, seconds=0, changed_ms=0)
 
 
-def convert_rejected_counts(directory: Path, vault: Vault, moved: Iterable[CallCount]) -> None:
+def add_to_dead_letters(directory: Path, former: Sequence[CallCount]) -> None:
     """Add the calls that were dropped before the upgrade to a chain's dead letters, once. Blocks; raises StoreError.
 
-    The former counts have the calls whose dead letters were open or dropped. moved: those of former chains.
+    The former counts have the calls whose dead letters were open or dropped.
     """
-    former = [*read_counts_since(vault, 0, (REJECTED,)), *(count for count in moved if count.outcome == REJECTED)]
-    if not former:
-        return
     with closing(DeadLetterQueue(directory)) as letters:
         if _CONVERTED in letters.closed_calls():
             return

@@ -15,12 +15,12 @@ from ledgerd.base.runtime.clock import LedgerClock
 from ledgerd.base.runtime.spool_files import spool_id
 from ledgerd.intake.agent.delivery.outbox import Outbox
 from ledgerd.intake.agent.recorder import Recorder
-from ledgerd.intake.agent.spool.spool import Spool, has_spool
+from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.agent.spool_processor import SpoolProcessor, align_spool_with_outbox
 
 
 class FormerSpool:
-    """The spool in an agent's directory, if it still has one. Methods block, and raise StoreError.
+    """The spool in an agent's directory, until it is deleted. Methods block, and raise StoreError.
 
     Attributes:
         unread_count: the documents that have yet to be recorded.
@@ -30,7 +30,7 @@ class FormerSpool:
     def __init__(self, directory: Path) -> None:
         self.unread_count = 0
         self.oldest_ms: int | None = None
-        self._spool = Spool(directory, reserve_bytes=0) if has_spool(directory) else None
+        self._spool: Spool | None = Spool(directory, reserve_bytes=0)
         self._id = b""
         self._processor: SpoolProcessor | None = None
 

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
-from tests.integration.sip.kit import needs_programs, run_lab
 from tests.integration.typed_commands import Terminal
 from tests.waiting import wait_until
 
@@ -51,20 +50,3 @@ def test_a_record_is_final_on_each_node_and_another_after_one_has_stopped(termin
     assert [(record["mos_milli"], record["co2_ug"] > 0) for record in listed] == [(4_300, True)] * 2
     verdict = terminal.type(audit)
     assert re.search(r"^OK: \d+ blocks?, .*\b2 records", verdict, re.MULTILINE), verdict
-
-
-@pytest.mark.system
-@needs_programs
-def test_call_through_the_kamailio_guides_proxy_and_agent_passes_the_audit(terminal: Terminal) -> None:
-    for command in NODES[:3]:
-        terminal.start(command, r"API http://\S+  token (\S+)\n")
-    (block,) = (block for block in blocks_of("docs/connect/kamailio.md") if "development cluster" in block.section)
-    (agent,) = logical_lines(block.commands)
-    terminal.start(agent, r"(ready)")
-    url = terminal.here("http://127.0.0.1:8090/v1/ingest/kamailio")
-    token = (terminal.folder / "d1/dev/token").read_text().strip()
-    count = len(run_lab(terminal.folder, "--calls", "1", "--ingest-url", url, f"--token={token}")["calls"])
-    records, audit = CHECKS
-    wait_until("the records are final", lambda: terminal.type(records).count("  alpha  ") == count)
-    verdict = terminal.type(audit)
-    assert re.search(rf"^OK: \d+ blocks?, .*\b{count} records", verdict, re.MULTILINE), verdict

@@ -9,7 +9,7 @@ from decimal import Decimal
 import pytest
 import tomlkit
 
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.trunks.service.moves import trunk_check
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier

@@ -75,8 +75,9 @@ def test_a_benchmark_runs(environment, module):
     [
         ("1.0.0", "audit_chain, calls, dense, four_nodes, memory, overload, single_posts, single_records, way"),
         ("68334170", "partners, settle_follow, settle_scale, settle_seen, start_page, wholesale, wholesale_partners"),
+        ("1.4.0", ", ".join(module for modules in PARTS.values() for module in modules)),
     ],
-    ids=["first", "last"],
+    ids=["first", "68334170", "last"],
 )
 def test_benchmarks_can_be_imported_on_an_earlier_release(environment, tmp_path, version, modules):
     """If one cannot, add the module that has moved to benchmarks/moved_modules.py."""

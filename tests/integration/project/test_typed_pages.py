@@ -76,7 +76,7 @@ ELSEWHERE = {
     ("README.md", "Run a carrier"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/connect/kamailio.md", "With the development cluster"): (
         1,
-        "tests/integration/cluster/test_development_network.py",
+        "tests/integration/project/test_wheel.py",
     ),
     ("README.md", "Run a cluster"): (3, "tests/integration/cluster/test_development_network.py"),
     ("docs/operate/separate-services.md", "Upgrade a node or agent"): (

@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 import sysconfig
 import tomllib
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from ledgerd.base.runtime.c_modules import C_MODULES
+from tests.integration.cluster.test_development_network import CHECKS, NODES
+from tests.integration.documented_commands import blocks_of, logical_lines
+from tests.integration.sip.kit import needs_programs, run_lab
+from tests.integration.typed_commands import Terminal
 from tests.project_files import PACKAGES, ROOT, named, tracked_files
+from tests.waiting import wait_until
 
 _PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROGRAMS = sorted(_PROJECT["project"]["scripts"])
@@ -124,3 +132,40 @@ def test_installed_node_serves_the_api_and_the_explorer(installed: Path, tmp_pat
             process.terminate()
     assert [status for _, status in answers] == [200] * len(answers)
     assert process.returncode == 0
+
+
+@pytest.mark.system("gcc")
+def test_the_c_modules_are_loaded_from_the_wheel(run: Run, installed: Path) -> None:
+    """They are optional, so a wrong name or path would only make the programs slower."""
+    assert {module["name"] for module in NATIVE} == set(C_MODULES)
+    for name in C_MODULES:
+        done = run(sys.executable, "-c", f"import {name} as module; print(module.__file__)")
+        assert Path(done.stdout.strip()).is_relative_to(installed), done.stderr
+
+
+@pytest.fixture
+def terminal(installed: Path, tmp_path: Path) -> Iterator[Terminal]:
+    """Has the wheel's commands, and the files of the development chain."""
+    for name in ("genesis.json", "scripts"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    with closing(Terminal(tmp_path)) as terminal:
+        terminal.programs.insert(0, installed / "bin")
+        terminal.variables["PYTHONPATH"] = str(installed)
+        yield terminal
+
+
+@pytest.mark.system
+@needs_programs
+def test_call_through_the_kamailio_guides_proxy_and_agent_passes_the_audit(terminal: Terminal) -> None:
+    for command in NODES:
+        terminal.start(command, r"API http://\S+  token (\S+)\n")
+    (block,) = (block for block in blocks_of("docs/connect/kamailio.md") if "development cluster" in block.section)
+    (agent,) = logical_lines(block.commands)
+    terminal.start(agent, r"(ready)")
+    url = terminal.here("http://127.0.0.1:8090/v1/ingest/kamailio")
+    token = (terminal.folder / "d1/dev/token").read_text().strip()
+    count = len(run_lab(terminal.folder, "--calls", "1", "--ingest-url", url, f"--token={token}")["calls"])
+    records, audit = CHECKS
+    wait_until("the records are final", lambda: terminal.type(records).count("  alpha  ") == count)
+    verdict = terminal.type(audit)
+    assert re.search(rf"^OK: \d+ blocks?, .*\b{count} records", verdict, re.MULTILINE), verdict

@@ -45,7 +45,7 @@ INTERVALS = {
     "ledgerd.intake.agent.inputs.watches.POLL_INTERVAL_S": 0.1,
     "ledgerd.carrier.service.chain_runner.POLL_S": 0.1,
     "ledgerd.carrier.service.chain_settings.SETTLEMENT_POLL_S": 0.5,
-    "ledgerd.carrier.service.service.POLL_S": 0.1,
+    "ledgerd.carrier.service.carrier_service.POLL_S": 0.1,
     "ledgerd.carrier.service.settlement_service.RETRY_DELAY_S": 0.2,
     "ledgerd.remote.governance.POLL_S": 0.1,
     "ledgerd.base.runtime.commit_pace.INTERVAL_S": 0.5,

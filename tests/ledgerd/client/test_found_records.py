@@ -19,8 +19,8 @@ from tests.ledgerd.client.network import Network, problem
 URL = "http://a:1"
 
 
-def test_client_filters_match_the_openapi_document() -> None:
-    described = json.loads(openapi_document())["paths"]["/v1/records"]["get"]["parameters"]
+def test_client_filters_match_the_openapi_document(SETTLEMENT_API) -> None:
+    described = json.loads(openapi_document(SETTLEMENT_API))["paths"]["/v1/records"]["get"]["parameters"]
     known = {one["name"]: one["schema"] for one in described if one["name"] not in {"limit", "page"}}
     ours = {name.rstrip("_"): hint for name, hint in get_type_hints(Filters).items()}
     assert ours.keys() == known.keys()

@@ -48,7 +48,7 @@ from ledgerd.carrier.account_pages.page_requests import (
 )
 from ledgerd.carrier.account_pages.page_responses import ServiceMember, Session, Task
 from ledgerd.carrier.billing.sums.overview import ORDERS, CallQuery
-from ledgerd.carrier.trunks.seen_trunks import Assignment, PartnerTrunks
+from ledgerd.intake.cdr.trunks.trunk_lists import Assignment, PartnerTrunks
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.rating.periods import parse_period_days
 

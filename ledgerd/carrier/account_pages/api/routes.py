@@ -1,4 +1,4 @@
-"""Routes for settlement with partners, and for what members have sent to each other or reported on the chain."""
+"""Routes for settlement with partners."""
 
 from __future__ import annotations
 
@@ -17,10 +17,9 @@ from ledgerd.carrier.settlement.agreements.rates import NoticeDetails
 from ledgerd.carrier.settlement.agreements.views import OfferDetails
 from ledgerd.carrier.settlement.disputes.claim_check import ClaimPreview
 from ledgerd.carrier.settlement.disputes.disputes import Dispute
-from ledgerd.carrier.trunks.seen_trunks import PartnerTrunks, TrunkList
+from ledgerd.intake.cdr.trunks.trunk_lists import PartnerTrunks, TrunkList
 from ledgerd.intake.vault.call_destinations import CallParties
-from ledgerd.node.api.messages import messages_and_disputes
-from ledgerd.node.api.parameters import INDEX, MEMBER_FILTER, TX_ID, Number, count_parameter
+from ledgerd.node.api.parameters import INDEX, TX_ID
 
 _PERIODS: Final = (
     "A month (`2027-01`), day (`2027-01-04`), ISO week (`2027-W02`), half month (`2027-01-H1`) or range of days "
@@ -77,12 +76,6 @@ _DIFFERENCES: Final = (
     ),
     Parameter("limit", between(1, endpoints.DIFFERENCES_MAX), "Maximum number of calls.", default=PAGE_CALLS),
 )
-_MESSAGE_FILTERS: Final = (
-    MEMBER_FILTER,
-    Parameter("from", Number, "The block height to start from."),
-    count_parameter(messages_and_disputes.COUNT_MAX),
-)
-_WHOLE_BLOCKS: Final = "Pages always end at a block boundary, so a page may contain more than `count` results."
 _EXAMPLE: Final = {"partner": "beta", "period": "2027-01"}
 _EXAMPLE_DECK: Final = {"name": "rates.csv", "data": "cHJlZml4LHJhdGUKNDQsMC4wMTAwCg=="}
 
@@ -117,40 +110,6 @@ def _post(
 _TaskResult = Dispute | StatedBalance | NoticeDetails | NoteView | list[CorrectionView] | OfferDetails | Agreements
 
 ROUTES: Final = (
-    Route(
-        "GET",
-        "/v1/erasures",
-        messages_and_disputes.get_erasures,
-        "getErasures",
-        "List reports of erased private fields",
-        _WHOLE_BLOCKS,
-        parameters=[
-            MEMBER_FILTER,
-            Parameter("before", Number, "Only reports below this height."),
-            count_parameter(messages_and_disputes.COUNT_MAX),
-        ],
-        errors=[503],
-    ),
-    Route(
-        "GET",
-        "/v1/letters",
-        messages_and_disputes.get_encrypted_messages,
-        "getLetters",
-        "List encrypted messages between members",
-        _WHOLE_BLOCKS,
-        parameters=_MESSAGE_FILTERS,
-        errors=[503],
-    ),
-    Route(
-        "GET",
-        "/v1/disputes",
-        messages_and_disputes.get_disputes,
-        "getDisputes",
-        "List the steps taken in disputes between members",
-        _WHOLE_BLOCKS,
-        parameters=_MESSAGE_FILTERS,
-        errors=[503],
-    ),
     _get(
         "",
         endpoints.get_overview,

@@ -23,8 +23,8 @@ from ledgerd.carrier.books.records import CreditLimit
 from ledgerd.carrier.books.requests import ShortText, choose_currency, parse_money
 from ledgerd.carrier.books.service.money_routes import MONEY, author_of, check_partner
 from ledgerd.carrier.books.views import MoneyProblem
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.rating.currencies import format_money
 
 ALARMS: Final = web.AppKey("alarms", AlarmWatch)

@@ -27,7 +27,7 @@ from ledgerd.carrier.alarms.findings import Calls, Finding
 from ledgerd.carrier.alarms.fraud_patterns import TITLES, describe_pattern
 from ledgerd.carrier.alarms.service.views import describe_alarm
 from ledgerd.carrier.books.service.money import MoneyKeeper
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.traffic.alarm_source import LegCalls
 from ledgerd.carrier.traffic.exchange_rates import ExchangeRates
 from ledgerd.carrier.traffic.leg_reader import Span

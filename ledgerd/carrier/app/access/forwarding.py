@@ -15,8 +15,8 @@ from yarl import URL
 
 from ledgerd.base.http.errors import NotFound, ServiceDown
 from ledgerd.base.http.json_responses import json_response
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.node.api.context import VIEWED_PARTNER
 from ledgerd.node.api.records.private_search import FOUND_MAX, SEARCH_BODY
 

@@ -17,8 +17,8 @@ from ledger.readable_json import parse_json
 from ledgerd.base.http.errors import ServiceDown
 from ledgerd.carrier.accounts.former_vaults import open_vault
 from ledgerd.carrier.installation.directory import Chain
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.former_chains import POLL_S
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.records.agent_vault_search import RESPONSE_CALLS_MAX, find_calls
 

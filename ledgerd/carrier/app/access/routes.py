@@ -28,8 +28,8 @@ from ledgerd.carrier.app.access.sign_in import SIGN_IN
 from ledgerd.carrier.books.service.money_routes import MONEY
 from ledgerd.carrier.installation.activity import Activity, record_activity
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE
 
 ADMIN_ROLES: Final = ("settle", "private", "submit")
 """They include all others, so an administrator cannot grant more than it has."""

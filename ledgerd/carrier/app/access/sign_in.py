@@ -19,7 +19,7 @@ from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.app.access.auth_proxy import AuthProxy
 from ledgerd.carrier.app.access.sessions import Sessions
 from ledgerd.carrier.installation.activity import ACTOR, record_activity
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 
 _SAFE_METHODS: Final = frozenset({hdrs.METH_GET, hdrs.METH_HEAD})
 _OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")

@@ -18,7 +18,6 @@ from ledgerd.carrier.billing.journal.own_journal import JournalEntry, OwnJournal
 from ledgerd.rating.schedule.database import damaged
 from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.store import Schedule
-from ledgerd.upgrades.from_1_2.earlier_decks import copy_decks_to_schedule
 
 
 class OwnSchedule:
@@ -93,6 +92,8 @@ class OwnSchedule:
     def _migrate(self) -> None:
         with self.journal.changing():
             if not self.journal.has_schedule:
+                from ledgerd.upgrades.from_1_2.earlier_decks import copy_decks_to_schedule
+
                 copy_decks_to_schedule(self.journal, self.store, self.own, self.partner)
                 self.journal.append(JournalEntry(now_ms(), rate_steps=len(self.store.read().steps)))
 

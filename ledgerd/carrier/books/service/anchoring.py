@@ -31,7 +31,7 @@ from ledgerd.carrier.installation.checkpoints import (
 )
 from ledgerd.carrier.installation.service_status import ServiceTask
 from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.node.backup.books_gap import open_books_gap, read_books_gap
 

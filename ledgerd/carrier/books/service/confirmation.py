@@ -16,8 +16,8 @@ from ledgerd.carrier.books.requests import ShortText
 from ledgerd.carrier.books.service.money_routes import author_of
 from ledgerd.carrier.installation.activity import ACTOR
 from ledgerd.carrier.installation.books_confirmation import confirm_books
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.node.backup.books_gap import BooksGap
 
 

@@ -29,8 +29,8 @@ from ledgerd.carrier.books.service.journal_routes import WORKBOOK, check_range, 
 from ledgerd.carrier.books.service.money_routes import MONEY, ReversalRequest, author_of, check_partner, reverse_entry
 from ledgerd.carrier.books.table_files import render_csv, render_workbook
 from ledgerd.carrier.books.views import HeldAmount, MonthlyFeeView, StatementOfAccount
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import EPOCH, format_period, period_of
 

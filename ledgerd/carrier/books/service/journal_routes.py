@@ -30,8 +30,8 @@ from ledgerd.carrier.books.records import AccountNames, AccountRole
 from ledgerd.carrier.books.requests import ShortText
 from ledgerd.carrier.books.service.money_routes import MONEY, author_of, check_partner
 from ledgerd.carrier.books.table_files import render_csv, render_workbook
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
-from ledgerd.carrier.service.service import SERVICE
 
 WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 _MEDIA_TYPES: Final = {"csv": "text/csv; charset=utf-8", "xlsx": WORKBOOK, "journal": "text/plain; charset=utf-8"}

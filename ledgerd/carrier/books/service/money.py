@@ -29,7 +29,7 @@ from ledgerd.carrier.books.positions import find_tasks, sum_days, sum_positions
 from ledgerd.carrier.books.views import MoneyOverview, MoneyProblem
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.invoice_checks import CheckSummary, StoredChecks, open_disputes
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.statements.period_totals import with_due_adjustments, with_due_totals
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import EPOCH, format_day

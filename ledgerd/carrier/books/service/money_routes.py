@@ -24,8 +24,8 @@ from ledgerd.carrier.books.records import Entry, PaymentTerm
 from ledgerd.carrier.books.requests import Author, PaymentRequest, ShortText
 from ledgerd.carrier.books.service.money import MoneyKeeper
 from ledgerd.carrier.books.views import MoneyOverview, PaymentEntry, PaymentList
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.rating.periods import EPOCH
 
 MONEY: Final = web.AppKey("money", MoneyKeeper)

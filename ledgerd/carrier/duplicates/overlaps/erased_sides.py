@@ -21,7 +21,6 @@ from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.spool_gap import read_gap
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
 from ledgerd.carrier.duplicates.doubts.recorded_copies import RecordedCopy
 from ledgerd.carrier.duplicates.rules.clock_shifts import SHIFT_MS_MAX
 from ledgerd.carrier.duplicates.rules.same_call import (
@@ -33,6 +32,7 @@ from ledgerd.carrier.duplicates.rules.same_call import (
     may_be_same_duration,
 )
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS, PLATFORM, Fingerprint
+from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.intake.vault.vault import Vault
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS erased_side (

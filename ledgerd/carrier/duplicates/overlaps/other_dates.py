@@ -12,7 +12,7 @@ from collections.abc import Collection, Container, Iterator, Sequence
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS, DeliveredCalls
+from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.known_overlaps import Alignment
 from ledgerd.carrier.duplicates.nearby_calls import NearbyCalls
 from ledgerd.carrier.duplicates.overlaps.call_search import spread
@@ -20,6 +20,7 @@ from ledgerd.carrier.duplicates.rules.clock_shifts import SHIFT_MS_MAX
 from ledgerd.carrier.duplicates.rules.look_alikes import EVERYTHING, coincide
 from ledgerd.carrier.duplicates.rules.same_call import EXPORT_DURATION_TOLERANCE_MS
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS, Fingerprint, layout_of
+from ledgerd.carrier.routed_calls.table import KEEP_MS
 
 _PERIOD_MS: Final = 6 * HOUR_MS
 _PROBES_PER_PERIOD: Final = 6

@@ -24,7 +24,7 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.routed_calls.shared_vaults import shared_vault
 from ledgerd.carrier.router.recovery.erased_cdrs import ErasedCdrs
 from ledgerd.carrier.router.recovery.table_copies import TableCopies
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.intake.vault.call_destinations import shown_digits
 from ledgerd.rating.schedule.rates import Tariff
 

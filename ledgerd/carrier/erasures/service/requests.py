@@ -26,7 +26,7 @@ from ledgerd.carrier.erasures.service.prices import keep_prices
 from ledgerd.carrier.erasures.whole_carrier import CarrierErasure, ErasureReport, ErasureRequest, Place, places_of
 from ledgerd.carrier.overview import OVERVIEW
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
-from ledgerd.carrier.service.service import SERVICE, CarrierService
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.uploads.routes import UPLOADS
 from ledgerd.intake.agent.agent_service import AgentService
 

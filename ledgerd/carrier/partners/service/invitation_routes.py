@@ -27,8 +27,8 @@ from ledgerd.carrier.installation.invitations.guest import Joiner
 from ledgerd.carrier.installation.invitations.inviter import Invitation, Inviter
 from ledgerd.carrier.installation.invitations.messages import Offer
 from ledgerd.carrier.installation.invitations.storage import private_chain_with
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 VALID_MS: Final = 2 * DAY_MS

@@ -34,9 +34,9 @@ from ledgerd.carrier.partners.service.rate_review.rated_numbers import (
     list_rated_numbers,
 )
 from ledgerd.carrier.partners.service.rate_review.routes import EXAMPLE_DECK, PARTNER, NoticeDays, traffic_of
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.handover import cancel_handover, hand_over, own_runner_of
 from ledgerd.carrier.service.json_requests import read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.carrier.trunks.trunks_file import parse_trunk
 from ledgerd.rating.decks.deck_choices import DeckChoices, RateBy
 from ledgerd.rating.schedule.rates import Mode

@@ -41,9 +41,9 @@ from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.partners.rate_drafts import DIRECTIONS
 from ledgerd.carrier.partners.service.rate_review.routes import PARTNER
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.handover import own_runner_of, read_last_call
 from ledgerd.carrier.service.json_requests import read_json
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.carrier.statements.booked_amounts import read_payment_days
 from ledgerd.carrier.trunks.trunks_file import delete_trunks, read_declared_trunks, write_trunks
 from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option

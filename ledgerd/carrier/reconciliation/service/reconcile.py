@@ -17,7 +17,6 @@ from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.spool_gap import read_gap
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
 from ledgerd.carrier.installation.reconciliation import ItemKind, Reconciliation, Size, UnmatchedTrunk
 from ledgerd.carrier.partners.service.rate_review.rated_numbers import as_open_item, find_calls_in_doubt
 from ledgerd.carrier.reconciliation.call_flow import (
@@ -34,14 +33,14 @@ from ledgerd.carrier.reconciliation.call_flow import (
 from ledgerd.carrier.reconciliation.dead_calls import calls_of
 from ledgerd.carrier.reconciliation.open_items import make_open_items
 from ledgerd.carrier.reconciliation.service.erased_calls import find_erased, find_unrecognised
-from ledgerd.carrier.routed_calls.table import HOLD_MS
+from ledgerd.carrier.routed_calls.table import HOLD_MS, KEEP_MS
 from ledgerd.carrier.router.local_workers import READ_DOCUMENTS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.router.unjoined_calls import earliest_ms
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import list_tariffs
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.carrier.sources.gaps.empty_hours import COMPARED_DAYS
 from ledgerd.carrier.sources.service.assumed_terms import find_deck_questions
 from ledgerd.carrier.sources.service.checks.later_comparison import compare_waiting_charges

@@ -12,10 +12,11 @@ from typing import Final
 
 import msgspec
 
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS, DeliveredCalls
+from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.overlaps.erased_sides import ErasedSide
 from ledgerd.carrier.duplicates.sightings import Sighting
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS
+from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.intake.vault.vault import Vault
 
 _SCHEMA: Final = """CREATE TABLE IF NOT EXISTS erased_cdr (

@@ -13,7 +13,7 @@ from aiohttp import web
 from ledger.errors import FieldError
 from ledgerd.base.http.errors import UnsupportedMediaType
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
-from ledgerd.carrier.service.service import SERVICE
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.uploads.uploaded_files import UploadedFile, UploadedFiles, UploadState
 
 UPLOADS: Final = web.AppKey("uploads", UploadedFiles)

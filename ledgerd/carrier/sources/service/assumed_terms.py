@@ -22,7 +22,7 @@ from ledgerd.carrier.partners.partner_profiles import PartnerProfile, deck_key
 from ledgerd.carrier.partners.rate_drafts import format_start
 from ledgerd.carrier.reconciliation.call_flow import Missing
 from ledgerd.carrier.routed_calls.quotes import Quote
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.sources.service.source_questions import Question, question_id
 from ledgerd.file_checks.verdict.profiles import DeckQuestion
 from ledgerd.rating.decks.workbook.origin_conditions import INVALID_CALLER_RATE

@@ -23,8 +23,8 @@ from ledgerd.carrier.duplicates.sightings import Sighting
 from ledgerd.carrier.routed_calls.fingerprint import CALL_ID_MASK, KEY_SLOT_BITS, NUMBER_SLOT_BITS, UNDONE
 from ledgerd.carrier.routed_calls.manifests import RowSource
 from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_query
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.carrier.sources.source_counts import source_name
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.cdr.rows.export_ids import FILE_BITS

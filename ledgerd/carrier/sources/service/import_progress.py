@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from ledger.errors import FieldError, StoreDamaged
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.uploads.job_process import Progress
 from ledgerd.carrier.sources.file_log import DIGEST_BYTES, ImportRun, SkippedRows, SourceFile
 from ledgerd.carrier.sources.kept_files import kept_directory, read_kept, write_kept

@@ -25,8 +25,8 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.router.local_workers import READ_DOCUMENTS
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.carrier.service.uploads.job_process import run_in_process
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
 from ledgerd.carrier.service.uploads.uploaded_files import UploadedFile, UploadState

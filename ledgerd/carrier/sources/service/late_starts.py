@@ -13,10 +13,9 @@ from typing import Final
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
 from ledgerd.carrier.reconciliation.call_flow import Missing
-from ledgerd.carrier.routed_calls.table import ALWAYS, Cover
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.routed_calls.table import ALWAYS, KEEP_MS, Cover
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.sources.gaps.empty_hours import COMPARED_DAYS, DAY_HOURS, WEEK_DAYS, Hours, find_missing_start
 from ledgerd.carrier.sources.service.gap_questions import missing_within
 from ledgerd.carrier.sources.service.source_facts import SourceFacts, sum_counts

@@ -26,8 +26,8 @@ from ledgerd.carrier.duplicates.rules.same_call import DOUBT, DOUBT_DETAILS
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.reconciliation.dead_calls import calls_in
 from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.intake.agent.call_counts import DISCARDED, DISCARDED_UNDATED, DUPLICATE, RECEIVED, CountChanges
 from ledgerd.intake.agent.dead_letters.causes import cause_of
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file

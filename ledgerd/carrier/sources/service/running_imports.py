@@ -23,7 +23,7 @@ from ledgerd.base.http.errors import NotFound
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.activity import ACTOR, present_actor
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.uploads.job_process import Progress
 from ledgerd.carrier.service.uploads.uploaded_files import UploadedFile, UploadedFiles, UploadState
 from ledgerd.carrier.sources.file_log import ImportRun, SourceFile, without_numbers

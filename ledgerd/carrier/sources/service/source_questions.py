@@ -21,7 +21,7 @@ from ledgerd.carrier.installation.reconciliation import ItemKind, Size
 from ledgerd.carrier.reconciliation.call_flow import Missing
 from ledgerd.carrier.routed_calls.manifests import RowSource
 from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.sources.dropped_copies import DroppedGroup
 from ledgerd.carrier.sources.file_log import FailedFile, ImportRun, SkippedRows, without_numbers
 from ledgerd.carrier.sources.gaps.empty_hours import (

@@ -25,9 +25,9 @@ from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.reconciliation.open_items import make_open_items
 from ledgerd.carrier.routed_calls.table import HOLD_MS
 from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.carrier.service.uploads.routes import UPLOADS
 from ledgerd.carrier.sources.service.assumed_terms import find_deck_questions
 from ledgerd.carrier.sources.service.checks.later_comparison import compare_waiting_charges

@@ -32,9 +32,9 @@ from ledgerd.carrier.duplicates.rules.same_call import DOUBT
 from ledgerd.carrier.duplicates.sightings import Sighting
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.carrier.sources.file_log import SourceFile, Undo
 from ledgerd.carrier.sources.file_release import FileRelease, UndoneRecord, forget_joined_parts
 from ledgerd.carrier.sources.service.import_progress import format_file_id, is_same_file

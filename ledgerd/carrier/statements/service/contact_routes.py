@@ -17,8 +17,8 @@ from ledgerd.carrier.books.service.money_routes import check_partner
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.contacts import Contact, parse_recipients, read_contacts, save_contacts
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.carrier.statements.files.balance_pdf import normalize_name_and_address
 
 

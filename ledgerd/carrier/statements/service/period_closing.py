@@ -31,8 +31,8 @@ from ledgerd.carrier.books.views import MoneyProblem
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.reconciliation import OpenItem
 from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.carrier.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
 from ledgerd.carrier.statements.booked_amounts import after_drafts, follows_open_period
 from ledgerd.carrier.statements.period_totals import find_further_periods

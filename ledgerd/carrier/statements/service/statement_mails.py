@@ -30,8 +30,8 @@ from ledgerd.carrier.installation.contacts import Contact, read_by_name, read_co
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
 from ledgerd.carrier.installation.mail_server import Attachment, Letter
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.rating.periods import parse_period_days
 
 _SENDING: Final = Lock()

@@ -32,8 +32,8 @@ from ledgerd.carrier.installation.site_energy import (
     save_meter_readings,
     set_country,
 )
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.carrier.traffic.energy_report import ESTIMATES, CustomerEnergy, energy_table, read_month_energy
 from ledgerd.carrier.traffic.report import EnergyByMethod, Omission
 from ledgerd.carrier.traffic.service.omissions import find_omissions

@@ -17,8 +17,8 @@ from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.carrier.account_pages.page_requests import Upload
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.carrier.traffic.exchange_rate_files import TEXT_BYTES_MAX, parse_currency, parse_rate, read_reference_rates
 from ledgerd.carrier.traffic.exchange_rates import ExchangeRate, ExchangeRates
 

@@ -14,7 +14,7 @@ from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.duplicates.chain_vaults import ChainVault, open_vault
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.traffic.call_list import TrafficCall, find_calls
 from ledgerd.carrier.traffic.report import Omission
 from ledgerd.carrier.traffic.selection import Selection

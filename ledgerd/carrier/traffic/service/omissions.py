@@ -8,7 +8,7 @@ from functools import partial
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.traffic.report import Omission
 from ledgerd.rating.periods import Days, format_day
 

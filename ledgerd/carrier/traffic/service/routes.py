@@ -23,9 +23,9 @@ from ledgerd.base.runtime.clock import now_utc
 from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.carrier.books.service.journal_routes import WORKBOOK, check_range, download
 from ledgerd.carrier.books.table_files import render_csv, render_workbook
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json, read_query
 from ledgerd.carrier.service.partner_rates import rates_of
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.carrier.traffic.call_list import PAGE_CALLS, TrafficCall, TrafficSide, find_attempts, list_calls
 from ledgerd.carrier.traffic.exchange_rate_files import parse_currency
 from ledgerd.carrier.traffic.exchange_rates import ExchangeRates

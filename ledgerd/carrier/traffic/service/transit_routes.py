@@ -18,8 +18,8 @@ from ledgerd.base.runtime.clock import now_utc
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.transit_margin import MONTHS_MAX, TransitRoute, read_transit_routes
 from ledgerd.carrier.billing.sums.overview import read_recent_months
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input
-from ledgerd.carrier.service.service import SERVICE
 from ledgerd.rating.periods import format_period, parse_period_days
 
 

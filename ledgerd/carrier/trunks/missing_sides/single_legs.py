@@ -15,12 +15,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
 from ledgerd.carrier.duplicates.fingerprints import digits_of
 from ledgerd.carrier.duplicates.rules.same_call import NEAR_MS
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT, PROBLEM_AT, Problem
-from ledgerd.carrier.routed_calls.table import RoutingTable
+from ledgerd.carrier.routed_calls.table import KEEP_MS, RoutingTable
 from ledgerd.carrier.trunks.missing_sides import unpaired_legs
 from ledgerd.carrier.trunks.missing_sides.leg_matching import UNKNOWN, SingleLeg
 from ledgerd.carrier.trunks.missing_sides.unpaired_legs import OPPOSITE, LegCount

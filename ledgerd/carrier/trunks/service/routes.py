@@ -18,10 +18,9 @@ from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import find_own_chain
 from ledgerd.carrier.routed_calls.held_calls import UNASSIGNED
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier.service.partner_rates import quote_calls
-from ledgerd.carrier.service.service import SERVICE, CarrierService
-from ledgerd.carrier.trunks.seen_trunks import PartnerTrunks, TrunkList
 from ledgerd.carrier.trunks.service.preview import affected_partners, preview_trunk
 from ledgerd.carrier.trunks.service.proposals import propose_trunks
 from ledgerd.carrier.trunks.service.samples import CallDescriber
@@ -38,6 +37,7 @@ from ledgerd.intake.cdr.trunks.assigned import trunks_in
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.intake.cdr.trunks.transfers import Transfer
 from ledgerd.intake.cdr.trunks.trunk_fields import without_numbers
+from ledgerd.intake.cdr.trunks.trunk_lists import PartnerTrunks, TrunkList
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 

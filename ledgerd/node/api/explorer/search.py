@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from datetime import timedelta
 from typing import Final
 
 from consensus.rows import read_block, read_final_id
@@ -22,10 +23,10 @@ from ledger.state.validation import record_keys
 from ledger.state_entries import KeyEntry
 from ledger.storage.store import KeySpace, Store, record_keys_key
 from ledger.transaction import Kind
+from ledgerd.base.runtime.clock import EPOCH
 from ledgerd.base.schemas import explorer as schemas
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.views import find_transaction
-from ledgerd.rating.periods import format_day
 
 RESULTS_MAX: Final = 20
 PREFIX_DIGITS_MIN: Final = 4
@@ -120,8 +121,9 @@ def _find_statements(node: Backend, word: str) -> Iterator[schemas.Match]:
         for period in entry.periods:
             for digest in (*period.digests, period.agreed):
                 if digest is not None and digest.hex().startswith(word):
+                    last_day = EPOCH.date() + timedelta(days=period.last_day)
                     yield schemas.StatementMatch(
-                        digest.hex(), list(members), format_day(period.last_day), digest == period.agreed
+                        digest.hex(), list(members), last_day.isoformat(), digest == period.agreed
                     )
 
 

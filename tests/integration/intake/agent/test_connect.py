@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from harness.warm_start import run_program, start_speaking
 
+from ledgerd.cli.common.extensions import read_export
 from ledgerd.intake.config.options import load_agent_config, read_toml
 from ledgerd.node.programs.ledger_agent import running_agent
 from ledgerd.setup.free_ports import free_ports
@@ -62,7 +63,7 @@ async def test_connect_sets_up_asterisk_from_its_configuration_directory(
             {},
             tmp_path / "agent.toml",
         )
-        async with running_agent(config) as (agent, _):
+        async with running_agent(config, read_export) as (agent, _):
             await until(lambda: agent.backlog == 0 and len(node.taken) == 2)
             assert agent.dead_letter_count == 0
 

@@ -15,6 +15,7 @@ from ledger.cdr import CallRecord, Leg, ReleasedBy, Service, call_commitment
 from ledger.commitment import PRIVATE_FIELDS, make_private_part, party_commitment
 from ledger.readable_json import to_readable
 from ledgerd.base.runtime.keyfile import new_token
+from ledgerd.cli.common.extensions import load_settlement_api
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.app import make_app
@@ -82,6 +83,7 @@ async def serving(folder: Path, node: ApiNode | None = None, **parts: Any):
     await node.settle()  # what it logs at its start is not to be in the output of a command
     vault = Vault(folder / "vault", SECRET)
     given_parts = ApiParts(
+        load_settlement_api=load_settlement_api,
         tokens=[SUBMIT_KEPT, PRIVATE_KEPT],
         hosts=["node.test"],
         vault=vault,

@@ -10,12 +10,14 @@ from typing import Any
 import msgspec
 import pytest
 from aiohttp import ClientResponse, web
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
 
 from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.messages import Forbidden, Head, TokenCheck
 from ledgerd.base.runtime.keyfile import ROLES, new_token, with_included_roles
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.account_pages.page_requests import WebPageRequest, WebPageResponse
+from ledgerd.cli.common.extensions import load_settlement_api
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.app import make_app
@@ -70,7 +72,14 @@ async def apps(tmp_path: Path) -> AsyncIterator[tuple[web.Application, web.Appli
     """Return the applications of the ordinary address and of that for customers."""
     vault, node = Vault(tmp_path / "vault", SECRET), ApiNode(version=2)
     tokens = [kept for _, kept in TOKENS.values()]
-    parts = ApiParts(tokens, vault=vault, profile=CarrierProfile(SECRET), now_ms=node.clock, settlement=settlement)
+    parts = ApiParts(
+        tokens,
+        vault=vault,
+        profile=CarrierProfile(SECRET),
+        now_ms=node.clock,
+        settlement=settlement,
+        load_settlement_api=load_settlement_api,
+    )
     api = make_app(node, parts)
     # A second passes with each request: nobody asks too often.
     yield api, make_public_app(api, ClientLimits([], now_ms=iter(range(0, 10**9, 1_000)).__next__))
@@ -87,19 +96,20 @@ async def ask(client: TestClient[Any, Any], route: Route, token: str) -> ClientR
 
 
 def test_the_table_the_document_and_the_server_have_the_same_routes() -> None:
-    document = msgspec.json.decode(openapi_document())["paths"]
+    document = msgspec.json.decode(openapi_document(SETTLEMENT_API))["paths"]
     documented = {(method.upper(), path) for path, operations in document.items() for method in operations}
     assert set(TABLE) == documented
 
 
 async def test_server_routes_match_the_access_table(apps: tuple[web.Application, web.Application]) -> None:
     for app, expected in zip(apps, (set(TABLE), {r for r in TABLE if "public_api" in TABLE[r]}), strict=True):
+        await app.router.resolve(make_mocked_request("GET", "/v1/settlement"))  # This loads the routes below it.
         served = {(one.method, one.resource.canonical) for one in app.router.routes() if one.resource is not None}
         assert {route for route in served if route[0] != "HEAD"} == expected
 
 
 def test_openapi_roles_match_the_access_table() -> None:
-    document = msgspec.json.decode(openapi_document())["paths"]
+    document = msgspec.json.decode(openapi_document(SETTLEMENT_API))["paths"]
     for (method, path), needs in TABLE.items():
         security = document[path][method.lower()].get("security", [{}])
         assert security[0] == ({"token": roles_in(needs)} if roles_in(needs) else {}), path

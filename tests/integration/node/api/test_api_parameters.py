@@ -17,6 +17,7 @@ from ledger.codec import encode
 from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.base.runtime.keyfile import new_token
 from ledgerd.base.runtime.spelling import suggest_name
+from ledgerd.cli.common.extensions import load_settlement_api
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
 from ledgerd.node.api.query_parameters import UNCHECKED_ROUTES
@@ -47,7 +48,10 @@ async def client() -> AsyncIterator[TestClient]:
     await node.submit_transactions([encode(sign([encode(call_record(1))]))])
     await node.tick(3)
     token, kept = new_token("all", ["submit", "private"])
-    app = make_app(node, ApiParts(tokens=[kept], now_ms=node.clock, log_key=LogKey.generate()))
+    app = make_app(
+        node,
+        ApiParts(tokens=[kept], now_ms=node.clock, log_key=LogKey.generate(), load_settlement_api=load_settlement_api),
+    )
     async with TestClient(TestServer(app), headers={"Authorization": f"Bearer {token}"}) as made:
         yield made
 

@@ -20,14 +20,17 @@ from ledgerd.base.http.errors import ApiError, Forbidden, Unauthorized, problem_
 from ledgerd.base.http.json_responses import problem_response
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import Token, new_token
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.node.api.ingest.batch import refused_view
 from ledgerd.node.api.ingest.endpoints import _batch_response, split_transactions
-from ledgerd.node.api.openapi import ROUTES, openapi_document
+from ledgerd.node.api.openapi import ROUTES as NODE_ROUTES
+from ledgerd.node.api.openapi import openapi_document
 from ledgerd.remote.state_proofs import PARTS, parse_state_key
 from tests.integration.openapi_check import faults
 
 ROOT = Path(__file__).parents[4]
-DOCUMENT = msgspec.json.decode(openapi_document())
+ROUTES = (*NODE_ROUTES, *SETTLEMENT_API.routes)
+DOCUMENT = msgspec.json.decode(openapi_document(SETTLEMENT_API))
 API_MD = (ROOT / "docs" / "develop" / "api.md").read_text()
 
 
@@ -44,7 +47,7 @@ def test_every_operation_has_a_name_of_its_own():
 
 
 def test_every_reference_leads_somewhere_and_every_schema_is_used():
-    text = openapi_document().decode()
+    text = openapi_document(SETTLEMENT_API).decode()
     used = set(re.findall(r'"\$ref":"#/components/(\w+/\w+)"', text))
     defined = {f"{kind}/{name}" for kind in ("schemas", "responses") for name in DOCUMENT["components"][kind]}
     assert used == defined

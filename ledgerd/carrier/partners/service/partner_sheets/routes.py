@@ -16,8 +16,8 @@ from ledgerd.carrier.account_pages.page_signing import uploaded_file
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.partners.service.partner_sheets.plan import SheetPlan, apply_plan, plan_sheet
 from ledgerd.carrier.partners.service.partner_sheets.sheet_file import read_sheet
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 
 _EXAMPLE_FILE: Final = {"name": "partners.csv", "data": "UGFydG5lcixDdXJyZW5jeQpkZWx0YSxFVVIK"}
 

@@ -25,7 +25,7 @@ from ledgerd.rating.schedule.rates import Rate, Tariff
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 
 if TYPE_CHECKING:
-    from ledgerd.carrier.service.service import CarrierService
+    from ledgerd.carrier.service.carrier_service import CarrierService
 
 
 class NumberRate(Struct, frozen=True):

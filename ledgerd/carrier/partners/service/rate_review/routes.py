@@ -27,9 +27,9 @@ from ledgerd.carrier.partners.service.rate_review.preview import build_preview
 from ledgerd.carrier.partners.service.rate_review.questions import question_of_guess, question_of_refusal
 from ledgerd.carrier.partners.service.rate_review.traffic import RecentTraffic, read_traffic
 from ledgerd.carrier.partners.service.rate_review.views import DeckReview
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.handover import own_runner_of
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.service import SERVICE, CarrierService
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Mode, Tariff
 

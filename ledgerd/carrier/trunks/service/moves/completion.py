@@ -27,9 +27,9 @@ from ledgerd.carrier.billing.terms.correction_history import DIRECTIONS
 from ledgerd.carrier.duplicates.delivered_calls import WithdrawnSide
 from ledgerd.carrier.routed_calls.table import Cover, RoutingTable
 from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import cover_of_agreements
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.carrier.trunks.open_moves import MoveKey, OpenMove
 from ledgerd.carrier.trunks.service.moves.account_sides import AccountSide, AccountSides, read_call_id
 from ledgerd.carrier.trunks.service.moves.resumption import open_reroutings, resume_interrupted

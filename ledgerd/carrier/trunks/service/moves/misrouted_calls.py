@@ -19,9 +19,9 @@ from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.quotes import Quote, QuotedCall, without_rates
 from ledgerd.carrier.router.route_corrections import correct_route
 from ledgerd.carrier.router.trunk_changes import TrunkChange, hash_name
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import quote_calls
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.carrier.trunks.service.moves.erased_calls import ErasedCalls
 from ledgerd.carrier.trunks.service.moves.recorded_sides import CallKey, RecordedSide, read_records
 from ledgerd.carrier.trunks.service.moves.unknown_sides import UnknownSides

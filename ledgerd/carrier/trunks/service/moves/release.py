@@ -14,10 +14,10 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.accounts.former_vaults import vaults_of
 from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
 from ledgerd.carrier.routed_calls.withdrawn_calls import Fate, Release
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import destinations_of
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.carrier.trunks.service.moves.account_sides import AccountSides
 from ledgerd.carrier.trunks.service.moves.passing_on import NewPartners
 from ledgerd.carrier.trunks.service.moves.plan import MovePlan

@@ -14,7 +14,7 @@ from ledgerd.carrier.accounts.corrections.reassignment import reassign_records
 from ledgerd.carrier.accounts.corrections.rerouting import resume_rerouting
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.reconciliation.call_flow import PASSING_MS, Missing
-from ledgerd.carrier.service.service import CarrierService
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 
 

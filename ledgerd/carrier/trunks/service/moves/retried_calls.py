@@ -9,8 +9,8 @@ from collections.abc import Collection
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.router.trunk_changes import TrunkChange
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.intake.agent.call_counts import RETRIED
 
 

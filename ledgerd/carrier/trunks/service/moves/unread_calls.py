@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.duplicates.delivered_calls import KEEP_MS
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size
 from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.router.trunk_changes import TrunkChange
+from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.service import CarrierService
 from ledgerd.carrier.trunks.service.moves.recorded_sides import read_dropped
 from ledgerd.intake.agent.call_counts import DELIVERED, CallCount
 

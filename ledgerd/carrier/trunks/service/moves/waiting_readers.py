@@ -12,7 +12,7 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from ledgerd.base.http.errors import ServiceDown
-from ledgerd.carrier.service.service import SERVICE
+from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.trunks.move_gate import MOVING
 
 _WITH_AMOUNTS: Final = re.compile(

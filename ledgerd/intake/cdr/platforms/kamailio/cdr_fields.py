@@ -1,6 +1,6 @@
 """The fields of Kamailio's CDRs and the meaning of their values, for the C code that reads ordinary CDRs.
 
-``ledgerd/intake/cdr/_usual_records.c`` builds records of ordinary CDRs. All other CDRs are read by
+``cdr/_usual_records.c`` builds records of ordinary CDRs. All other CDRs are read by
 ``ledgerd.intake.cdr.platforms.kamailio``; so are all CDRs if the C code is not built.
 """
 
@@ -151,7 +151,7 @@ FIELDS: Final = (
     Field("leg", FieldKind.TEXT),
     *(Field(name) for name in ("headers", "dialled", "src_port", "dst_port", "pdd_ms", "caller_pdd_ms")),
 )
-"""The fields that a CDR may have. ``ledgerd/intake/cdr/_usual_records.c`` refers to them by their positions in this tuple."""
+"""The fields that a CDR may have. ``cdr/_usual_records.c`` refers to them by their positions in this tuple."""
 
 FIELD_OBSERVERS: Final = (Observer.BOTH, Observer.CALLER, Observer.CALLEE)
 """The observers of quality figures, in the order of their fields."""

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from ledgerd.carrier.service import service
+from ledgerd.carrier.service import carrier_service as service
 from ledgerd.carrier.sources.gaps import empty_hours
 from tests.integration.carrier.sources.service.sources_kit import list_sources
 from tests.integration.carrier.sources.service.test_unread_calls import make_day

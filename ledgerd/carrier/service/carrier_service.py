@@ -44,7 +44,7 @@ from ledgerd.carrier.service.chain_settings import read_platform, read_routing
 from ledgerd.carrier.service.closing_notice import announce_closing
 from ledgerd.carrier.service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier.service.former_chains import FormerChains
-from ledgerd.carrier.service.platform import RunningIntake, running_intake, vault_of
+from ledgerd.carrier.service.platform import OpenIntake, RunningIntake, vault_of
 from ledgerd.carrier.service.traffic_upkeep import TrafficService
 from ledgerd.carrier.trunks.move_gate import MoveGate
 from ledgerd.carrier.trunks.trunks_file import check_for_older_trunks
@@ -85,9 +85,10 @@ class CarrierService:
     """The TLS certificate (DER) of ``listen``."""
     intake: RunningIntake
 
-    def __init__(self, carrier: Carrier) -> None:
+    def __init__(self, carrier: Carrier, running_intake: OpenIntake) -> None:
         """Read the directory. Raises ConfigError."""
         self.carrier = carrier
+        self._running_intake = running_intake
         self.chains: dict[str, ChainRunner] = {}
         self.closed: dict[str, ChainFacts] = {}
         self.problems: dict[Path, str] = {}
@@ -303,7 +304,7 @@ class CarrierService:
             self.reload_trunks()
 
     async def _open_intake(self, platform: AgentConfig) -> None:
-        intake = running_intake(self.carrier, platform, self.trunks, self.tokens_in_force, accounts=self)
+        intake = self._running_intake(self.carrier, platform, self.trunks, self.tokens_in_force, accounts=self)
         self.intake = await self._intake_stack.enter_async_context(intake)
         self.router.plans.builders, self.router.plans.pricing = self._builder_copies, self._pricing_copy
         self.router.before_step = partial(self._before_step, self.router)

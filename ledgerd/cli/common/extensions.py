@@ -1,0 +1,39 @@
+"""Gives a standalone node or agent its parts of billing and the file checks, which are imported on first use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ledgerd.intake.agent.inputs.document_reader import DocumentChunk, Read
+    from ledgerd.intake.config.options import NodeConfig
+    from ledgerd.node.api.settlement_api import SettlementApi
+    from ledgerd.node.programs.extensions import Extensions
+
+
+def node_extensions(config: NodeConfig) -> Extensions:
+    """Return the extensions of a standalone node."""
+    from ledgerd.node.programs.extensions import Extensions
+
+    ask_settlement = None
+    if config.settle_folder is not None:
+        from ledgerd.carrier.account_pages.page_requests import page_requester
+
+        ask_settlement = page_requester(config.settle_folder)
+    return Extensions(load_settlement_api=load_settlement_api, ask_settlement=ask_settlement, read_export=read_export)
+
+
+def load_settlement_api() -> SettlementApi:
+    """Import and return the routes under ``/v1/settlement``."""
+    from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+
+    return SETTLEMENT_API
+
+
+def read_export(profile: Path, source: str, read: Read) -> Iterator[DocumentChunk]:
+    """Read a watched call file with the reader of the file checks. Raises EncodingError or ConfigError."""
+    from ledgerd.file_checks.exports import worker
+
+    return worker.read_export(profile, source, read)

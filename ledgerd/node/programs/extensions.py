@@ -1,0 +1,30 @@
+"""What a node uses of billing and the file checks. It imports neither, so its caller passes these in."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from ledgerd.node.api.settlement_api import AskSettlement, SettlementApi
+
+if TYPE_CHECKING:
+    from ledgerd.node.programs.agent_sources import ReadExport
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Extensions:
+    """The parts that a node runs without, unless it is given them.
+
+    Attributes:
+        load_settlement_api: imports the routes under ``/v1/settlement``.
+        ask_settlement: reaches the settlement service; None if there is none.
+        read_export: reads the files of the embedded agent's watches that have a profile.
+    """
+
+    load_settlement_api: Callable[[], SettlementApi] = SettlementApi
+    ask_settlement: AskSettlement | None = None
+    read_export: ReadExport | None = None
+
+
+NO_EXTENSIONS: Final = Extensions()
