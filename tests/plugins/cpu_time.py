@@ -1,4 +1,4 @@
-"""Records the CPU time of each test, and lists the slow unit tests that lack the ``slow`` mark. It fails no test.
+"""Records the CPU time of each test and directory, and lists slow unit tests without the mark. It fails no test.
 
 A test's time includes the processes that it starts. Fixtures that several tests share are counted separately.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import resource
 import time
+from collections import Counter
 from collections.abc import Generator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from tests.plugins.tiers import is_unit_test
 SLOW_CPU_S = 1.0
 TIMES_FILE = "build/test-times.tsv"
 LISTED_MAX = 20
+DIRECTORY_DEPTH = 3
 SCAN_INTERVAL_S = 0.2
 """Running processes are looked up at most this often, because that takes longer than most tests."""
 
@@ -113,6 +115,7 @@ class Recorder:
         with suppress(OSError):  # in a read-only checkout
             self._file.parent.mkdir(exist_ok=True)
             self._file.write_text("".join(lines))
+        self._print_directories(terminalreporter)
         unmarked = [
             f"{times.cpu_s:5.1f} s  {name}"
             for name, times in slowest_first
@@ -124,6 +127,16 @@ class Recorder:
             )
             for line in (*unmarked[:LISTED_MAX], f"All times are in {TIMES_FILE}."):
                 terminalreporter.line(line)
+
+    def _print_directories(self, terminalreporter: pytest.TerminalReporter) -> None:
+        seconds = Counter[str]()
+        for name, times in self._times.items():
+            directories = name.partition("::")[0].split("/")[:-1]
+            seconds["/".join(directories[:DIRECTORY_DEPTH])] += times.cpu_s + times.shared_cpu_s
+        if len(seconds) > 1:
+            terminalreporter.section(f"CPU time by directory: {seconds.total() / 60:.1f} minutes")
+            for directory, cpu_s in seconds.most_common():
+                terminalreporter.line(f"{cpu_s:7.1f} s  {directory}")
 
 
 def pytest_configure(config: pytest.Config) -> None:
