@@ -27,13 +27,11 @@ _local = threading.local()
 
 
 class VirtualClock:
-    """Begins at the next whole second, so that slots and regular checks coincide alike in each run."""
+    """Begins at a whole second, by default the next, so that slots and regular checks coincide alike in each run."""
 
-    def __init__(self):
-        self.wall_ns, self.steady_ns = (
-            (_real_time_ns() // NS + 1) * NS,
-            (_real_monotonic_ns() // NS // 10 + 1) * 10 * NS,
-        )
+    def __init__(self, start_s=None):
+        self.wall_ns = (start_s or _real_time_ns() // NS + 1) * NS
+        self.steady_ns = (_real_monotonic_ns() // NS // 10 + 1) * 10 * NS
         self.is_running = True
         self._working = 1
         self._deadlines, self._order = [], itertools.count()

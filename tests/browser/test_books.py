@@ -8,8 +8,10 @@ from playwright.async_api import expect
 from ledgerd.node.backup.books_gap import open_books_gap
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
-from tests.integration.service.books_kit import FIRST, LAST_MONTH, SECOND, carrier_with_open_periods
+from tests.integration.service.books_kit import carrier_with_open_periods, periods_before
+from tests.virtual.dates import PRESENT
 
+FIRST, SECOND, LAST_MONTH = periods_before(PRESENT)
 pytestmark = BROWSER
 MARKUP = "<img src=x>"
 

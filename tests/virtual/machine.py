@@ -10,21 +10,29 @@ import pytest
 from harness.virtual_clock import VirtualClock
 from harness.virtual_network import MemoryNetwork
 
+from tests.virtual.dates import START
+from tests.virtual.file_times import shift_file_times
 from tests.waiting import WAIT_S
 
 DECK_BYTES_MAX = 10**7
 
 
 class VirtualMachine:
-    def __init__(self):
-        self.clock, self.network = VirtualClock(), MemoryNetwork()
+    def __init__(self, start_s):
+        self.clock = VirtualClock(start_s)
+        self.network = MemoryNetwork()
 
 
 @contextmanager
-def virtual_machine():
-    """Run this thread, and the threads that it starts, on a virtual machine. ``time.sleep`` advances its time."""
-    machine = VirtualMachine()
+def virtual_machine(*, at_present=False):
+    """Run this thread, and the threads that it starts, on a virtual machine. ``time.sleep`` advances its time.
+
+    at_present: begin now instead of at ``START``, to continue with what a real program has written.
+    """
+    machine = VirtualMachine(None if at_present else int(START.timestamp()))
     with pytest.MonkeyPatch.context() as patch:
+        if not at_present:
+            shift_file_times(patch, machine.clock.wall_ns)
         machine.clock.install(patch)
         machine.network.install(patch)
         # A child process would protect the service's memory from a deck, and take a second to start.

@@ -1,6 +1,7 @@
 """Virtual time passes only while all threads wait."""
 
 import asyncio
+import os
 import socket
 import threading
 import time
@@ -8,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.virtual.dates import START
 from tests.virtual.real_resources import real_resources
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
@@ -57,3 +59,13 @@ def test_a_real_socket_is_noticed():
         for end in socket.socketpair():
             end.close()
     assert len(used) == 2
+
+
+def test_the_clock_and_new_files_have_the_fixed_date(tmp_path):
+    assert time.time() == START.timestamp()
+    file = tmp_path / "new"
+    file.touch()
+    (entry,) = os.scandir(tmp_path)
+    assert file.stat().st_ctime == entry.stat().st_ctime == pytest.approx(time.time(), abs=HOUR_S)
+    os.utime(file, (0, time.time() + HOUR_S))
+    assert file.stat().st_mtime == time.time() + HOUR_S

@@ -5,13 +5,13 @@ Source: docs/settle/balances.md, "See what is owed".
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from ledgerd.base.runtime.clock import now_utc
 from ledgerd.carrier.installation.own_chains import keeps_own_accounts
 from ledgerd.cli.common.day_names import resolve_days, stored_billing_today
 from ledgerd.cli.settle.agreement import Partner
@@ -38,7 +38,7 @@ def traffic(
     from ledgerd.carrier.billing.sums.billing_totals import balances_by_currency, line_amounts
     from ledgerd.cli.common.output import print_json, print_rows
 
-    period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or datetime.now(UTC).strftime("%Y-%m")
+    period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or now_utc().strftime("%Y-%m")
     (first, last), days = parse_period(period), parse_period_days(period)
     found = request_database(folder, DatabaseRequest(partner=partner, days=days))
     lines, left_out = found.statement_lines(), found.left_out

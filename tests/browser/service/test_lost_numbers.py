@@ -2,16 +2,17 @@
 
 import sqlite3
 from contextlib import closing
+from datetime import timedelta
 
 import pytest
 
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
-from tests.integration.legs.kit import DAY, Carrier, amounts_of, make_calls
+from tests.integration.legs.kit import REAL_DAY, Carrier, amounts_of, make_calls
 from tests.integration.service.whole_way_kit import Service, speed_up, until
 
 pytestmark = BROWSER
-CALLS, STATEMENT = make_calls(3), f"/chains/beta-own/v1/settlement/statements/beta/{DAY}"
+CALLS, STATEMENT = make_calls(3, REAL_DAY), f"/chains/beta-own/v1/settlement/statements/beta/{REAL_DAY}"
 AMOUNT = f"{amounts_of(CALLS)['beta']:.2f}"
 
 
@@ -25,7 +26,7 @@ def alpha(tmp_path, monkeypatch):
     service = Service(tmp_path, "alpha")
     service.start()
     try:
-        Carrier.add_partners(service)
+        Carrier.add_partners(service, REAL_DAY - timedelta(5))
         service.send([call.cdr() for call in CALLS])
         until(lambda: service.request("GET", STATEMENT), is_ready)
         service.stop()
@@ -40,7 +41,7 @@ def alpha(tmp_path, monkeypatch):
 
 async def test_the_refusal_offers_to_bill_the_stored_prices(alpha, page, faults):
     analyst, close = Analyst(page), page.get_by_role("button", name="Close:")
-    await page.goto(f"{alpha.carrier.api_url}/chains/beta-own/#/settlement/statement/beta/{DAY}")
+    await page.goto(f"{alpha.carrier.api_url}/chains/beta-own/#/settlement/statement/beta/{REAL_DAY}")
     await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
     await analyst.press("Sign in")
     await close.click()

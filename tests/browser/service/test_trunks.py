@@ -5,7 +5,7 @@ from playwright.async_api import expect
 
 from tests.browser.kit import BROWSER
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, until_equal
-from tests.integration.service.wholesaler_kit import BETA, DANISH, FRENCH, GAMMA, NOON, running_wholesaler
+from tests.integration.service.wholesaler_kit import BETA, DANISH, FRENCH, GAMMA, call_noon, running_wholesaler
 
 pytestmark = BROWSER
 
@@ -45,9 +45,11 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     transfer = page.get_by_role("form", name="Transfer a trunk")
     await transfer.get_by_label("Trunk name or IP address").fill(GAMMA)
     await transfer.get_by_label("New partner").select_option("beta")
-    await transfer.get_by_label("From (UTC)").fill(f"{NOON.date()}T23:00")
+    await transfer.get_by_label("From (UTC)").fill(f"{call_noon().date()}T23:00")
     await transfer.get_by_role("button", name="Transfer").click()
-    await expect(page.get_by_role("region", name="Assigned trunks")).to_contain_text(f"since {NOON.date()}T23:00:00Z")
+    await expect(page.get_by_role("region", name="Assigned trunks")).to_contain_text(
+        f"since {call_noon().date()}T23:00:00Z"
+    )
     before = alpha.request("GET", "/v1/trunks")["declared"]["gamma"]
     await page.get_by_role("button", name="Edit gamma", exact=True).click()
     await form.get_by_label("Product").fill("premum")

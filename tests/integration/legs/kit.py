@@ -12,10 +12,13 @@ from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
 from tests.integration.service.virtual_kit import VirtualCarrier
+from tests.virtual.dates import PRESENT, START
 
 ADDRESSES = {"beta": "198.51.100.1", "gamma": "198.51.100.2"}
 CENTS_A_MINUTE = {"beta": {"44": 6, "447": 18}, "gamma": {"44": 3, "447": 12}}
-DAY = datetime.now(UTC).date() - timedelta(3)
+DAY = START.date() - timedelta(3)
+REAL_DAY = PRESENT.date() - timedelta(3)
+"""Takes the place of ``DAY`` in tests on real time."""
 MIDNIGHT_S = datetime.fromisoformat(f"{DAY}T00:00:00Z").timestamp()
 
 
@@ -44,10 +47,11 @@ class Call(NamedTuple):
         return f"{setup},{answer},+3319900{self.serial:04},{self.called},{self.talk_s},{','.join(ADDRESSES.values())}\n"
 
 
-def make_calls(count):
+def make_calls(count, day=DAY):
+    midnight_s = MIDNIGHT_S + (day - DAY).total_seconds()
     dice = random.Random(count)
     return [
-        Call(serial, MIDNIGHT_S + 900 * serial + dice.uniform(1, 99), dice.randint(20, 600), f"+{block}{serial:03}")
+        Call(serial, midnight_s + 900 * serial + dice.uniform(1, 99), dice.randint(20, 600), f"+{block}{serial:03}")
         for serial in range(count)
         for block in [dice.choice(["442079460", "447700900"])]
     ]
@@ -79,8 +83,10 @@ def declare_trunk(service, partner):
 
 
 class Carrier(VirtualCarrier):
+    day = DAY
+
     def add_partners(self, first_day=None, cycle="day", without_trunk=""):
-        terms = {"first_day": str(first_day or DAY - timedelta(5)), "cycle": cycle}
+        terms = {"first_day": str(first_day or self.day - timedelta(5)), "cycle": cycle}
         for name in ADDRESSES:
             side = "prices" if name == "beta" else "their_prices"
             self.request("POST", "/v1/partners", {"partner": name, side: deck(CENTS_A_MINUTE[name]), "terms": terms})
@@ -126,7 +132,7 @@ class Carrier(VirtualCarrier):
         self.wait_until_idle()
 
     def correct(self, partner, kind, **more):
-        body = {"partner": partner, "period": str(DAY), "reason": "A mistake"} | more
+        body = {"partner": partner, "period": str(self.day), "reason": "A mistake"} | more
         path, body = ("corrections/reroute", body) if kind == "reroute" else ("corrections", body | {"kind": kind})
         return self.request("POST", f"/chains/{partner}-own/v1/settlement/{path}", body)
 
@@ -134,7 +140,13 @@ class Carrier(VirtualCarrier):
         amounts = {}
         for partner in partners or ADDRESSES:
             account = f"/chains/{partner}-own/v1/settlement"
-            self.request("POST", f"{account}/balances", {"partner": partner, "period": str(DAY), "step": "send"})
-            (payment,) = self.request("GET", f"{account}/statements/{partner}/{DAY}")["payments"]
+            self.request("POST", f"{account}/balances", {"partner": partner, "period": str(self.day), "step": "send"})
+            (payment,) = self.request("GET", f"{account}/statements/{partner}/{self.day}")["payments"]
             amounts[partner] = Decimal(payment["amount"])
         return amounts
+
+
+class PresentCarrier(Carrier):
+    """For a directory that an earlier release has run in, on real time."""
+
+    day = REAL_DAY

@@ -3,12 +3,13 @@
 import asyncio
 import shutil
 import time
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from decimal import Decimal
 
 import pytest
 import tomlkit
 
+from ledgerd.base.runtime.clock import now_utc
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.trunks.service.moves import trunk_check
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
@@ -340,7 +341,7 @@ def test_calls_without_a_partner_are_a_task_whenever_a_new_trunk_may_have_had_th
     alpha.command("trunks", "assign", "alpha", "172.16.0.0/12")
     add_oak(alpha, "--address", "10.3.3.3")
     add_oak(alpha, "--field", "gateway=oak")
-    add_oak(alpha, "--tech-prefix", "45", "--since", datetime.now(UTC).isoformat())
+    add_oak(alpha, "--tech-prefix", "45", "--since", now_utc().isoformat())
     assert tasks(alpha) == {}
 
 
@@ -365,7 +366,7 @@ def test_dropped_calls_are_a_task_until_they_are_restored_and_compared(alpha, mo
     keep_days(1)
     replace(alpha, address=["198.51.100.0/31"])
     alpha.command("trunks", "add", "oak", "new", "--address", "203.0.113.9", "--port", "5080")
-    alpha.command("trunks", "transfer", "oak", "gamma", "--since", datetime.now(UTC).isoformat())
+    alpha.command("trunks", "transfer", "oak", "gamma", "--since", now_utc().isoformat())
     assert tasks(alpha) == {}
     for change, partners in (({"product": "premium"}, ["beta"]), ({"number_format": "00"}, ADDRESSES)):
         replace(alpha, **change)

@@ -2,7 +2,6 @@
 
 import subprocess
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
@@ -23,10 +22,21 @@ from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.vault.vault import Vault
 from tests.integration.carrier.statements.forgeries import rows_of
 from tests.integration.carrier.statements.kit import get
-from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
+from tests.integration.legs.kit import (
+    ADDRESSES,
+    CENTS_A_MINUTE,
+    DAY,
+    REAL_DAY,
+    Carrier,
+    PresentCarrier,
+    amounts_of,
+    deck,
+    make_calls,
+)
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, speed_up, until, until_equal
 from tests.unpacking import install_release
+from tests.virtual.dates import START
 from tests.waiting import WAIT_S
 
 
@@ -62,7 +72,7 @@ def read_all_tables(alpha):
 
 
 def test_committed_legs_equal_the_model_and_those_that_are_rebuilt(alpha, monkeypatch, read_back):
-    shape = Shape(today=datetime.now(UTC).date(), partners=4, with_ledgerd=0, days=11, prefixes=400, us_rows=60)
+    shape = Shape(today=START.date(), partners=4, with_ledgerd=0, days=11, prefixes=400, us_rows=60)
     partners = make_partners(shape)
     traffic, spools, append = Traffic(shape, partners), set(), Spool.append
     calls = traffic.history(500)
@@ -220,22 +230,22 @@ def serving_release(alpha, folder):
 
 def test_accounts_of_release_1_3_keep_their_calls_and_amounts(tmp_path, monkeypatch):
     def review(partner):
-        return alpha.request("GET", f"/chains/{partner}-own/v1/settlement/statements/{partner}/{DAY}")
+        return alpha.request("GET", f"/chains/{partner}-own/v1/settlement/statements/{partner}/{REAL_DAY}")
 
     def read_amounts():
         return {name: sum(Decimal(each["amount"]) for each in review(name)["payments"]) for name in ADDRESSES}
 
     def correct(partner, **body):
-        request = {"partner": partner, "period": str(DAY), "reason": "test", **body}
+        request = {"partner": partner, "period": str(REAL_DAY), "reason": "test", **body}
         until(lambda: alpha.request("POST", f"/chains/{partner}-own/v1/settlement/corrections", request))
 
-    alpha, calls = Carrier(tmp_path, "alpha", None), make_calls(8)
+    alpha, calls = PresentCarrier(tmp_path, "alpha", None), make_calls(8, REAL_DAY)
     fork = calls[0]._replace(talk_s=calls[0].talk_s + 120).cdr() | {"from_tag": "b"}
     with serving_release(alpha, tmp_path / "release"):
         alpha.add_partners()
         alpha.post_cdrs([*(call.cdr() for call in calls[:6]), fork])
         until_equal(read_amounts, amounts_of(calls[:6]))
-        places = {row["call_id"]: row["record"] for row in rows_of(get(alpha, f"/statements/beta/{DAY}/cdrs"))}
+        places = {row["call_id"]: row["record"] for row in rows_of(get(alpha, f"/statements/beta/{REAL_DAY}/cdrs"))}
         correct("beta", kind="correct", changes=[{"record": places["call-1@example.com"], "seconds": 1_200}])
         correct("beta", kind="withdraw", changes=[{"record": places["call-2@example.com"]}])
         corrected = [calls[0], calls[1]._replace(talk_s=1_200), *calls[3:]]

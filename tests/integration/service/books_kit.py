@@ -1,13 +1,11 @@
 """A carrier with three partners that are billed daily, and two days of calls to close."""
 
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, Service, speed_up, until_equal
+from tests.virtual.dates import first_noon
 
-NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0)
-FIRST, SECOND = (str((NOON - timedelta(ago)).date()) for ago in (3, 2))
-LAST_MONTH = f"{NOON.replace(day=1) - timedelta(1):%Y-%m}"
 PARTNERS = {
     "beta": ("192.0.2.20", "--prices", "33,France,10,1/1,JPY", 665),
     "gamma": ("192.0.2.30", "--their-prices", "33,France,0.10,1/1,EUR", 6000),
@@ -16,9 +14,15 @@ PARTNERS = {
 """Each day, beta owes 110.83 JPY before rounding, gamma is owed 10.00 EUR, and delta's call has no rate."""
 
 
+def periods_before(began):
+    """Return the two days with calls, and the last month, for a clock that began at this time."""
+    first, second = (str(began.date() - timedelta(ago)) for ago in (3, 2))
+    return first, second, f"{began.replace(day=1) - timedelta(1):%Y-%m}"
+
+
 def _cdr(name, ago):
     address, option, _, seconds = PARTNERS[name]
-    start = (NOON - timedelta(ago)).timestamp()
+    start = (first_noon() - timedelta(ago)).timestamp()
     source, target = (address, OWN_ADDRESS) if option == "--prices" else (OWN_ADDRESS, address)
     return {
         "call_id": f"{name}-{ago}",
@@ -41,7 +45,8 @@ def carrier_with_open_periods(folder, monkeypatch):
         service.command("partner", "add", name, "--trunk", address, option, deck, "--cycle", "day")
 
     def preview():
-        report = service.request("POST", "/v1/books/closing", {"last_day": SECOND, "is_preview": True})
+        _, last_day, _ = periods_before(first_noon())
+        report = service.request("POST", "/v1/books/closing", {"last_day": last_day, "is_preview": True})
         return [(row["partner"], row["state"]) for row in report["periods"]]
 
     service.start()

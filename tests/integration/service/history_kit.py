@@ -2,15 +2,15 @@
 
 import base64
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from decimal import Decimal
 
 import msgspec
 
 from ledgerd.carrier.partners import own_partners
 from tests.integration.service.whole_way_kit import Service, speed_up, until
+from tests.virtual.dates import first_noon
 
-NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0)
 DECK = b"prefix,destination,rate,increment,currency\n44,United Kingdom,0.60,1/1,EUR\n45,Denmark,6.00,1/1,EUR\n"
 SECONDS_BY_AGE = {400: 1_000, 360: 100, 200: 200, 70: 400, 3: 800}
 COST = Decimal("15.00")
@@ -18,7 +18,7 @@ COST = Decimal("15.00")
 
 
 def day(age):
-    return (NOON - timedelta(age)).date()
+    return (first_noon() - timedelta(age)).date()
 
 
 def export(seconds_by_age=SECONDS_BY_AGE, trunk="", called="+442079460123"):

@@ -19,7 +19,7 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.uploads.uploaded_files import FILE_BYTES_MAX
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.service.whole_way_kit import RefusedError, Service, until
-from tests.integration.service.wholesaler_kit import BETA, FRENCH, NOON, running_wholesaler
+from tests.integration.service.wholesaler_kit import BETA, FRENCH, call_noon, running_wholesaler
 from tests.waiting import WAIT_S
 
 MANUAL = Path(__file__).parents[3] / "docs" / "operate" / "access.md"
@@ -50,7 +50,7 @@ def test_colleague_acts_in_a_session_until_the_token_is_revoked(tmp_path, monkey
             assert send(api, "PUT", "/v1/declared-trunks/main", session | headers, trunk)[0] == status
         payment = {
             "partner": "beta",
-            "date": str(NOON.date()),
+            "date": str(call_noon().date()),
             "amount": "10.02",
             "currency": "EUR",
             "reference": "TR-1",

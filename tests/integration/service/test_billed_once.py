@@ -13,8 +13,9 @@ from ledger.errors import LedgerError
 from ledgerd.carrier.account_pages.database_socket import open_database
 from ledgerd.cli.settle import settle
 from tests.integration.service.billing_model import Call
-from tests.integration.service.history_kit import DECK, NOON, day, export, newcomer
+from tests.integration.service.history_kit import DECK, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, until, until_equal
+from tests.virtual.dates import first_noon
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
@@ -50,7 +51,7 @@ def add_customer(alpha, name, **more):
 
 def cdr(alpha, name, seconds, *, age=AGE, after_s=7, source=OWN_ADDRESS, called=LONDON):
     return alpha.cdr(
-        Call(name, "alpha", NOON.timestamp() - 86_400 * age + after_s, seconds, called), TRUNK, src_ip=source
+        Call(name, "alpha", first_noon().timestamp() - 86_400 * age + after_s, seconds, called), TRUNK, src_ip=source
     )
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from datetime import UTC, datetime, time, timedelta
+from datetime import datetime, time, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -19,10 +19,11 @@ from tests.integration.service.whole_way_kit import (
     cents_from_alpha,
     until_equal,
 )
+from tests.virtual.dates import START
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
-DAY, ZONE = datetime.now(UTC).date() - timedelta(3), "America/New_York"
+DAY, ZONE = START.date() - timedelta(3), "America/New_York"
 END_S = int(datetime.combine(DAY + timedelta(1), time(), ZoneInfo(ZONE)).timestamp())
 """The calls just before and after the period's end are on the same day in UTC."""
 

@@ -10,8 +10,9 @@ from typer.testing import CliRunner
 from ledger.util.time_units import DAY_MS
 from ledgerd.cli.agent.agent import app
 from tests.integration.service.billing_model import Call
-from tests.integration.service.history_kit import COST, DECK, NOON, SECONDS_BY_AGE, day, export, newcomer
+from tests.integration.service.history_kit import COST, DECK, SECONDS_BY_AGE, day, export, newcomer
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
+from tests.virtual.dates import first_noon
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
@@ -25,7 +26,7 @@ def alpha(tmp_path, monkeypatch):
 
 
 def cdrs(service, seconds_by_age):
-    starts = {(NOON - timedelta(age)).timestamp(): seconds for age, seconds in seconds_by_age.items()}
+    starts = {(first_noon() - timedelta(age)).timestamp(): seconds for age, seconds in seconds_by_age.items()}
     return [service.cdr(Call(f"c{s}", "alpha", start, s, "442079460123"), BETA) for start, s in starts.items()]
 
 

@@ -1,7 +1,7 @@
 """Partial records and the rows of a failover reach a closed statement as the calls that they describe."""
 
 import base64
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
 
 import pytest
@@ -9,9 +9,10 @@ import pytest
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
 from tests.service_kit import kamailio_cdr
+from tests.virtual.dates import START
 
 ADDRESSES = {"beta": "198.51.100.1", "gamma": "198.51.100.2", "delta": "198.51.100.3"}
-DAY = datetime.now(UTC).date() - timedelta(3)
+DAY = START.date() - timedelta(3)
 NOON = datetime.fromisoformat(f"{DAY}T12:00:07Z")
 DECK = {"name": "deck.csv", "data": base64.b64encode(b"Prefix,Rate (EUR),Increment\n44,0.06,60/60\n").decode()}
 HEADER = "Call ID,Setup,Billsec,CLI,CLD,Orig IP,Term IP,SIP code,Part number,Record\n"

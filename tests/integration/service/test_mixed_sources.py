@@ -24,8 +24,9 @@ from harness.reference_carrier.traffic import Traffic
 from tests.integration.service.test_reference_carrier import check_accounts
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
+from tests.virtual.dates import START
 
-TODAY = datetime.now(UTC).date()
+TODAY = START.date()
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-2").partition("-")
 SEEDS = range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1)
 

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
-from tests.integration.service.wholesaler_kit import BETA, FRENCH, GAMMA, NOON, running_wholesaler
+from tests.integration.service.wholesaler_kit import BETA, FRENCH, GAMMA, call_noon, running_wholesaler
 
 
 @pytest.fixture
@@ -44,7 +44,7 @@ def test_a_currency_changes_only_until_the_first_closing(alpha):
 
     draft = until(lambda: alpha.draft("gamma"), lambda draft: not draft["obstacles"])
     assert [each["currency"] for each in draft["payments"]] == ["USD"]
-    step = {"partner": "gamma", "period": str(NOON.date()), "step": "send", "digest": draft["digest"]}
+    step = {"partner": "gamma", "period": str(call_noon().date()), "step": "send", "digest": draft["digest"]}
     alpha.request("POST", "/chains/gamma-own/v1/settlement/balances", step)
     with pytest.raises(RefusedError, match="a period has been closed"):
         alpha.request("POST", path, {"their_currency": "EUR"})
@@ -64,7 +64,7 @@ def test_a_partner_is_removed_once_its_calls_have_moved_and_can_be_added_again(a
     alpha.command("partner", "add", "delta", "--their-prices", tmp_path / "premium.csv")
     until(lambda: alpha.draft("delta"))
     alpha.declare("out", partner="delta", direction="outgoing", address=[GAMMA])
-    correction = {"partner": "gamma", "period": str(NOON.date()), "reason": "wrong partner"}
+    correction = {"partner": "gamma", "period": str(call_noon().date()), "reason": "wrong partner"}
     until(lambda: alpha.request("POST", "/chains/gamma-own/v1/settlement/corrections/reroute", correction))
     until_equal(lambda: [owed(alpha, name) for name in ("beta", "gamma", "delta")], [["1.00 EUR"], [], ["2.00 EUR"]])
 
@@ -73,10 +73,10 @@ def test_a_partner_is_removed_once_its_calls_have_moved_and_can_be_added_again(a
     until_equal(lambda: [each["partner"] for each in alpha.request("GET", "/v1/money")["partners"]], ["beta", "delta"])
     until_equal(alpha.tasks, {})
     closing = alpha.request(
-        "POST", "/v1/books/closing", {"last_day": str(NOON.date() + timedelta(31)), "is_preview": True}
+        "POST", "/v1/books/closing", {"last_day": str(call_noon().date() + timedelta(31)), "is_preview": True}
     )
     assert {each["partner"] for each in closing["periods"]} == {"beta", "delta"}
-    step = {"partner": "gamma", "period": str(NOON.date()), "step": "send"}
+    step = {"partner": "gamma", "period": str(call_noon().date()), "step": "send"}
     with pytest.raises(RefusedError, match="has been removed"):
         alpha.request("POST", "/chains/alpha-own/v1/settlement/balances", step)
 
@@ -129,18 +129,20 @@ def test_a_view_has_only_its_partners_records(alpha):
 
 def test_calls_before_an_account_ask_for_rates_and_not_for_an_agreement(alpha, tmp_path):
     deck = "--their-prices", tmp_path / "deck.csv"
-    alpha.command("partner", "add", "delta", *deck, "--trunk", "192.0.2.40", "--from", NOON.date() + timedelta(1))
+    alpha.command(
+        "partner", "add", "delta", *deck, "--trunk", "192.0.2.40", "--from", call_noon().date() + timedelta(1)
+    )
     alpha.call(f"+{FRENCH}", target="192.0.2.40")
-    remedies = [f"Upload the rates that applied from {NOON.date()}"]
+    remedies = [f"Upload the rates that applied from {call_noon().date()}"]
     until_equal(lambda: [each["remedy"] for each in alpha.request("GET", "/v1/reconciliation")["items"]], remedies)
-    alpha.command("partner", "rates", "delta", *deck, "--from", NOON.date(), "--replace")
+    alpha.command("partner", "rates", "delta", *deck, "--from", call_noon().date(), "--replace")
     until_equal(lambda: owed(alpha, "delta"), ["1.00 EUR"])
 
 
 def test_a_correction_uses_a_trunk_that_the_agent_has_not_received_yet(alpha, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier.service.chain_runner.ChainRunner._update_linking", AsyncMock())
     alpha.declare("out", partner="alpha", direction="outgoing", address=[GAMMA])
-    correction = {"partner": "gamma", "period": str(NOON.date()), "reason": "ours", "is_preview": True}
+    correction = {"partner": "gamma", "period": str(call_noon().date()), "reason": "ours", "is_preview": True}
     assert alpha.request("POST", "/chains/gamma-own/v1/settlement/corrections/reroute", correction)["withdrawn"] == 1
 
 
@@ -154,7 +156,7 @@ def test_damaged_books_stop_closing_but_not_pricing(alpha):
     alpha.call(f"+{FRENCH}", target="192.0.2.40")
     until_equal(alpha.amounts, [2, 2])
     until_equal(lambda: [each["code"] for each in alpha.draft("gamma")["obstacles"]], ["damaged"])
-    step = {"partner": "gamma", "period": str(NOON.date()), "step": "send"}
+    step = {"partner": "gamma", "period": str(call_noon().date()), "step": "send"}
     with pytest.raises(RefusedError, match="the books are missing or damaged: line"):
         alpha.request("POST", "/chains/gamma-own/v1/settlement/balances", step)
     log.write_bytes(intact)

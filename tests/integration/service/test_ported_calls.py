@@ -15,10 +15,11 @@ from tests.integration.service import billing_model
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until_equal
 from tests.service_kit import kamailio_cdr
+from tests.virtual.dates import START
 from tests.virtual.machine import virtual_machine
 
 CUSTOMER, SUPPLIER = "198.51.100.1", "198.51.100.2"
-DAY = datetime.now(UTC).date() - timedelta(3)
+DAY = START.date() - timedelta(3)
 NOON_S = int(datetime.fromisoformat(f"{DAY}T12:00Z").timestamp())
 CENTS = {"1712255": (1, 2), "1712775": (10, 20), "17127759": (30, 40), "12125559999": (50, 60), "1212": (3, 4)}
 """By prefix, the cents for a minute between states and within one."""

@@ -5,7 +5,7 @@ For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-200.
 
 import os
 import threading
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from decimal import Decimal
 from functools import partial
 
@@ -27,9 +27,10 @@ from ledgerd.base.runtime.program_version import program_version
 from ledgerd.cli.verify import verify
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import TwoServices, until_equal
+from tests.virtual.dates import START
 from tests.virtual.real_resources import real_resources
 
-TODAY = datetime.now(UTC).date()
+TODAY = START.date()
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1").partition("-")
 
 

@@ -2,16 +2,17 @@
 
 import sqlite3
 from contextlib import closing
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 
 from tests.integration.service.billing_model import NUMBERS, Agreement, Call
 from tests.integration.service.whole_way_kit import TwoServices, until, until_equal
+from tests.virtual.dates import START
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
-NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(3)
+NOON = START.replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(3)
 DAY = NOON.date()
 TRUNK = "192.0.2.1"
 

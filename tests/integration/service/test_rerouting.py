@@ -3,7 +3,7 @@
 import base64
 import json
 from contextlib import ExitStack
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from functools import partial
 
 import pytest
@@ -13,10 +13,11 @@ from ledger.errors import LedgerError
 from ledgerd.cli.settle import settle
 from tests.integration.service.billing_model import NUMBERS, Agreement, Call
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, TwoServices, until, until_equal
+from tests.virtual.dates import START
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
-NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(3)
+NOON = START.replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(3)
 DAY = NOON.date()
 BETA, GAMMA, DELTA, UNASSIGNED = "192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.9"
 ERASED = "+33199005678"

@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 
 from ledgerd.file_checks.verdict.profiles import parse_profile
-from tests.integration.service.history_kit import NOON, day
+from tests.integration.service.history_kit import day
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.ledgerd.file_checks.exports.switch_kit import (
     CUSTOMER,
@@ -20,6 +20,7 @@ from tests.ledgerd.file_checks.exports.switch_kit import (
     sansay,
     vos3000,
 )
+from tests.virtual.dates import first_noon
 
 IN_UTC = {"timezone": "UTC"}
 
@@ -30,7 +31,7 @@ def deck(rate, increment):
 
 
 def calls(age):
-    return model(NOON - timedelta(days=age, hours=6, seconds=age))
+    return model(first_noon() - timedelta(days=age, hours=6, seconds=age))
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, until, until_equal
-from tests.integration.service.wholesaler_kit import BETA, DANISH, FRENCH, GAMMA, NOON, UNKNOWN, running_wholesaler
+from tests.integration.service.wholesaler_kit import BETA, DANISH, FRENCH, GAMMA, UNKNOWN, call_noon, running_wholesaler
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
@@ -84,7 +84,7 @@ def test_misread_call_is_found_corrected_and_erased(alpha):
     assert [callees(number) for number in (f"+{FRENCH}", f"+49{FRENCH}", f"+{DANISH}")] == [1, 1, 0]
 
     alpha.declare("gamma", partner="gamma", address=[GAMMA], number_format="international", product="premium")
-    correction = {"partner": "gamma", "period": str(NOON.date()), "reason": "Wrong number format"}
+    correction = {"partner": "gamma", "period": str(call_noon().date()), "reason": "Wrong number format"}
     path = "/chains/gamma-own/v1/settlement/corrections/reroute"
     assert until(lambda: alpha.request("POST", path, correction))["repriced"] == 2
     until_equal(alpha.amounts, [0, 2.2])
@@ -102,7 +102,7 @@ def test_misread_call_is_found_corrected_and_erased(alpha):
 
 
 def test_call_that_goes_back_to_its_customer_is_billed_in_both_directions(alpha, tmp_path):
-    alpha.command("partner", "rates", "gamma", "--from", NOON.date(), "--prices", tmp_path / "deck.csv")
+    alpha.command("partner", "rates", "gamma", "--from", call_noon().date(), "--prices", tmp_path / "deck.csv")
     alpha.declare("out", partner="gamma", direction="outgoing", address=[GAMMA], product="premium")
     alpha.call(f"+{FRENCH}", source=GAMMA)
     until_equal(alpha.amounts, [0, 2])
@@ -110,7 +110,7 @@ def test_call_that_goes_back_to_its_customer_is_billed_in_both_directions(alpha,
     alpha.call(f"+{DANISH}", source=GAMMA)
     until_equal(alpha.amounts, [0, (2 - 1) + (1 - 0.5)])
     until_equal(alpha.outcomes, {"in_account": (4, 2_400)})
-    correction = {"partner": "gamma", "period": str(NOON.date()), "reason": "None"}
+    correction = {"partner": "gamma", "period": str(call_noon().date()), "reason": "None"}
     with pytest.raises(RefusedError, match="do not change any call"):
         alpha.request("POST", "/chains/gamma-own/v1/settlement/corrections/reroute", correction)
 
@@ -124,7 +124,7 @@ def test_closing_for_all_partners_reports_a_period_that_has_only_held_calls(alph
     alpha.command("trunks", "assign", "beta", BETA)
     alpha.call(DANISH, target=OWN_ADDRESS)
     until_equal(alpha.outcomes, {"number_format": (1, 600)})
-    until_equal(lambda: problems(NOON.date()), [("beta-own", True)])
-    until_equal(lambda: problems(NOON.date(), "gamma") + problems(NOON.date() - timedelta(1)), [])
+    until_equal(lambda: problems(call_noon().date()), [("beta-own", True)])
+    until_equal(lambda: problems(call_noon().date(), "gamma") + problems(call_noon().date() - timedelta(1)), [])
     alpha.declare("in", partner="beta", direction="incoming", address=[BETA], number_format="international")
-    until_equal(lambda: problems(NOON.date()), [])
+    until_equal(lambda: problems(call_noon().date()), [])

@@ -20,11 +20,12 @@ from ledgerd.intake.agent.dead_letters.queue import letters_file
 from tests.integration.carrier.audit.kit import run_sql
 from tests.integration.service.billing_model import NAMES, NUMBERS, Agreement, Call, Model
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until, until_equal
+from tests.virtual.dates import START
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
-MIDNIGHT = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
+MIDNIGHT = START.replace(hour=0, minute=0, second=0, microsecond=0)
 DAYS = [MIDNIGHT.date() - timedelta(ago) for ago in range(8, 2, -1)]
 LAST_DAYS = DAYS[-1] + timedelta(1)
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "12").partition("-")

@@ -32,8 +32,9 @@ from tests.integration.service.whole_way_kit import (
     until,
     until_equal,
 )
+from tests.virtual.dates import START
 
-TODAY = datetime.now(UTC).date()
+TODAY = START.date()
 FIRST_DAY = TODAY - timedelta(70)
 """So long ago that the months of all calls have ended, and retention applies."""
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-2").partition("-")

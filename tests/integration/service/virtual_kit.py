@@ -1,6 +1,6 @@
 """A carrier's whole service on a virtual machine: in this process, with its usual intervals, without sockets or sleeps.
 
-Time passes only while the test waits: in ``advance``, ``until``, or for a response. It begins at the present. Child
+Time passes only while the test waits: in ``advance``, ``until``, or for a response. It begins at ``START``. Child
 processes, which read imported files and spreadsheets, are real and see the real time.
 
 ``LEDGERD_AUDIT=all`` audits each carrier at the end of its test. Those that a test leaves damaged then fail.
@@ -56,9 +56,9 @@ class VirtualCarrier(Service):
 
 
 @contextmanager
-def virtual_carrier(folder, *, agent_config="", kind=VirtualCarrier):
+def virtual_carrier(folder, *, agent_config="", kind=VirtualCarrier, at_present=False):
     """Yield the running carrier alpha, without partners. agent_config: the text of agent.toml. kind: a subclass."""
-    with virtual_machine() as machine:
+    with virtual_machine(at_present=at_present) as machine:
         carrier = kind(folder, "alpha", machine)
         carrier.carrier.agent_config.write_text(agent_config)
         carrier.start()

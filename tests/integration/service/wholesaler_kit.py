@@ -1,13 +1,18 @@
 """A German carrier with one customer and one supplier, which have rates but no trunks."""
 
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from decimal import Decimal
 
 from tests.integration.service.whole_way_kit import Service, speed_up, until
+from tests.virtual.dates import first_noon
 
-NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(2)
 BETA, GAMMA, UNKNOWN, FRENCH, DANISH = "192.0.2.20", "192.0.2.30", "192.0.2.21", "33612345678", "4532123456"
+
+
+def call_noon():
+    """Return noon on the day of the calls."""
+    return first_noon() - timedelta(2)
 
 
 class Wholesaler(Service):
@@ -30,14 +35,14 @@ class Wholesaler(Service):
             "--product",
             "premium",
             "--from",
-            NOON.date(),
+            call_noon().date(),
             "--their-prices",
             folder / "premium.csv",
         )
 
     def call(self, to, sent="", *, source=BETA, target=GAMMA, **fields):
         self.count += 1
-        start = NOON.timestamp() + 700 * self.count
+        start = call_noon().timestamp() + 700 * self.count
         cdr = {
             "call_id": f"call-{self.count}",
             "from_tag": "a",
@@ -52,7 +57,7 @@ class Wholesaler(Service):
         self.send([cdr | fields])
 
     def draft(self, partner):
-        return self.request("GET", f"/chains/{partner}-own/v1/settlement/statements/{partner}/{NOON.date()}")
+        return self.request("GET", f"/chains/{partner}-own/v1/settlement/statements/{partner}/{call_noon().date()}")
 
     def amounts(self):
         return [

@@ -186,7 +186,7 @@ def test_loss_on_each_path_by_hep_and_by_cdr(tmp_path: Path) -> None:
         finally:
             mirrored.stop()
 
-    with virtual_carrier(tmp_path / "cdr") as posted:
+    with virtual_carrier(tmp_path / "cdr", at_present=True) as posted:
         add_partners(posted, tmp_path)
         posted.post_cdrs(cdrs)
         check_whole_calls(posted)

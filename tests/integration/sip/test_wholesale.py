@@ -116,7 +116,7 @@ def test_calls_and_an_export_of_them_are_billed_once_and_pass_the_audit(tmp_path
         check_accounts(service, expected, days)
 
     period = f"{min(days)}..{max(days)}"
-    with virtual_machine() as machine:
+    with virtual_machine(at_present=True) as machine:
         machine.clock.jump(timedelta(3).total_seconds())
         alpha.start()
         try:

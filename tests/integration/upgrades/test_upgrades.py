@@ -12,25 +12,26 @@ from decimal import Decimal
 import pytest
 
 from tests.integration.fault_kit import fill, small_disk
-from tests.integration.legs.kit import DAY, amounts_of
+from tests.integration.legs.kit import REAL_DAY, amounts_of
 from tests.integration.service.whole_way_kit import RefusedError
 from tests.integration.upgrades.upgrade_kit import BETA, CALLS, EARLIER, ERASED, EVE, EVE_CALLS, PAID, UpgradedCarrier
 
-DAYS = f"first_day={EVE}&last_day={DAY}"
+DAYS = f"first_day={EVE}&last_day={REAL_DAY}"
 SETTINGS = "/v1/partners/beta/settings"
 """Waits for as long as an account of release 1.2.0 cannot move."""
 ROUTES = {
     "/v1/money": ("totals", "days"),
     "/v1/payments": ("periods",),
     "/v1/reconciliation": ("days",),
-    f"/v1/transit?period={DAY}": ("routes",),
+    f"/v1/transit?period={REAL_DAY}": ("routes",),
     SETTINGS: (),
     "/v1/chains/gamma-own/invoice-checks": ("checks",),
-    f"{BETA}/statements/beta/{DAY}": ("payments",),
+    f"{BETA}/statements/beta/{REAL_DAY}": ("payments",),
     f"{BETA}/statements/beta/{EVE}": ("payments", "state"),
 }
 """The fields of each that an upgrade must not change."""
 KILLS = {
+    "1.4.0": ("agent/vault/vault.sqlite*", "chains/alpha-own/data/vault/vault.sqlite*"),
     "68334170": (
         "agent/vault/vault.sqlite*",
         "chains/alpha-own/data/vault/vault.sqlite*",

@@ -15,17 +15,25 @@ from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
 from tests.integration.carrier.statements.forgeries import unzip
-from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
+from tests.integration.legs.kit import (
+    ADDRESSES,
+    CENTS_A_MINUTE,
+    REAL_DAY,
+    PresentCarrier,
+    amounts_of,
+    deck,
+    make_calls,
+)
 from tests.integration.service.whole_way_kit import until, until_equal
 from tests.unpacking import install_release
 from tests.virtual.machine import virtual_machine
 from tests.waiting import WAIT_S
 
-CALLS = make_calls(10)
+CALLS = make_calls(10, REAL_DAY)
 EARLIER = CALLS[:7]
 """Those that the earlier release records. It gets the first one twice, and erases the called number of the second."""
 ERASED = CALLS[1]
-EVE = DAY - timedelta(1)
+EVE = REAL_DAY - timedelta(1)
 EVE_CALLS = [call._replace(serial=call.serial + 100, setup_s=call.setup_s - 86_400) for call in CALLS[2:5]]
 OUTCOMES = {
     "in_account": (2 * len(EVE_CALLS + EARLIER), 2 * sum(call.talk_s for call in EVE_CALLS + EARLIER)),
@@ -38,7 +46,7 @@ SERVE = "ledgerd.cli.ledgerd", "serve", "--home"
 POLL_S = 0.003
 
 
-class UpgradedCarrier(Carrier):
+class UpgradedCarrier(PresentCarrier):
     """``folder`` has the earlier release's directory in ``earlier``, its backup, and the statement that it issued."""
 
     def work_with_release(self, release):
@@ -70,7 +78,7 @@ class UpgradedCarrier(Carrier):
         until(lambda: time.sleep(1) or self.read_amounts() == amounts_of(EARLIER))
         until(lambda: self.request("POST", f"{BETA}/balances", {"partner": "beta", "period": str(EVE), "step": "send"}))
         until(lambda: self.request("GET", "/v1/payments")["periods"])
-        payment = {"partner": "beta", "period": str(EVE), "date": str(DAY), "reference": "1", "amount": str(PAID)}
+        payment = {"partner": "beta", "period": str(EVE), "date": str(REAL_DAY), "reference": "1", "amount": str(PAID)}
         self.request("POST", "/v1/payments", payment)
         (self.folder / "earlier.zip").write_bytes(self.download_statement(EVE))
         erasure = self.request("POST", "/v1/erasure-requests", {"subject": ERASED.called, "reason": "letter"})
@@ -79,7 +87,8 @@ class UpgradedCarrier(Carrier):
 
     def read_amounts(self):
         reviews = {
-            name: self.request("GET", f"/chains/{name}-own/v1/settlement/statements/{name}/{DAY}") for name in ADDRESSES
+            name: self.request("GET", f"/chains/{name}-own/v1/settlement/statements/{name}/{REAL_DAY}")
+            for name in ADDRESSES
         }
         return {name: sum(Decimal(each["amount"]) for each in review["payments"]) for name, review in reviews.items()}
 
@@ -126,7 +135,7 @@ class UpgradedCarrier(Carrier):
 
     @contextmanager
     def on_virtual_time(self):
-        with virtual_machine() as self.machine:
+        with virtual_machine(at_present=True) as self.machine:
             try:
                 yield
             finally:
@@ -149,7 +158,7 @@ class UpgradedCarrier(Carrier):
         assert [self.count_records(call.called) for call in (ERASED, EARLIER[0], CALLS[-1])] == [0, 1, 1]
         assert self.close_day() == amounts_of(CALLS)
         (self.folder / "genesis.json").write_bytes(earlier["genesis.json"])
-        (self.folder / "next.zip").write_bytes(self.download_statement(DAY))
+        (self.folder / "next.zip").write_bytes(self.download_statement(REAL_DAY))
         files = f"--genesis {self.folder}/genesis.json --earlier {self.folder}/earlier.zip"
         result = CliRunner().invoke(verify.app, f"statement {self.folder}/next.zip {files}")
         assert result.exit_code == 0, result.output

@@ -2,7 +2,7 @@
 
 import json
 import shlex
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -11,10 +11,11 @@ from typer.testing import CliRunner
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.settle import settle
 from tests.integration.service.whole_way_kit import TwoServices, until
+from tests.virtual.dates import START
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
-DAY = str(datetime.now(UTC).date() - timedelta(3))
+DAY = str(START.date() - timedelta(3))
 HEADER = "prefix,destination,rate,increment,currency\n"
 DECK = f"{HEADER}44,UK,0.60,1/1,EUR\n33,France,0.30,1/1,EUR\n"
 

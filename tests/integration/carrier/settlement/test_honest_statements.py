@@ -9,7 +9,7 @@ import io
 import os
 import random
 import threading
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 
@@ -17,13 +17,14 @@ from ledgerd.carrier.settlement.jobs.call_price_sender import CallPriceSender
 from tests.integration.service.billing_model import NAMES, NUMBERS, Agreement, Call
 from tests.integration.service.test_whole_way import at
 from tests.integration.service.whole_way_kit import TwoServices, until, until_equal
+from tests.virtual.dates import START
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "12").partition("-")
 """The default history lowers the rates of calls that only the sender of the first statement has recorded."""
 IS_LONG_RUN = "LEDGERD_HISTORIES" in os.environ
-DAYS = [datetime.now(UTC).date() - timedelta(8 - number) for number in range(5 if IS_LONG_RUN else 2)]
+DAYS = [START.date() - timedelta(8 - number) for number in range(5 if IS_LONG_RUN else 2)]
 ADDRESS = "192.0.2.1"
 
 

@@ -1,7 +1,6 @@
 """A worker's prices are those that the service would compute, and are not used once their rates have changed."""
 
 from dataclasses import replace
-from datetime import UTC, datetime
 
 import pytest
 from harness.reference_carrier.installation import add_partner, read_balances
@@ -17,6 +16,7 @@ from ledgerd.intake.agent.spool.frames import Frame
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.legs.test_legs import read_rows
 from tests.integration.service.virtual_kit import virtual_carrier
+from tests.virtual.dates import START
 
 
 class Worker:
@@ -93,7 +93,7 @@ def read_legs(alpha):
 
 @pytest.mark.slow
 def test_the_legs_of_workers_equal_the_model_and_those_that_are_rebuilt(alpha, worker):
-    shape = Shape(today=datetime.now(UTC).date(), partners=4, with_ledgerd=0, days=11, prefixes=400, us_rows=60)
+    shape = Shape(today=START.date(), partners=4, with_ledgerd=0, days=11, prefixes=400, us_rows=60)
     partners = make_partners(shape)
     traffic = Traffic(shape, partners)
     calls = traffic.history(400)

@@ -36,7 +36,7 @@ from ledgerd.intake.agent.inputs.kafka_topic import parse_topic_settings
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.carrier.standby.kit import ServiceWithStandby, ledgerctl_output
 from tests.integration.documented_commands import blocks_of
-from tests.integration.service.test_reference_carrier import TODAY, check_accounts
+from tests.integration.service.test_reference_carrier import check_accounts
 from tests.integration.service.whole_way_kit import (
     RefusedError,
     TwoServices,
@@ -46,9 +46,11 @@ from tests.integration.service.whole_way_kit import (
     until_equal,
 )
 from tests.ledgerd.carrier.router.test_router import Installation
+from tests.virtual.dates import PRESENT
 from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker()), pytest.mark.xdist_group("workers")]
+TODAY = PRESENT.date()
 LAST_DAY = TODAY - timedelta(3)
 
 

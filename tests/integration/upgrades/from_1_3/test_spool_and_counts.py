@@ -7,7 +7,15 @@ from contextlib import contextmanager
 from harness.earlier_releases import python_of
 
 from ledgerd.intake.agent.spool.spool import has_spool
-from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, Carrier, amounts_of, deck, make_calls
+from tests.integration.legs.kit import (
+    ADDRESSES,
+    CENTS_A_MINUTE,
+    REAL_DAY,
+    PresentCarrier,
+    amounts_of,
+    deck,
+    make_calls,
+)
 from tests.integration.legs.test_dead_letters import FAR_S, as_outcomes, call_ending_in, letters_of
 from tests.integration.service.whole_way_kit import until, until_equal
 from tests.unpacking import install_release
@@ -40,7 +48,7 @@ def serving_release(alpha, folder):
 
 
 def test_the_spool_and_the_counts_of_release_1_3_are_taken_over(tmp_path):
-    alpha, calls = Carrier(tmp_path, "alpha", None), make_calls(6)
+    alpha, calls = PresentCarrier(tmp_path, "alpha", None), make_calls(6, REAL_DAY)
     dropped, dropped_later, retried = future = [call_ending_in(serial, FAR_S) for serial in (11, 12, 13)]
     with serving_release(alpha, tmp_path):
         terms = {"first_day": time.strftime("%F", time.gmtime(calls[0].setup_s)), "cycle": "day"}
@@ -57,7 +65,7 @@ def test_the_spool_and_the_counts_of_release_1_3_are_taken_over(tmp_path):
         until(lambda: alpha.request("GET", "/v1/chains")["chains"][0]["backlog"] == 2 * len(calls[2:]))
 
     expected = {"in_account": calls, "duplicates": calls[2:3], "discarded": [dropped], "dead_letters": future[1:]}
-    with virtual_machine() as alpha.machine:
+    with virtual_machine(at_present=True) as alpha.machine:
         alpha.start()
         try:
             alpha.wait_until_idle()

@@ -10,9 +10,11 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
-from tests.integration.service.books_kit import FIRST, LAST_MONTH, SECOND, carrier_with_open_periods
+from tests.integration.service.books_kit import carrier_with_open_periods, periods_before
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
+from tests.virtual.dates import START
 
+FIRST, SECOND, LAST_MONTH = periods_before(START)
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
 

@@ -6,7 +6,7 @@ import pdfplumber
 import pytest
 from msgspec.structs import replace
 
-from tests.integration.legs.kit import DAY, deck, make_calls, upload
+from tests.integration.legs.kit import REAL_DAY, deck, make_calls, upload
 from tests.integration.service.mail_kit import FINANCE, SmtpServer
 from tests.integration.service.whole_way_kit import RefusedError, Service, speed_up, until, until_equal
 
@@ -18,7 +18,7 @@ two,EUR,day,192.0.2.2,misspelt@two.example,
 three,EUR,day,192.0.2.3,,
 four,EUR,day,192.0.2.4,a@four.example,
 """
-DAYS = {"first_day": str(DAY), "last_day": str(DAY)}
+DAYS = {"first_day": str(REAL_DAY), "last_day": str(REAL_DAY)}
 
 
 @pytest.fixture
@@ -37,14 +37,14 @@ def alpha(tmp_path, monkeypatch, smtp):
     try:
         service.request("POST", "/v1/partner-sheets", {"file": upload(SHEET)})
         for cents, partner in enumerate(ADDRESSES, 1):
-            rates = {"prices": deck({"44": 100 * cents}), "first_day": str(DAY)}
+            rates = {"prices": deck({"44": 100 * cents}), "first_day": str(REAL_DAY)}
             service.request("POST", f"/v1/partners/{partner}/rates", rates)
-        calls = zip(make_calls(len(ADDRESSES)), ADDRESSES.values(), strict=True)
+        calls = zip(make_calls(len(ADDRESSES), REAL_DAY), ADDRESSES.values(), strict=True)
         service.request("PUT", "/v1/one-sided-calls", {"one_sided_calls": "own"})
         service.send([call._replace(talk_s=60).cdr() | {"src_ip": address, "dst_ip": ""} for call, address in calls])
         until_equal(service.outcomes, {"in_account": (4, 240)})
         for partner in ("one", "two", "three"):
-            closing = {"partner": partner, "period": str(DAY), "step": "send"}
+            closing = {"partner": partner, "period": str(REAL_DAY), "step": "send"}
             until(lambda: service.request("POST", f"/chains/{partner}-own/v1/settlement/balances", closing))  # noqa: B023
         yield service
     finally:
@@ -73,7 +73,7 @@ def test_each_partner_gets_its_own_statement_once(alpha, smtp):
     until_equal(lambda: states(alpha), {"one": "ready", "two": "ready", "three": "no_address", "four": "open"})
     assert statements_in(smtp) == []
     fee = {"kind": "fee", "partner": "four", "amount": "150", "reference": "Rental", "creditor": "us"}
-    alpha.request("POST", "/v1/books/entries", fee | {"period": str(DAY), "date": str(DAY)})
+    alpha.request("POST", "/v1/books/entries", fee | {"period": str(REAL_DAY), "date": str(REAL_DAY)})
     (draft,) = alpha.request("POST", "/v1/statement-mails", DAYS | {"is_preview": True, "partner": "four"})[
         "statements"
     ]

@@ -3,14 +3,15 @@
 import base64
 from collections import Counter
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from decimal import Decimal
 from typing import NamedTuple
 
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
 from tests.integration.service.whole_way_kit import until
+from tests.virtual.dates import START
 
-NOON = datetime.now(UTC).replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(3)
+NOON = START.replace(hour=12, minute=0, second=0, microsecond=0) - timedelta(3)
 DAY = str(NOON.date())
 CENTS_PER_SECOND = {"beta": (7, 2), "gamma": (11, 3), "delta": (13, 5), "omega": (17, 1)}
 """What alpha charges each partner, and what it pays."""

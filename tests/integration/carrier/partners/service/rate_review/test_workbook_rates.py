@@ -1,7 +1,7 @@
 """From a supplier's uploaded workbook to the amount in its account, against a model of the supplier's tariff."""
 
 import base64
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from decimal import ROUND_HALF_UP, Decimal
 from random import Random
 
@@ -19,9 +19,10 @@ from tests.ledgerd.rating.decks.workbook.supplier import (
     three_sheets,
 )
 from tests.service_kit import kamailio_cdr
+from tests.virtual.dates import START
 
 OWN, SUPPLIER = "198.51.100.1", "198.51.100.2"
-DAY = datetime.now(UTC).date() - timedelta(3)
+DAY = START.date() - timedelta(3)
 NOON_S = int(datetime.fromisoformat(f"{DAY}T12:00Z").timestamp())
 RATES = "/v1/partners/beta/rates"
 FIRST_DAY = str(DAY - timedelta(5))

@@ -6,8 +6,9 @@ from datetime import timedelta
 import pytest
 from harness.warm_start import run_program
 
-from tests.integration.service.history_kit import NOON, newcomer
+from tests.integration.service.history_kit import newcomer
 from tests.integration.service.whole_way_kit import until
+from tests.virtual.dates import first_noon
 
 pytestmark = pytest.mark.slow
 
@@ -30,7 +31,9 @@ def give_trunks(alpha, supplier):
 
 def times(seconds):
     """Return the setup, answer and end of the call with a duration."""
-    return [NOON - timedelta(days=9, minutes=seconds) + timedelta(seconds=after) for after in (0, 2, 2 + seconds)]
+    return [
+        first_noon() - timedelta(days=9, minutes=seconds) + timedelta(seconds=after) for after in (0, 2, 2 + seconds)
+    ]
 
 
 def asterisk_fields(seconds):
