@@ -20,6 +20,7 @@ from chaoslab import plan
 from chaoslab.judge import Logs, audit, check_history, check_promises, final_points, is_final
 from chaoslab.links import HOST, Links, Way
 from chaoslab.load import Sender
+from chaoslab.long_partition import LongPartitions
 from chaoslab.machines import Machine, has_disks
 from chaoslab.members import Members
 from chaoslab.plan import Fault, Kind
@@ -56,6 +57,7 @@ class Options:
     """How many of the disks are audited at the end."""
     upgrade_from: Path | None = None
     """Where an earlier release is installed that the network begins on."""
+    long_partitions: int = 3
 
 
 @dataclass
@@ -327,6 +329,7 @@ class Chaos:
         self.screen.title("Comparing the chain with the acknowledged records")
         promised = {tx_id: keys for sender in self.senders for tx_id, keys in sender.promised.items()}
         self._wait_final(list(promised))
+        promised |= self._play_long_partitions()
         check_history(self.nodes)
         for node in self.nodes:
             height, records = check_promises(node.url, promised)
@@ -338,6 +341,18 @@ class Chaos:
         for node in self.nodes[: self.options.audits]:
             self.screen.say(f"ledger-verify, disk of {node.name}: {audit(node, self.cluster.genesis_file)}")
         self._tell_figures()
+
+    def _play_long_partitions(self) -> dict[str, list[bytes]]:
+        """Return what the nodes promised meanwhile. This comes last, because the clocks stay ahead."""
+        partitions = LongPartitions(self.nodes, self.links, self.options.seed)
+        # Earlier releases lose such calls.
+        if upgraded := [node for node in self.nodes[: self.options.nodes] if node.release is None]:
+            for _ in range(self.options.long_partitions):
+                self.screen.say(partitions.play(upgraded))
+        self._wait_final(list(partitions.promised))
+        faults = self.logs.look(self.nodes)
+        held(f"no internal errors are logged:\n{chr(10).join(faults[:5])}", not faults)
+        return partitions.promised
 
     def _wait_final(self, tx_ids: list[str]) -> None:
         """Wait until all that was promised is final on every node."""

@@ -76,9 +76,16 @@ UNCONNECTED = Unconnected()
 class OnePeer:
     """A transport with a single peer, which never says anything."""
 
+    is_key_in_use_elsewhere = False
+    foreign_peers = ()
+
     def __init__(self) -> None:
         self.peers = [AuthenticatedPeer(STRANGER.key_id, "carrier-b", "ws://b.test:9090", 1)]
         self.traffic = Traffic()
+
+    def sole_relay(self, _own_member: str) -> str:
+        """Return nobody."""
+        return ""
 
     def is_open_plaintext(self, _peer_id: bytes) -> bool:
         """Return whether the peer is reached without TLS over a public network."""

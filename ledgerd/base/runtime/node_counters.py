@@ -53,6 +53,9 @@ class NodeCounters:
     records_stored: int = 0
     records_final: int = 0
     records_void: int = 0
+    oldest_unfinal_ms: int | None = None
+    """When the node acknowledged the oldest of the records that it has signed, and that are not final."""
+    unrecordable_records: int = 0
     unsettled_records: int = 0
     """Answered calls that were submitted here without a partner reference, while the member had an agreement."""
     blocks_sealed: int = 0

@@ -164,6 +164,10 @@ class Record(Struct):
     """Names of the member-defined rules that flag the record."""
     private: PrivateShown | UnsetType | None = UNSET
     """Requires the `private` role on a node of the record's carrier. Null if the fields are not in the vault."""
+    replaced_by: str | UnsetType = UNSET
+    """The record's new URL, if its transaction expired and this node has signed it again."""
+    refusal: str | UnsetType = UNSET
+    """Why this node could not sign the record again. The record is kept, but will not reach the chain."""
 
 
 class Health(Struct):

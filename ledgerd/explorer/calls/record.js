@@ -19,6 +19,8 @@ export async function showRecord(main, { tx, index }, signal) {
     recordPanels(record, codecs),
     panel("On the chain", factList(
       ["State", [stateTag(promise.state), " ", muted(PROMISES[promise.state] ?? "")]],
+      ...found.replaced_by ? [["Replaced by", link(found.replaced_by.replace("/v1/records/", "record/"), "the same record, signed again")]] : [],
+      ...found.refusal ? [["Cannot be recorded", found.refusal]] : [],
       ["Block", promise.height ? link(`block/${promise.height}`, f.count(promise.height)) : "not in a block yet"],
       ["Transaction", link(`tx/${found.tx_id}`, fullId(found.tx_id))],
       ["Index", found.index],

@@ -17,7 +17,7 @@ from ledgerd.base.http.json_responses import problem_middleware
 from ledgerd.base.http.lazy_routes import LazyRoutes
 from ledgerd.base.http.request_log import log_requests, request_count_middleware
 from ledgerd.base.http.routes import add_routes
-from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.calls import routing, user_endpoints
@@ -27,6 +27,7 @@ from ledgerd.node.api.explorer import endpoints as explorer
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.api.openapi import ROUTES
 from ledgerd.node.api.query_parameters import reject_unknown_parameters
+from ledgerd.node.api.record_follower import RecordFollower
 from ledgerd.node.api.record_intake import RecordIntake, VaultWriter
 from ledgerd.node.api.records import figures
 from ledgerd.node.api.records import record_endpoints as records
@@ -77,15 +78,20 @@ def make_app(node: Backend, parts: ApiParts) -> web.Application:
 
 
 async def _run_vault_writer(app: web.Application) -> AsyncIterator[None]:
-    """Before the first request, repair the vault after a crash; after the last request, finish all writes to it."""
+    """Repair the vault after a crash, follow the acknowledged records, and finish all writes after the last request."""
     context = app[CONTEXT]
-    if context.ingest is not None:
-        count = await context.ingest.add_missing_positions()
-        if count:
-            get_log("api").info("records found again after a crash", records=count)
+    if context.ingest is None or context.writer is None:
+        yield
+        return
+    if count := await context.ingest.add_missing_positions():
+        get_log("api").info("records found again after a crash", records=count)
+    following = run_in_background(
+        RecordFollower(context.node, context.ingest, context.writer, context.parts.now_ms).run()
+    )
     yield
-    if context.writer is not None:
-        await context.writer.close()
+    following.cancel()
+    await asyncio.wait([following])
+    await context.writer.close()
 
 
 ARCHIVE_LOADS_MAX: Final = 4

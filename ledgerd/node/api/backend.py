@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any, Protocol
 
 from consensus.engine import Engine
+from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis
 from ledger.rules.ruleset import RuleSet
 from ledger.storage.store import Store
@@ -49,6 +50,10 @@ class Backend(Protocol):
     @property
     def genesis(self) -> Genesis:
         """Return the content of the chain's genesis file."""
+
+    @property
+    def submit_key(self) -> PrivateKey | None:
+        """Return the key that signs submitted records; None if the node accepts none."""
 
     @property
     def chain_id(self) -> bytes:

@@ -1,7 +1,7 @@
 """Stores submitted records exactly once, also if the node crashes or a sender repeats a request.
 
 There are three steps: the private fields are written to the vault; the node signs the records and stores them for the
-ledger; the vault gets each record's position on the ledger (transaction and index). Only then is the sender's request
+ledger; the vault gets each record's position, and the transaction for ``record_follower``. Only then is the request
 confirmed. After a crash between the first two steps, the sender repeats the request, and the vault's row is replaced.
 After a crash between the last two, ``add_missing_positions`` adds the positions at the next start.
 
@@ -11,10 +11,12 @@ Source: docs/develop/api.md, "Submit records".
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from typing import Final, Protocol
+from functools import lru_cache, partial
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from ledger.cdr import CallRecord, LinkedRecord, StreamRecord, read_records
 from ledger.codec import decode
@@ -34,11 +36,14 @@ from ledger.storage.leveldb import RESERVE_BYTES
 from ledger.transaction import Transaction
 from ledgerd.base.http.errors import ContentConflict, Overloaded, TransactionRefused
 from ledgerd.base.runtime.disk_usage import free_bytes
+from ledgerd.intake.vault.packed_transactions import PackedTransaction, add_packed
 from ledgerd.intake.vault.private_parts import PrivateView
 from ledgerd.intake.vault.vault import RecordPosition, Vault, VaultEntry, VaultRow
 from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.views import find_transaction
 from ledgerd.node.core.record_packer import RecordRef
 
+T = TypeVar("T")
 RECORDS_WAITING_MAX: Final = 20_000
 """Maximum number of records that are being stored at the same time: about 100 MB with their raw documents."""
 COMMIT_RECORDS_MAX: Final = 5_000
@@ -96,33 +101,47 @@ class RecordStore(Protocol):
         """Store records durably; return the result of each, in order."""
 
 
+class _Write(NamedTuple):
+    entries: list[VaultEntry]
+    places: list[RecordPosition]
+    transactions: Sequence[tuple[PackedTransaction, bytes]]
+    done: asyncio.Future[None]
+
+
 class VaultWriter:
     """Writes to the vault in a thread, and combines the writes of several requests in one commit."""
 
     def __init__(self, vault: Vault) -> None:
         self.vault = vault
         self._executor = ThreadPoolExecutor(1, thread_name_prefix="vault")
-        self._pending: list[tuple[list[VaultEntry], list[RecordPosition], asyncio.Future[None]]] = []
+        self._pending: list[_Write] = []
         self._task: asyncio.Task[None] | None = None
+
+    async def run(self, work: Callable[[Vault], T]) -> T:
+        """Return ``work(vault)``, called in the writer's thread."""
+        return await asyncio.get_running_loop().run_in_executor(self._executor, work, self.vault)
 
     async def find(self, keys: Sequence[bytes]) -> dict[bytes, VaultRow]:
         """Return the vault's rows for these record keys."""
-        return await asyncio.get_running_loop().run_in_executor(self._executor, self.vault.find, keys)
+        return await self.run(lambda vault: vault.find(keys))
 
     async def private_view(self, record_key: bytes) -> PrivateView | None:
         """Return the private fields of a record, or None."""
-        return await asyncio.get_running_loop().run_in_executor(self._executor, self.vault.private_view, record_key)
+        return await self.run(lambda vault: vault.private_view(record_key))
 
     async def records_without_position(self) -> list[bytes]:
         """Return the keys of records whose position on the ledger is missing."""
-        return await asyncio.get_running_loop().run_in_executor(
-            self._executor, self.vault.records_without_position, RECONCILE_MAX
-        )
+        return await self.run(lambda vault: vault.records_without_position(RECONCILE_MAX))
 
-    async def store(self, entries: list[VaultEntry], places: list[RecordPosition]) -> None:
-        """Write records and their positions to the vault, together with those of other requests."""
+    async def store(
+        self,
+        entries: list[VaultEntry],
+        places: list[RecordPosition],
+        transactions: Sequence[tuple[PackedTransaction, bytes]] = (),
+    ) -> None:
+        """Write records, their positions and their transactions to the vault, together with those of other requests."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._pending.append((entries, places, future))
+        self._pending.append(_Write(entries, places, transactions, future))
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._write_pending())
         await future
@@ -134,29 +153,26 @@ class VaultWriter:
         await asyncio.to_thread(self._executor.shutdown)
 
     async def _write_pending(self) -> None:
-        loop = asyncio.get_running_loop()
         while self._pending:
             group = self._take_next_commit()
-            entries = [entry for part, _, _ in group for entry in part]
-            places = [place for _, part, _ in group for place in part]
             failure: BaseException | None = None
             try:
-                await loop.run_in_executor(self._executor, self.vault.store, entries, places)
+                await self.run(partial(_commit, group))
             except BaseException as error:  # noqa: BLE001 - raised in all waiting requests
                 failure = error
-            for _, _, future in group:
-                if future.done():
+            for write in group:
+                if write.done.done():
                     continue
                 if failure is None:
-                    future.set_result(None)
+                    write.done.set_result(None)
                 else:
-                    future.set_exception(failure)
+                    write.done.set_exception(failure)
 
-    def _take_next_commit(self) -> list[tuple[list[VaultEntry], list[RecordPosition], asyncio.Future[None]]]:
+    def _take_next_commit(self) -> list[_Write]:
         """Remove and return the writes for the next commit, from at least one request."""
         count = size = 0
-        for entries, places, _ in self._pending:
-            size += len(entries) + len(places)
+        for write in self._pending:
+            size += len(write.entries) + len(write.places)
             if count and size > COMMIT_RECORDS_MAX:
                 break
             count += 1
@@ -164,10 +180,25 @@ class VaultWriter:
         return group
 
 
+def _commit(group: list[_Write], vault: Vault) -> None:
+    entries = [entry for write in group for entry in write.entries]
+    places = [place for write in group for place in write.places]
+    transactions = {packed: raw for write in group for packed, raw in write.transactions}
+    with vault.transaction(entries, places) as db:
+        add_packed(db, list(transactions.items()))
+
+
 class RecordIntake:
-    """Accepts submitted records and stores each exactly once, even if several requests contain it."""
+    """Accepts submitted records and stores each exactly once, even if several requests contain it.
+
+    Attributes:
+        unfinal: the transactions that the vault keeps until they are final, by their IDs.
+    """
 
     def __init__(self, node: Backend, writer: VaultWriter) -> None:
+        self.unfinal: dict[bytes, PackedTransaction] = {}
+        # The requests that share a transaction ask for it one after the other.
+        self._read_packed = lru_cache(maxsize=1)(partial(_read_packed, node))
         self._node = node
         self._writer = writer
         self._in_flight: dict[bytes, asyncio.Future[None]] = {}
@@ -226,8 +257,27 @@ class RecordIntake:
             records = read_records(decode(raw, Transaction).items)
             keys = record_keys(tx.envelope.member_id, records)
             places += [RecordPosition(key, tx.tx_id, index) for index, key in enumerate(keys) if key in missing]
-        await self._writer.store([], places)
+        await self._store_positions(places)
         return len(places)
+
+    async def _store_positions(self, places: list[RecordPosition]) -> None:
+        transactions = [self._read_packed(tx_id) for tx_id in {place.tx_id for place in places}]
+        await self._writer.store([], places, transactions)
+        self.unfinal.update({packed.tx_id: packed for packed, _ in transactions})
+
+    @asynccontextmanager
+    async def claiming(self, keys: Collection[bytes]) -> AsyncIterator[None]:
+        """Wait until nobody else is storing these records, and keep others from it while the context is open."""
+        while others := {self._in_flight[key] for key in keys if key in self._in_flight}:
+            await asyncio.wait(others)
+        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._in_flight.update(dict.fromkeys(keys, done))
+        try:
+            yield
+        finally:
+            for key in keys:
+                del self._in_flight[key]
+            done.set_result(None)
 
     async def _store_unless_in_flight(
         self, incoming: Sequence[IncomingRecord], todo: list[int], outcomes: list[Outcome | None]
@@ -246,14 +296,8 @@ class RecordIntake:
             else:
                 mine.setdefault(key, []).append(i)
         waited = [self._in_flight[incoming[i].record_key] for i in theirs]
-        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._in_flight.update(dict.fromkeys(mine, done))
-        try:
+        async with self.claiming(mine):
             await self._store_exclusively(incoming, mine, outcomes)
-        finally:
-            for key in mine:
-                del self._in_flight[key]
-            done.set_result(None)
         if waited:
             await asyncio.wait(set(waited))
         return theirs
@@ -286,7 +330,7 @@ class RecordIntake:
         places = [
             RecordPosition(incoming[i].record_key, ref.tx_id, ref.index) for i, ref in zip(new, refs, strict=True)
         ]
-        await self._writer.store([], places)
+        await self._store_positions(places)
         has_agreement = self._has_agreement()
         for first, place in zip(new, places, strict=True):
             record = incoming[first]
@@ -342,6 +386,11 @@ class RecordIntake:
         """
         promise = self._node.transaction_status(tx_id)
         return promise is not None and promise.state != "expired"
+
+
+def _read_packed(node: Backend, tx_id: bytes) -> tuple[PackedTransaction, bytes]:
+    raw, transaction = find_transaction(node, tx_id)
+    return PackedTransaction(tx_id, transaction.envelope.created_ms, transaction.envelope.expires_ms), raw
 
 
 def _vault_entry(incoming: IncomingRecord) -> VaultEntry:

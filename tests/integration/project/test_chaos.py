@@ -32,7 +32,9 @@ def test_faults_that_need_root_are_skipped() -> None:
 
 
 def test_a_network_outlasts_a_wave_of_faults(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    options = Options(seed=3, faults=10, minutes=5, nodes=4, slot_ms=1_000, per_wave=10, every_s=0.3, audits=1)
+    options = Options(
+        seed=3, faults=10, minutes=5, nodes=4, slot_ms=1_000, per_wave=10, every_s=0.3, audits=1, long_partitions=1
+    )
     chaos = Chaos(options, tmp_path, Screen())
     try:
         chaos.run()
@@ -41,4 +43,5 @@ def test_a_network_outlasts_a_wave_of_faults(tmp_path: Path, capsys: pytest.Capt
         chaos.links.close()
     said = capsys.readouterr().out
     assert said.count("with every acknowledged record exactly once") == 4
+    assert "its 3 calls were signed again" in said
     assert "ledger-verify, disk of alpha: OK" in said

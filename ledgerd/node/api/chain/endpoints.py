@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from functools import partial
 from typing import Annotated, Final
 
 import msgspec
@@ -18,6 +19,7 @@ from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.json_responses import json_response
 from ledgerd.base.schemas import chain as schemas
 from ledgerd.base.schemas.types import JsonObject, Readable
+from ledgerd.intake.vault.packed_transactions import find_expired
 from ledgerd.node.api import views
 from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.ingest.record_parsing import private_part_view
@@ -91,9 +93,18 @@ async def record_document(
     is_private: include its private part from the vault.
     """
     node = context.node
-    _, transaction = views.find_transaction(node, tx_id)
-    record = read_record(views.encoded_record(transaction, index))
-    member_id = transaction.envelope.member_id
+    promise = views.transaction_status_view(node, tx_id)
+    expired = None
+    if promise.state in {"expired", "unknown"} and context.writer is not None:
+        expired = await context.writer.run(partial(find_expired, tx_id=tx_id, index=index))
+    if expired is not None and node.member_id is not None:
+        # The store may have deleted the transaction.
+        record = read_record(expired.item)
+        member_id = node.member_id
+    else:
+        _, transaction = views.find_transaction(node, tx_id)
+        record = read_record(views.encoded_record(transaction, index))
+        member_id = transaction.envelope.member_id
     record_key = record_key_of(member_id, record)
     document = schemas.Record(
         tx_id=tx_id.hex(),
@@ -105,6 +116,12 @@ async def record_document(
         flags=[schemas.Flag(*flag) for flag in flags_of(record, distance_km=distance_km)],
         written_flags=node.rules.written_flags(record),
     )
+    if expired is not None:
+        document.promise.state = "expired"
+        if expired.new_tx_id is None:
+            document.refusal = expired.refusal
+        else:
+            document.replaced_by = f"/v1/records/{expired.new_tx_id.hex()}/{expired.new_index}"
     if is_private and member_id == node.member_id and context.writer is not None:
         private = await context.writer.private_view(record_key)
         document.private = None if private is None else private_part_view(private)
