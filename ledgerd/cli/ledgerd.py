@@ -19,7 +19,7 @@ from ledgerd.intake.config.options import NodeConfig, load_config, option_origin
 from ledgerd.intake.config.renamed_options import RENAMED_NODE_OPTIONS
 
 OPTION_SECTIONS: Final = {
-    "Options": "config dev genesis data log_level log_format _version help",
+    "Options": "config dev genesis data site_country log_level log_format _version help",
     "Keys": "key next_key submit_key member_secret",
     "Peers": "listen peers endpoint tls_certificate tls_key allow_plaintext await_admission initial_sync",
     "API and explorer": "api tokens allowed_hosts public_api trusted_proxies settle_folder",

@@ -8,16 +8,18 @@ Source: docs/connect/connect.md.
 from __future__ import annotations
 
 import asyncio
+import errno
 import io
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from ledger.errors import ConfigError, EncodingError
+from ledgerd.base.http.http_server import listen_error
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.cli.agent.cdr_trial import (
     RefusedCdr,
@@ -52,6 +54,7 @@ from ledgerd.intake.config.options import AgentConfig
 from ledgerd.intake.kafka.clients import read_newest_messages
 from ledgerd.intake.kafka.topic_address import parse_topic_address
 
+T = TypeVar("T")
 CALLS_MAX: Final = 10
 SAMPLE_DOCUMENTS_MAX: Final = 200
 """Maximum number of CDRs to read from a source: enough to see which data its calls lack."""
@@ -93,17 +96,19 @@ def read_sample(
     if "database" in table:
         return _sample_database(call_source, name, adapters, timezone, trial)
     if "hep" in table:
-        sample = asyncio.run(
+        sample = _listen(
+            table["hep"],
             sample_calls(
                 parse_hep_settings(name, table), configured.built_in["hep"], wait_s=wait_s, calls_max=CALLS_MAX
-            )
+            ),
         )
         trial = replace(trial, now_ms=now_ms())
         return CallSample(call_source, [convert_call(line, call, trial) for line, call in enumerate(sample.calls, 1)])
     if "radius" in table:
         adapter = configured.built_in["radius"]
-        requests = asyncio.run(
-            sample_requests(parse_radius_settings(name, table), adapter, wait_s=wait_s, calls_max=CALLS_MAX)
+        requests = _listen(
+            table["radius"],
+            sample_requests(parse_radius_settings(name, table), adapter, wait_s=wait_s, calls_max=CALLS_MAX),
         )
         trial = replace(trial, now_ms=now_ms())
         return CallSample(call_source, list(convert_documents(adapter, _number_documents(requests), trial)))
@@ -114,6 +119,17 @@ def read_sample(
     if "follow" in table:
         return _sample_file(call_source, name, options, timezone, trial)
     return CallSample(call_source, [])
+
+
+def _listen(address: str, sampling: Coroutine[object, object, T]) -> T:
+    """Return what arrives at a port. Raises ConfigError if it cannot be opened."""
+    try:
+        return asyncio.run(sampling)
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            hint = "Stop the program that listens there, which may be your agent, or choose another port"
+            raise ConfigError("the port is in use", where=address, hint=hint) from None
+        raise listen_error(error, address) from None
 
 
 def _sample_database(

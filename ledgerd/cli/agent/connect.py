@@ -41,7 +41,7 @@ from ledgerd.cli.agent.config_writer import (
 from ledgerd.cli.agent.export_options import ExportOptions
 from ledgerd.cli.agent.implied_zone import find_implied_zone, is_in_other_zone, offset_name
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.cli.common.energy_assumptions import SITE_COUNTRY_HELP, print_assumptions
+from ledgerd.cli.common.energy_assumptions import print_assumptions
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_line
 from ledgerd.intake.agent.discovery.freeswitch_config import notes_on_cdrs
@@ -58,7 +58,7 @@ from ledgerd.intake.cdr.platforms.local_times import parse_zone
 from ledgerd.intake.cdr.platforms.mapping.adapter import EXPORT
 from ledgerd.intake.cdr.platforms.registry import CAPTURES
 from ledgerd.intake.config.energy_options import energy_in_country
-from ledgerd.intake.config.options import AgentConfig, load_agent_config, parse_address, read_toml
+from ledgerd.intake.config.options import SITE_COUNTRY_HELP, AgentConfig, load_agent_config, parse_address, read_toml
 from ledgerd.setup.carrier_location import is_in_use
 
 WAIT_S: Final = 60

@@ -13,9 +13,9 @@ from ledgerd.carrier.installation.directory import CarrierSettings
 from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, parse_endpoint
 from ledgerd.cli.carrier.pairing import check_member_name
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.cli.common.energy_assumptions import SITE_COUNTRY_HELP, print_assumptions
+from ledgerd.cli.common.energy_assumptions import print_assumptions
 from ledgerd.intake.config.energy_options import energy_in_country
-from ledgerd.intake.config.options import parse_address
+from ledgerd.intake.config.options import SITE_COUNTRY_HELP, parse_address
 from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path
 
 

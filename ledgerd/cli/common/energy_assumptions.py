@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 from ledgerd.cli.common.output import print_line
 from ledgerd.intake.cdr.energy_defaults import SITE_BASIS, describe_assumptions
 from ledgerd.intake.config.energy_options import parse_energy_profile
-
-SITE_COUNTRY_HELP: Final = "Country of your servers, e.g. DE or US-CA. Without it, calls have no energy or CO2e."
 
 
 def print_assumptions(energy: Mapping[str, Any]) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -152,6 +152,7 @@ def _parse_node(value: Any, where: str) -> str:
 _WARNINGS = [reason.name.lower().replace("_", "-") for reason in WarningReason]
 _LOG_LEVEL = "debug | info | warning | error"
 _LOG_FORMAT = "auto | text | json"
+SITE_COUNTRY_HELP: Final = "Country of your servers, e.g. DE or US-CA. Without it, calls have no energy or CO2e."
 _REGION = (
     "Country for phone numbers in national format, e.g. GB. Without it, only international numbers are recognised."
 )
@@ -260,6 +261,8 @@ class NodeConfig:
     """``auto`` uses text on a terminal and JSON otherwise."""
     dev: bool = option(False, parse_bool, "Run a single-node development chain, with generated keys and a token.")
     """Also allows the published development keys to be used."""
+    site_country: str = option("", parse_text, SITE_COUNTRY_HELP)
+    """Selects the default assumptions in docs/reference/energy.md, "Set it up". An ``[energy]`` table replaces them."""
     energy: Mapping[str, Any] = option({}, parse_table)
     """See docs/reference/configuration.md, "Energy"."""
     sensitive: Mapping[str, Any] = option({}, parse_table)
@@ -478,6 +481,8 @@ class AgentConfig:
     log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
     log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
     """``auto`` uses text on a terminal and JSON otherwise. CDR fields are never logged."""
+    site_country: str = option("", parse_text, SITE_COUNTRY_HELP)
+    """Selects the default assumptions in docs/reference/energy.md, "Set it up". An ``[energy]`` table replaces them."""
     energy: Mapping[str, Any] = option({}, parse_table)
     """Settings for calculating the energy of a call. See docs/reference/energy.md."""
     sensitive: Mapping[str, Any] = option({}, parse_table)
@@ -525,14 +530,27 @@ def load_config(
     flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None = None
 ) -> NodeConfig:
     """Return a node's configuration. Raises ConfigError, which names the option and where it was set."""
-    return _load(NodeConfig, RENAMED_NODE_OPTIONS, ENVIRONMENT_PREFIX, flags, environment, config_file)
+    return _with_site_energy(
+        _load(NodeConfig, RENAMED_NODE_OPTIONS, ENVIRONMENT_PREFIX, flags, environment, config_file)
+    )
 
 
 def load_agent_config(
     flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None = None
 ) -> AgentConfig:
     """Return an agent's configuration. Raises ConfigError as ``load_config``."""
-    return _load(AgentConfig, RENAMED_AGENT_OPTIONS, AGENT_ENVIRONMENT_PREFIX, flags, environment, config_file)
+    return _with_site_energy(
+        _load(AgentConfig, RENAMED_AGENT_OPTIONS, AGENT_ENVIRONMENT_PREFIX, flags, environment, config_file)
+    )
+
+
+def _with_site_energy(config: Config) -> Config:
+    if config.energy or not config.site_country:
+        return config
+    # Imported late: most commands need no energy tables.
+    from ledgerd.intake.config.energy_options import energy_in_country
+
+    return replace(config, energy=energy_in_country({}, config.site_country, where="--site-country"))
 
 
 def _load(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -167,5 +168,7 @@ def test_call_through_the_kamailio_guides_proxy_and_agent_passes_the_audit(termi
     count = len(run_lab(terminal.folder, "--calls", "1", "--ingest-url", url, f"--token={token}")["calls"])
     records, audit = CHECKS
     wait_until("the records are final", lambda: terminal.type(records).count("  alpha  ") == count)
+    listed = json.loads(terminal.type(f"{records} --json"))["records"]
+    assert any(record["co2_ug"] for record in listed)
     verdict = terminal.type(audit)
     assert re.search(rf"^OK: \d+ blocks?, .*\b{count} records", verdict, re.MULTILINE), verdict

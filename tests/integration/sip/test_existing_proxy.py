@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import re
+import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -34,7 +35,7 @@ pytestmark = NEEDS_PROGRAMS
 STOCK_PATH = Path("/etc/kamailio/kamailio.cfg")
 STOCK = STOCK_PATH.read_text() if os.access(STOCK_PATH, os.R_OK) else ""
 GUIDE = (CONFIG.parents[1] / "connect" / "kamailio.md").read_text()
-SETTINGS, ON_REQUEST, ON_RELAY, OWN_EVENTS = re.findall(r"(?ms)^```kamailio\n(.*?)^```", GUIDE)[:4]
+SETTINGS, ON_REQUEST, ON_RELAY, OWN_EVENTS, STORED_DIALOGS = re.findall(r"(?ms)^```kamailio\n(.*?)^```", GUIDE)[:5]
 (ON_REFUSAL,) = re.findall(r"`(\$var\(ledger_sip_code\).*?)`", GUIDE)
 (EXTRA_FIELD,) = re.findall(r"`(route\[LEDGER_EXTRA_FIELDS\] .*?)`", GUIDE)
 UNSENT = "unsent.jsonl"
@@ -284,3 +285,43 @@ async def test_calls_that_end_without_a_message_are_recorded(tmp_path: Path) -> 
         (200, "NETWORK"),
     ]
     assert (calls[2].q850_cause, calls[2].end_ms > calls[2].answer_ms) == (102, True)
+
+
+def with_stored_dialogs(directory: Path, more: str = "") -> Path:
+    """Return Debian's configuration with the guide's lines, including those that store dialogs."""
+    if "route[REQINIT]" not in STOCK:
+        pytest.skip("Debian's kamailio.cfg is not installed")
+    (directory / "dialogs").mkdir()
+    for name in ("dialog", "dialog_vars", "version"):
+        shutil.copy(f"/usr/share/kamailio/dbtext/kamailio/{name}", directory / "dialogs")
+    module, *parameters = STORED_DIALOGS.replace("/var/lib/kamailio", str(directory)).splitlines(keepends=True)
+    original = f'{STOCK}\nlisten=LISTEN_ON\nauto_aliases=no\nalias="lab.test"\n'
+    text = connected(original, directory, first_request_line="route(NATDETECT);")
+    text = insert_before(text, 'loadmodule "jsonrpcs.so"', module)
+    (directory / "own.cfg").write_text(insert_before(text, "request_route {", "".join(parameters) + more))
+    return directory / "own.cfg"
+
+
+async def test_calls_in_progress_outlive_restarts(tmp_path_factory: pytest.TempPathFactory) -> None:
+    directory = tmp_path_factory.mktemp("k")
+    async with proxy_with(directory, config=with_stored_dialogs(directory)) as proxy:
+        await register(proxy.far, ANSWERS)
+        dialogs = [(await proxy.near.invite(CALLER, ANSWERS, 9))[0] for _ in range(3)]
+        proxy.media += proxy.exchange._media.values()
+        for dialog in dialogs:
+            await proxy.restart()
+            await proxy.near.bye(dialog)
+            call = await proxy.cdr(dialog)
+            assert (call.released_by.name, call.q850_cause, call.callee) == ("CALLER", 0, f"sip:{ANSWERS}@lab.test")
+    assert "not stored" not in str(find_call_source(str(directory), "UTC").notes)
+
+
+async def test_a_lost_bye_is_reported_with_cause_102(tmp_path_factory: pytest.TempPathFactory) -> None:
+    directory = tmp_path_factory.mktemp("k")
+    config = with_stored_dialogs(directory, 'modparam("dialog", "default_timeout", 2)\n')
+    async with proxy_with(directory, config=config) as proxy:
+        await register(proxy.far, ANSWERS)
+        dialog, _ = await proxy.near.invite(CALLER, ANSWERS, 9)
+        proxy.media += proxy.exchange._media.values()
+        call = await proxy.cdr(dialog)
+    assert (call.released_by.name, call.q850_cause) == ("NETWORK", 102)

@@ -42,7 +42,8 @@ def raise_conflicts(conflicts: Iterable[str], platform: str, where: str) -> None
 
 def common_conflicts(script: ProxyScript, own: Sequence[ScriptLine]) -> Iterator[str]:
     """Yield the conflicts that both proxies can have."""
-    if not any("record_route" in line.text for line in own):
+    # A proxy that hides its topology stays in the dialog through its Contact header.
+    if not any(re.search(r"record_route|\btopology_hiding\s*\(", line.text) for line in own):
         yield "record_route() is never called, so each BYE would bypass the proxy. Call it for every new INVITE"
     definitions = [match[0] for _, match in matching_lines(script.lines, r"route\[LEDGER_\w+\]")]
     for line, match in matching_lines(own, r"route\[LEDGER_\w+\]"):
@@ -50,9 +51,15 @@ def common_conflicts(script: ProxyScript, own: Sequence[ScriptLine]) -> Iterator
             yield f"{line.location}: {INCLUDE_NAME} also defines {match[0]}. Rename yours"
 
 
-def notes_on_timeout(script: ProxyScript) -> Iterator[str]:
-    """Yield a note if a lost BYE would produce a very long call."""
-    timeout = script.module_parameters().get(("dialog", "default_timeout"), str(DEFAULT_DIALOG_TIMEOUT_S))
+def notes_on_dialogs(script: ProxyScript, platform: str) -> Iterator[str]:
+    """Yield a note if a restart would lose calls, and one if a lost BYE would produce a very long call."""
+    parameters = script.module_parameters()
+    if parameters.get(("dialog", "db_mode"), "0") == "0":
+        yield (
+            "dialog: dialogs are not stored, so the calls in progress get no CDR if the proxy restarts. See "
+            f"docs/connect/{platform}.md, Store dialogs"
+        )
+    timeout = parameters.get(("dialog", "default_timeout"), str(DEFAULT_DIALOG_TIMEOUT_S))
     if timeout.isdecimal() and int(timeout) > USUAL_DIALOG_TIMEOUT_S:
         yield (
             f"dialog: a call whose BYE is lost is recorded as lasting {int(timeout) / 3600:.3g} hours. Lower "

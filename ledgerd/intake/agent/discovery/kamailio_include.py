@@ -13,7 +13,7 @@ from ledgerd.intake.agent.discovery.include_checks import (
     calls_route,
     common_conflicts,
     matching_lines,
-    notes_on_timeout,
+    notes_on_dialogs,
     own_lines,
     raise_conflicts,
 )
@@ -107,4 +107,4 @@ def _notes(script: ProxyScript) -> Iterator[str]:
         yield f"{prefix}UNSENT_FILE is not defined, so undelivered CDRs are lost if Kamailio restarts"
     if "MOD_rtpengine" not in script.defines:
         yield "quality: the rtpengine module is not loaded, so calls have no MOS; see docs/connect/voice-metrics.md"
-    yield from notes_on_timeout(script)
+    yield from notes_on_dialogs(script, "kamailio")

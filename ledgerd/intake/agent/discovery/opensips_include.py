@@ -14,7 +14,7 @@ from ledgerd.intake.agent.discovery.include_checks import (
     calls_route,
     common_conflicts,
     matching_lines,
-    notes_on_timeout,
+    notes_on_dialogs,
     own_lines,
     raise_conflicts,
 )
@@ -103,4 +103,4 @@ def _notes(script: ProxyScript, own: Sequence[ScriptLine]) -> Iterator[str]:
         yield "quality: route(LEDGER_QUALITY) is never called, so calls have no MOS; see docs/connect/opensips.md"
     if script.module_parameters().get(("tm", "onreply_avp_mode"), "0") == "0":
         yield "tm: set onreply_avp_mode to 1, or simultaneous responses can be recorded incorrectly"
-    yield from notes_on_timeout(script)
+    yield from notes_on_dialogs(script, "opensips")

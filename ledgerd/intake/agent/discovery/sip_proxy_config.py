@@ -15,7 +15,7 @@ from ledgerd.intake.agent.discovery.include_checks import uses_include
 from ledgerd.intake.agent.discovery.kamailio_include import foreseen_conflicts, read_kamailio_include
 from ledgerd.intake.agent.discovery.opensips_include import read_opensips_include
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
-from ledgerd.intake.agent.discovery.source import CallSource, database_source
+from ledgerd.intake.agent.discovery.source import CallSource, database_source, read_config
 
 _FLATSTORE: Final = re.compile(r'"flatstore:([^"]+)"')
 _HEP: Final = re.compile(r"(?:sip:|\]\s*)([0-9a-zA-Z.:\[\]-]+):([0-9]{1,5})")
@@ -29,9 +29,11 @@ _NO_ROWS_NOTE: Final = (
 _NO_HEP_NOTE: Final = "siptrace: set hep_mode_on to 1, because the agent reads only HEP. See docs/connect/hep.md"
 
 
-def is_sip_proxy_config(text: str) -> bool:
-    """Return whether a text is a configuration of Kamailio or OpenSIPS."""
-    return "modparam(" in text and "loadmodule" in text
+def is_sip_proxy_config(path: Path) -> bool:
+    """Return whether a file, with those that it includes, configures Kamailio or OpenSIPS. Raises ConfigError."""
+    script = ProxyScript.read(path)
+    text = read_config(path) + script.text
+    return uses_include(script) or ("modparam" in text and "loadmodule" in text)
 
 
 def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:

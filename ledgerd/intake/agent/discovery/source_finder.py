@@ -79,10 +79,9 @@ def _find_in_file(path: Path, timezone: str) -> CallSource:
     if path.name.endswith(".conf.xml") or path.name == "freeswitch.xml":
         return freeswitch_config.read_freeswitch_config(path, timezone)
     if path.suffix in {".cfg", ".conf", ".properties", ".m4"}:
-        text = read_config(path)
-        if is_sip_proxy_config(text):
+        if is_sip_proxy_config(path):
             return read_sip_proxy_config(path, timezone)
-        if "bootstrap.servers" in text:
+        if "bootstrap.servers" in read_config(path):
             hint = "Run: ledgerctl connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
             raise ConfigError("a Kafka topic is required in addition to this file", where=str(path), hint=hint)
         raise ConfigError(

@@ -6,13 +6,16 @@ import asyncio
 import gc
 import json
 import shutil
+import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from harness.warm_start import run_program, start_speaking
+from typer.testing import CliRunner
 
+from ledgerd.cli import ledgerctl
 from ledgerd.cli.common.extensions import read_export
 from ledgerd.intake.config.options import load_agent_config, read_toml
 from ledgerd.node.programs.ledger_agent import running_agent
@@ -133,3 +136,13 @@ async def test_connect_previews_radius_calls_without_acknowledging_them(tmp_path
     assert json.loads(json.dumps(watch)) == {
         "radius": {"radius": f"127.0.0.1:{port}", "clients": str(tmp_path / "clients")}
     }
+
+
+def test_a_hep_port_in_use_is_explained(tmp_path):
+    with socket.socket(type=socket.SOCK_DGRAM) as other:
+        other.bind(("127.0.0.1", 0))
+        place = f"hep://127.0.0.1:{other.getsockname()[1]}"
+        result = CliRunner().invoke(
+            ledgerctl.app, ["connect", place, "--config", str(tmp_path / "agent.toml"), "--yes"]
+        )
+    assert (result.exit_code, "the port is in use" in result.output) == (1, True), result.output

@@ -17,7 +17,7 @@ CONNECTED = f"""#!KAMAILIO
 /* A comment of
    two lines. */
 loadmodule "rtpengine.so"
-modparam("acc", "db_url", "mysql://a@db/sip")
+modparam("acc", "db_url", "mysql://a@db/sip") modparam("dialog", "db_mode", 1)
 #!define LEDGER_UNSENT_FILE "/var/spool/unsent.jsonl"
 {INCLUDE}request_route {{
     route(LEDGER_REQUEST);
@@ -77,6 +77,7 @@ def test_own_dialog_events_must_call_all_three_routes(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "note"),
     [
+        ('"db_mode", 1', '"db_mode", 0', "dialogs are not stored"),
         ("rtpengine.so", "tm.so", "calls have no MOS"),
         ("#!define LEDGER_UNSENT_FILE", "#", "LEDGER_UNSENT_FILE is not defined"),
         (INCLUDE, 'loadmodule "dialog.so"\n' + INCLUDE, "recorded as lasting 12 hours"),
@@ -101,8 +102,16 @@ def test_unconnected_proxy_is_offered_both_ways_with_its_conflicts(tmp_path: Pat
 @pytest.mark.parametrize("features", ["", '#!define CALLS_URL "http://127.0.0.1"\n#!define PHONE_PORT 8088\n'])
 def test_supplied_configuration_has_no_conflict_and_keeps_its_settings(tmp_path: Path, features: str) -> None:
     shutil.copytree(CONFIGS, tmp_path, dirs_exist_ok=True)
-    (tmp_path / "kamailio-local.cfg").write_text(f'#!define UNSENT_FILE "/spool/unsent"\n{features}')
+    (tmp_path / "kamailio-local.cfg").write_text(
+        f'#!define UNSENT_FILE "/spool/unsent"\n#!define DIALOG_DB "text:///db"\n{features}'
+    )
     source = find_call_source(str(tmp_path), "UTC")
     assert source.watch["kamailio-unsent"]["follow"] == "/spool/unsent"
     (note,) = source.notes
     assert note.startswith("INGEST_URL and INGEST_TOKEN must match")
+
+
+def test_a_main_file_may_consist_of_includes(tmp_path: Path) -> None:
+    expected = read(tmp_path, CONNECTED)
+    (tmp_path / "main.cfg").write_text('#!KAMAILIO\ninclude_file "kamailio.cfg"\n')
+    assert find_call_source(str(tmp_path / "main.cfg"), "UTC") == expected

@@ -19,7 +19,7 @@ loadmodule "dialog.so"
 loadmodule "json.so"
 loadmodule "rtpengine.so"
 modparam("tm", "onreply_avp_mode", 1)
-modparam("dialog", "default_timeout", 7200)
+modparam("dialog", "default_timeout", 7200) modparam("dialog", "db_mode", 1)
 include_file "ledger.cfg"
 startup_route { subscribe_event("E_LEDGER_CDR", "flatstore:/spool/cdrs"); }
 route {
@@ -85,4 +85,11 @@ def test_limitation_is_noted(tmp_path: Path, removed: str, note: str) -> None:
 
 def test_supplied_configuration_with_calls_cfg_has_no_conflict(tmp_path: Path) -> None:
     text = (CONFIGS / "opensips.cfg").read_text().replace("# [CALLS] ", "").replace("/etc/opensips", str(CONFIGS))
-    assert read(tmp_path, text).notes == ()
+    (note,) = read(tmp_path, text).notes
+    assert "dialogs are not stored" in note
+
+
+def test_topology_hiding_keeps_the_proxy_in_the_dialog(tmp_path: Path) -> None:
+    assert read(tmp_path, CONNECTED.replace("record_route", "topology_hiding")).notes == ()
+    with pytest.raises(ConfigError, match="BYE would bypass"):
+        read(tmp_path, CONNECTED.replace("record_route", "topology_hiding_match"))
