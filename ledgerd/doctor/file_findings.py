@@ -36,7 +36,7 @@ RESTORE: Final = (
     "Restore this file from your latest backup, and repeat any later changes to it. See "
     "docs/operate/troubleshooting.md, A file is damaged"
 )
-_RESTORE_VAULT: Final = (
+RESTORE_VAULT: Final = (
     "Restore the whole directory of this file from your latest backup, and resend the later CDRs. See "
     "docs/operate/troubleshooting.md, A file is damaged"
 )
@@ -62,20 +62,25 @@ def examine_files(carrier: Carrier) -> Iterator[Finding]:
         try:
             _check_database(database := vault / "vault.sqlite")
         except StoreDamaged as error:
-            yield bad("files", str(database), error.summary(), _RESTORE_VAULT)
+            yield bad("files", str(database), error.summary(), RESTORE_VAULT)
         try:
             check_key_file_lengths(vault)
         except StoreDamaged as error:
             yield bad("files", str(error.where), error.summary(), error.hint)
-    incomplete = list(find_incomplete_statements(carrier.path))
-    yield from _check_accounts(carrier, reported={damage.where for damage in incomplete})
-    for damage in incomplete:
-        yield bad("files", damage.where, damage.what, "Restore this file from a backup that was made after the closing")
+    yield from examine_accounts(carrier)
     yield from _check_link_keys(carrier.own_chain)
     yield from _check_watches(carrier)
     if (gap := read_books_gap(carrier.path)) is not None:
         about, what = ("trunks.toml", "lacks the changes") if gap.is_of_trunks else ("books", "may be incomplete")
         yield warn("files", about, f"{what} {gap.interval}", f"{gap.remedy} with ledgerctl books confirm")
+
+
+def examine_accounts(carrier: Carrier) -> Iterator[Finding]:
+    """Yield a finding for each damaged file of an own account, including those of its statements."""
+    incomplete = list(find_incomplete_statements(carrier.path))
+    yield from _check_accounts(carrier, reported={damage.where for damage in incomplete})
+    for damage in incomplete:
+        yield bad("files", damage.where, damage.what, "Restore this file from a backup that was made after the closing")
 
 
 def damaged_file(file: Path, error: LedgerError) -> Finding:

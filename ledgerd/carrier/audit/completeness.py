@@ -1,7 +1,8 @@
-"""Finds the statements that lack a file, without reading any calls. The doctor and each backup use this."""
+"""Finds the statements with a missing or damaged file. The doctor and each backup use this."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -28,7 +29,11 @@ def find_incomplete_statements(home: Path) -> Iterator[StoreDamaged]:
 def _check(account: Account) -> Iterator[StoreDamaged]:
     for closed in account.closed:
         try:
-            read_statement(account, closed)
+            statement = read_statement(account, closed)
+            with Path(os.devnull).open("wb") as nowhere:
+                for table in statement.tables:
+                    # Decrypting a file authenticates it.
+                    account.copy(statement.name_of(table), nowhere)
         except StoreDamaged as error:
             period = format_days(closed.closing.days)
             yield StoreDamaged(

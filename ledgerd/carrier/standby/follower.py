@@ -21,7 +21,7 @@ from typing import IO, Final
 from cryptography import x509
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.directory import locked
@@ -151,8 +151,8 @@ def try_update(home: Path) -> str:
     return ""
 
 
-def write_backup_of_copy(home: Path, file: IO[bytes]) -> None:
-    """Write the copy as a backup of the primary's directory. Raises LedgerError."""
+def write_backup_of_copy(home: Path, file: IO[bytes]) -> list[StoreDamaged]:
+    """Write the copy as a backup of the primary's directory; return the damage noticed. Raises LedgerError."""
     copy = home / STANDBY_COPY
     with locked_standby(home) as link:
         _check_is_following(link)
@@ -170,3 +170,4 @@ def write_backup_of_copy(home: Path, file: IO[bytes]) -> None:
             with path.open("rb") as contents:
                 writer.copy(f"0/{path.relative_to(copy)}", contents, path.stat().st_size)
         writer.finish()
+    return writer.damage

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Annotated
 
@@ -21,13 +22,16 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
-from ledgerd.node.backup.files_to_copy import CLOSED_FILE
+from ledgerd.node.backup.files_to_copy import CLOSED_FILE, DAMAGED_STORE
 from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
 from ledgerd.node.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
 from ledgerd.setup.carrier_location import home_path, is_in_use, is_initialised, is_standby
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier
+
+_WriteBackup = Callable[[IO[bytes]], list[StoreDamaged]]
+"""Writes a backup, and returns the damage that it has noticed."""
 
 
 def backup(
@@ -54,7 +58,8 @@ def backup(
     Example: ledgerctl backup /mnt/backup/carrier.backup
 
     The file contains your keys and all private fields, and is not encrypted. If DIRECTORY is the data directory of one
-    node or agent, only its data is copied.
+    node or agent, only its data is copied. To verify the backup, it is restored into a temporary directory beside FILE,
+    or in $TMPDIR.
     """
     if not destination and Path(directory).is_dir():
         raise ConfigError("the name of the backup file is required", where="FILE")
@@ -63,26 +68,34 @@ def backup(
     try:
         contents, write = _plan_backup(directories, destination, with_chain=chain)
         if destination == "-":
-            write(sys.stdout.buffer)
+            damage = [*write(sys.stdout.buffer), *_incomplete_statements(directories)]
             typer.echo(f"{contents}: written, but not verified", err=True)
-            _check_statements(directories)
+            _fail_if_any(_as_lines(damage), "standard output")
             return
         path = Path(destination)
-        files = _write_and_check(path, write, force=force)
+        files = _write_and_verify(path, write, directories[0], force=force)
     except OSError as error:
         raise store_error_of(error, error.filename or destination) from error
-    _check_statements(directories)
     typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, verified")
 
 
-def _check_statements(directories: list[Path]) -> None:
-    """Raise StoreDamaged if a statement lacks a file. The backup is kept, because it has everything else."""
+def _incomplete_statements(directories: list[Path]) -> list[StoreDamaged]:
     from ledgerd.carrier.audit.completeness import find_incomplete_statements
 
-    for home in filter(is_initialised, directories):
-        for damage in find_incomplete_statements(home):
-            hint = "The backup was written without it. Keep your earlier backups, and restore the file from one of them"
-            raise StoreDamaged.from_error(damage, hint=hint)
+    return [damage for home in filter(is_initialised, directories) for damage in find_incomplete_statements(home)]
+
+
+def _as_lines(damage: list[StoreDamaged]) -> list[str]:
+    return [f"{error.where}: {error.summary()}" for error in damage]
+
+
+def _fail_if_any(problems: list[str], backup_name: str) -> None:
+    """Raise StoreDamaged after listing the problems. The backup is kept, because it has everything else."""
+    for problem in problems:
+        typer.echo(problem, err=True)
+    if problems:
+        hint = "Keep your earlier backups, and restore damaged files from them. See docs/operate/troubleshooting.md"
+        raise StoreDamaged("the backup was written, but failed verification", where=backup_name, hint=hint)
 
 
 def _default_directories(home: Path | None) -> list[Path]:
@@ -99,9 +112,7 @@ def _default_directories(home: Path | None) -> list[Path]:
     return found
 
 
-def _plan_backup(
-    directories: list[Path], destination: str, *, with_chain: bool
-) -> tuple[str, Callable[[IO[bytes]], object]]:
+def _plan_backup(directories: list[Path], destination: str, *, with_chain: bool) -> tuple[str, _WriteBackup]:
     """Return a description of the backup, and a function that writes it. Raises ConfigError, OSError."""
     first = directories[0]
     if any(map(is_standby, directories)):
@@ -109,7 +120,7 @@ def _plan_backup(
 
         if len(directories) > 1 or not with_chain:
             raise ConfigError("--include and --no-chain cannot be used on a standby")
-        return f"standby {first}", lambda file: write_backup_of_copy(first, file)
+        return f"standby {first}", partial(write_backup_of_copy, first)
     if len(directories) == 1 and (kind := kind_of(first)) and not (first / CLOSED_FILE).exists():
         return f"{kind} {first}", lambda file: write_backup(first, file, with_chain=with_chain, now_ms=now_ms())
     found = Installation(directories)
@@ -132,8 +143,10 @@ def _copy_database(folder: Path) -> Path:
     return folder / request_database(folder, DatabaseRequest(copy=True, allows_open_moves=True)).copy
 
 
-def _write_and_check(path: Path, write: Callable[[IO[bytes]], object], *, force: bool) -> int:
-    """Write a backup, which gets its name only after it was read back; return its number of files."""
+def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: bool) -> int:
+    """Write a backup, which gets its name only after it was checked; return its number of files."""
+    from ledgerd.doctor.backup_check import find_damage
+
     if path.exists() and not force:
         raise ConfigError("already exists", where=str(path), hint="Choose another name, or use --force")
     if not path.parent.is_dir():
@@ -143,15 +156,23 @@ def _write_and_check(path: Path, write: Callable[[IO[bytes]], object], *, force:
         draft.unlink(missing_ok=True)
         draft.touch(mode=0o600)
         with draft.open("wb") as file:
-            write(file)
+            problems = _as_lines(write(file))
             file.flush()
             os.fsync(file.fileno())
         with draft.open("rb") as file:
             files = check_backup(file, name=str(draft))
+        try:
+            problems += find_damage(draft, source)
+        except OSError as error:
+            problems.append(f"cannot restore the backup into a temporary directory: {error}")
+        if problems and path.exists():
+            # The earlier backup may be the only intact one.
+            path = path.with_name(f"{path.name}.unverified")
         draft.replace(path)
         sync_directory(path.parent)
     finally:
         draft.unlink(missing_ok=True)
+    _fail_if_any(problems, str(path))
     return files
 
 
@@ -186,6 +207,11 @@ def restore(
             restore_single_backup(reader, directory)
     made = f"{datetime.fromtimestamp(reader.about.made_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
     typer.echo(f"{' '.join(map(str, targets))}: {reader.about.kind} as of {made}")
+    for target in targets:
+        for remains in target.rglob(DAMAGED_STORE):
+            typer.echo(
+                f"warning: {remains.parents[1]} was damaged, and lacks blocks; its files are in {remains}", err=True
+            )
     if reader.about.roots:
         typer.echo(f"Start the services, and run ledgerctl doctor to see which CDRs since {made} you need to resend.")
     for gap in filter(None, map(read_books_gap, targets)):

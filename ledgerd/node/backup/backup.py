@@ -15,7 +15,7 @@ from typing import IO, Final
 
 from consensus.rows import signing_wait_rows
 from ledger.codec import decode
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, StoreDamaged
 from ledger.storage.durable_files import store_error_of, sync_directory
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_handle import write_rows
@@ -31,19 +31,24 @@ _START_FILES: Final = frozenset({"FORMAT", "carrier.toml"})
 """No node, agent or carrier's service starts in a directory without one of these, so they are restored last."""
 
 
-def write_backup(directory: Path, file: IO[bytes], *, with_chain: bool, now_ms: int) -> str:
-    """Write a backup of a data directory to a file; return its kind, ``node`` or ``agent``. Raises LedgerError."""
+def write_backup(directory: Path, file: IO[bytes], *, with_chain: bool, now_ms: int) -> list[StoreDamaged]:
+    """Write a backup of a data directory to a file; return the damage that was noticed. Raises LedgerError."""
     with open_backup_source(directory, with_chain=with_chain) as source:
         writer = BackupWriter(file, BackupInfo(FORMAT, source.kind, now_ms, with_chain))
         copy_source(writer, source, lambda name: name)
         writer.finish()
-    return source.kind
+    return writer.damage
 
 
 def copy_source(writer: BackupWriter, source: BackupSource, rename: Callable[[str], str]) -> None:
     """Add the rows and files of a node or an agent to a backup. rename: returns the name of each in the backup."""
     for vault in {Path(part.path).parent for part in source.long_lived if part.name.startswith("vault/")}:
-        check_key_file_lengths(vault)
+        try:
+            check_key_file_lengths(vault)
+        except StoreDamaged as error:
+            writer.damage.append(error)
+    if source.damage is not None:
+        writer.damage.append(source.damage)
     for number, portion in enumerate(source.rows):
         writer.add(rename(f"rows/{number:08d}"), portion)
     for name, (opened, size) in source.short_lived.items():

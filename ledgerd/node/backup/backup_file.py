@@ -74,6 +74,8 @@ class BackupWriter:
         self._tar = tarfile.TarFile(fileobj=cast("IO[bytes]", _TarStream(file)), mode="w")
         self._about = about
         self._digests: dict[str, str] = {}
+        self.damage: list[StoreDamaged] = []
+        """What was found to be wrong with the data while it was copied."""
         self.add(INFO_NAME, msgspec.json.encode(about))
 
     def add(self, name: str, data: bytes) -> None:

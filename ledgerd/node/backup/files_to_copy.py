@@ -24,6 +24,8 @@ from ledgerd.intake.vault.vault import Vault
 
 SPOOL_PATH_FILE: Final = "agent-spool"
 """Name of the file in a node's directory that has the path of its agent's spool."""
+DAMAGED_STORE: Final = "archive/damaged-store"
+"""Where a backup has the unchanged files of a damaged store. No node reads them."""
 CLOSED_FILE: Final = "closed"
 """Name of the file in a node's directory that marks its chain as closed."""
 ADOPTED_FILE: Final = "adopted"

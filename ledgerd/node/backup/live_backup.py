@@ -28,15 +28,17 @@ from tempfile import TemporaryDirectory
 from typing import BinaryIO, Final
 
 from ledger.codec import decode, encode
-from ledger.errors import ConfigError, LedgerError, StoreError
+from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError
 from ledger.storage import data_directory
 from ledger.storage.durable_files import store_error_of
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME, socket_address
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, lock_spool
 from ledgerd.node.backup.files_to_copy import (
+    DAMAGED_STORE,
     SPOOL_PATH_FILE,
     BackupParts,
     FileList,
@@ -147,6 +149,8 @@ class BackupSource:
     rows: Iterator[bytes]
     report_progress: Callable[[], None] = lambda: None
     finish: Callable[[], None] = lambda: None
+    damage: StoreDamaged | None = None
+    """What is wrong with the store, if the copy of its rows would not show that."""
 
 
 @contextmanager
@@ -236,7 +240,10 @@ def _open_stopped_source(directory: Path, *, with_chain: bool) -> Iterator[Backu
             return
         if not begin:
             raise ConfigError("not a node or agent data directory", where=str(directory))
-        store = stack.enter_context(_open_store_copy(directory)) if with_chain else None
+        store, damage = _try_store_copy(stack, directory) if with_chain else (None, None)
+        remains = []
+        if damage is not None:
+            remains = [file for name in ("db", "segments") for file in list_files(directory, DAMAGED_STORE, name)]
         try:
             stack.callback(os.close, data_directory.lock(directory))
         except OSError as error:
@@ -250,9 +257,26 @@ def _open_stopped_source(directory: Path, *, with_chain: bool) -> Iterator[Backu
         yield BackupSource(
             "node",
             _open_files(stack, still.files.short_lived),
-            [*vault, *still.files.long_lived],
+            [*vault, *still.files.long_lived, *remains],
             encode_rows(still.rows),
+            damage=damage,
         )
+
+
+def _try_store_copy(stack: ExitStack, directory: Path) -> tuple[LevelStore | None, StoreDamaged | None]:
+    """Return a stopped node's store if all its rows can be read, and what is wrong with it."""
+    where = str(directory / "db")
+    try:
+        store = stack.enter_context(_open_store_copy(directory))
+        for _ in store.scan(b"", b"\xff"):
+            pass
+    except StoreDamaged as error:
+        return None, StoreDamaged(error.what, where=where)
+    if count := store.count_unfinished_bodies():
+        # LevelDB takes a damaged end of its log for an interrupted write, and opens without it.
+        what = f"the log lacks {format_count(count, 'stored transaction')}: it is damaged, or a write was interrupted"
+        return store, StoreDamaged(what, where=where)
+    return store, None
 
 
 @contextmanager

@@ -14,6 +14,7 @@ from itertools import groupby
 from pathlib import Path, PurePosixPath
 from typing import IO
 
+from ledger.errors import StoreDamaged
 from ledger.genesis import genesis_from_json
 from ledger.storage.durable_files import store_error_of
 from ledgerd.node.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
@@ -29,8 +30,8 @@ CopyDatabase = Callable[[Path], Path]
 
 def write_whole_backup(
     found: Installation, file: IO[bytes], *, copy_database: CopyDatabase, with_chain: bool, now_ms: int
-) -> None:
-    """Write a backup of an installation, whose services may be running. Raises LedgerError, OSError.
+) -> list[StoreDamaged]:
+    """Back up an installation, whose services may be running; return the damage noticed. Raises LedgerError, OSError.
 
     Each service is copied at one moment, but not all at the same one. So the order matters. A CDR passes from an agent
     to a node: one that moves meanwhile is in both copies, and counts once. A settlement database may lag behind its
@@ -65,6 +66,7 @@ def write_whole_backup(
             with suppress(FileNotFoundError):
                 _copy_file(writer, path, f"{found.name_of(path.parent)}/{path.name}")
     writer.finish()
+    return writer.damage
 
 
 def _has_no_peer(directory: Path) -> bool:

@@ -53,7 +53,8 @@ def node(genesis: Genesis, tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def backup(node: Path) -> bytes:
     file = io.BytesIO()
-    assert write_backup(node, file, with_chain=True, now_ms=NOW_MS) == "node"
+    assert write_backup(node, file, with_chain=True, now_ms=NOW_MS) == []
+    assert BackupReader(io.BytesIO(file.getvalue()), name="backup").about.kind == "node"
     return file.getvalue()
 
 
@@ -98,7 +99,8 @@ def test_agent_spool_is_backed_up_only_while_closed(tmp_path: Path) -> None:
     (tmp_path / "spool" / "vault").mkdir()
     (tmp_path / "spool" / "vault" / "vault.sqlite").write_bytes(b"calls")
     file = io.BytesIO()
-    assert write_backup(tmp_path / "spool", file, with_chain=True, now_ms=NOW_MS) == "agent"
+    assert write_backup(tmp_path / "spool", file, with_chain=True, now_ms=NOW_MS) == []
+    assert BackupReader(io.BytesIO(file.getvalue()), name="backup").about.kind == "agent"
     restored(file.getvalue(), tmp_path / "new")
     assert files(tmp_path / "new") == files(tmp_path / "spool") | {"resend": ANY}
     assert Spool(tmp_path / "new", reserve_bytes=0).backlog == 1
