@@ -15,6 +15,9 @@ DISPLACED_MIN = 4
 DISPLACED_WITHIN_S = 120.0
 """A peer drops a duplicate once if both sides dial. If one does so DISPLACED_MIN times within this time, another
 process keeps connecting to it with the same key."""
+FOREIGN_MAX = 64
+FOREIGN_WITHIN_S = 30.0
+"""A node on another chain is reported for this long after its last attempt. Nodes dial every few seconds."""
 
 
 class Farewells:
@@ -27,6 +30,7 @@ class Farewells:
     def __init__(self) -> None:
         self.absence = ""
         self._displaced: deque[tuple[bytes, float]] = deque(maxlen=64 * DISPLACED_MIN)
+        self._foreign: deque[tuple[str, float]] = deque(maxlen=FOREIGN_MAX)
 
     def note_refusal(self, close: Close) -> None:
         """Note the reason for which a connection was closed or refused."""
@@ -43,3 +47,11 @@ class Farewells:
         """Return whether a second node connects to the peers with this node's key."""
         peers = [peer for peer, at_s in self._displaced if now_s - at_s < DISPLACED_WITHIN_S]
         return any(peers.count(peer) >= DISPLACED_MIN for peer in set(peers))
+
+    def note_foreign(self, address: str, *, now_s: float) -> None:
+        """Note that the node at an address has a different genesis."""
+        self._foreign.append((address, now_s))
+
+    def foreign_addresses(self, *, now_s: float) -> tuple[str, ...]:
+        """Return the addresses at which nodes with a different genesis were just seen."""
+        return tuple(sorted({address for address, at_s in self._foreign if now_s - at_s < FOREIGN_WITHIN_S}))

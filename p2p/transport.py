@@ -214,6 +214,23 @@ class Transport:
         """Whether a second node connects to the peers with this node's key."""
         return self.farewells.is_key_in_use_elsewhere(now_s=asyncio.get_running_loop().time())
 
+    @property
+    def foreign_peers(self) -> tuple[str, ...]:
+        """The addresses of nodes that were just refused because they have a different genesis."""
+        return self.farewells.foreign_addresses(now_s=asyncio.get_running_loop().time())
+
+    def sole_relay(self, own_member: str) -> str:
+        """Return the member whose node alone has an endpoint, and so connects all others; empty if there is none."""
+        connections = list(self._connections.values())
+        if len({connection.peer.member_id for connection in connections} - {own_member}) < 2:
+            return ""
+        reachable = [connection for connection in connections if connection.peer.endpoint]
+        direct = [connection for connection in connections if not connection.is_relayed]
+        if any(announced_endpoint(self._config.endpoint, connection.peer.host) for connection in direct):
+            has_dialled = any(connection.side is Side.DIALLER for connection in direct)
+            return "" if reachable or has_dialled else own_member
+        return direct[0].peer.member_id if len(direct) == 1 and reachable == direct else ""
+
     def is_open_plaintext(self, peer: PeerId) -> bool:
         """Return whether a peer is on another machine and connected without TLS."""
         return peer in self._connections and self._connections[peer].is_open_plaintext
@@ -391,6 +408,8 @@ class Transport:
         except PeerError as error:
             if isinstance(error, RefusedError) and is_configured:
                 self.farewells.note_refusal(error.close)
+            if error.where == "hello.chain_id":
+                self.farewells.note_foreign(address, now_s=asyncio.get_running_loop().time())
             await close(ws, CloseReason(error.sentence(), CloseCode.HANDSHAKE))
             raise
         if side is Side.DIALLER and not isinstance(ws, Tunnel):

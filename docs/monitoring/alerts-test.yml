@@ -579,6 +579,57 @@ tests:
           - labels: '{alertname="LedgerAgentWatchFailing", instance="ill"}'
             value: 1
 
+  # LedgerCallsStuck: a node's call older than five minutes, for five minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_oldest_call_age_seconds{job="ledgerd",instance="ill"}'
+        values: "301+60x10"
+      - series: 'ledgerd_oldest_call_age_seconds{job="ledgerd",instance="well"}'
+        values: "300x10"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="LedgerCallsStuck", instance="ill"}'
+            value: 1
+
+  # LedgerCallsStuck: a service's call older than five minutes, for five minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_service_oldest_call_age_seconds{job="ledgerd",instance="ill"}'
+        values: "301+60x10"
+      - series: 'ledgerd_service_oldest_call_age_seconds{job="ledgerd",instance="well"}'
+        values: "300x10"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="LedgerCallsStuck", instance="ill"}'
+            value: 1
+
+  # LedgerCallsUnrecordable: any such record, for five minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_unrecordable_records{job="ledgerd",instance="ill"}'
+        values: "1x10"
+      - series: 'ledgerd_unrecordable_records{job="ledgerd",instance="well"}'
+        values: "0x10"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="LedgerCallsUnrecordable", instance="ill"}'
+            value: 1
+
   # LedgerAgentStuck: a CDR older than five minutes, for five minutes
   - interval: 1m
     input_series:

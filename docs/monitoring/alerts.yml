@@ -297,6 +297,28 @@ groups:
           description: "Check the agent's log for a missing directory, a permission error or a full disk. See docs/operate/runbook.md, The agent cannot read its files or topics."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-agent-cannot-read-its-files-or-topics"
 
+      - alert: LedgerCallsStuck
+        expr: >-
+          (ledgerd_service_oldest_call_age_seconds > 300 or ledgerd_oldest_call_age_seconds{chain=""} > 300)
+          unless on (instance) ledger_agent_oldest_age_seconds > 300
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "A call that {{ $labels.instance }} acknowledged has been on its way for {{ $value | humanizeDuration }}"
+          description: "The call is kept, but is not final or not in its account. Run ledgerctl doctor to find the cause. See docs/operate/runbook.md, Calls are stuck."
+          runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-stuck"
+
+      - alert: LedgerCallsUnrecordable
+        expr: ledgerd_unrecordable_records > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $value }} calls that {{ $labels.instance }} acknowledged can no longer be recorded"
+          description: "The node has kept their records, and its log gives the reason for each. See docs/operate/runbook.md, Calls are stuck."
+          runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-stuck"
+
       - alert: LedgerAgentStuck
         expr: ledger_agent_oldest_age_seconds > 300
         for: 5m

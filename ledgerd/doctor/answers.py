@@ -85,6 +85,13 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     joined: JoinedSnapshotAnswer | None = None
     unread_numbers: int = 0
     unsettled_records: int = 0
+    oldest_call_age_ms: int | None = None
+    """None from releases up to 1.4."""
+    unrecordable_records: int = 0
+    head_ahead_ms: int = 0
+    sole_relay: str = ""
+    has_second_node: bool = False
+    foreign_peers: tuple[str, ...] = ()
     call_impairments: tuple[str, ...] = ()
     handing_on: KafkaExportAnswer | None = None
 

@@ -18,6 +18,7 @@ from ledgerd.base.schemas.governance import (
 )
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, megabytes_text, warn
+from ledgerd.doctor.node_findings import HEAD_AHEAD_ADVICE
 
 IDLE_HEARTBEATS: Final = 3
 """An idle chain has one block in each heartbeat interval. Without a final block for this many, something is wrong."""
@@ -94,8 +95,12 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> Finding:
             "genesis; there are no blocks until then"
         )
         return warn(
-            "finality", "chain", what, "Wait for the chain to start. Records submitted now expire after twelve hours"
+            "finality", "chain", what, "Wait for the chain to start. Calls that are submitted now are kept until then"
         )
+    # If only some nodes see it so, their own clocks are behind.
+    if all(node.status.head_ahead_ms for node in answers.nodes) and abs(status.clock_skew_ms) < answers.slot_ms:
+        what = f"the latest block is dated {duration_text(status.head_ahead_ms)} in the future: finality has stalled"
+        return bad("finality", "chain", what, HEAD_AHEAD_ADVICE)
     # At a node that is syncing, records may be pending that are final elsewhere.
     pools = [node.status.pool_records for node in answers.nodes if node.status.sync.state != "syncing"]
     pool = max(pools, default=0)
@@ -161,23 +166,27 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
                 "every producer's vote yet"
             ),
         )
+    if not silent and not unheard:
+        yield _check_tolerance(best.status.sole_relay, voters=voters, tolerated=tolerated)
+
+
+def _check_tolerance(sole_relay: str, *, voters: int, tolerated: int) -> Finding:
+    """Return what a chain can survive while all of its producers are voting."""
     # A chain with a single producer is a trial, where nobody expects fault tolerance.
-    if not silent and not unheard and not tolerated and voters > 1:
+    if not tolerated and voters > 1:
         what = f"all {format_count(voters, 'producer')} are voting, {NO_TOLERANCE}"
         todo = (
             "If one goes down, finality stops for everyone. Ask more members to stand for a seat; at least "
             "four producers are needed"
         )
-        yield warn("votes", "chain", what, todo)
-    elif not silent and not unheard:
-        yield good(
-            "votes",
-            "chain",
-            (
-                f"{voters} of {format_count(voters, 'producer')} voting; the chain tolerates "
-                f"{format_count(tolerated, 'failure')}"
-            ),
+        return warn("votes", "chain", what, todo)
+    what = f"{voters} of {format_count(voters, 'producer')} voting"
+    if sole_relay and tolerated:
+        what += f", but the chain stops if {sole_relay} does, because only its node accepts connections"
+        return warn(
+            "votes", "chain", what, "Ask at least one more member to set the endpoint option, and to open that port"
         )
+    return good("votes", "chain", f"{what}; the chain tolerates {format_count(tolerated, 'failure')}")
 
 
 def _check_next_election(best: NodeAnswers) -> Iterator[Finding]:

@@ -13,6 +13,7 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.spool_gap import SpoolGap
 from ledgerd.doctor.answers import AgentAnswers, Answers, SettlementAnswers
 from ledgerd.doctor.chain_findings import findings_of_chain
+from ledgerd.doctor.connection_causes import with_known_causes
 from ledgerd.doctor.findings import Finding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
 from ledgerd.doctor.node_findings import findings_of_nodes
 from ledgerd.doctor.time_left import (
@@ -24,10 +25,8 @@ from ledgerd.doctor.time_left import (
     expiry_text,
 )
 from ledgerd.intake.cdr.redundant_figures import ADVICE, DISAGREE
+from ledgerd.node.core.monitoring.node_status import CALL_LATE_MS, CALL_STUCK_MS
 
-BACKLOG_AGE_WARN_MS: Final = 60_000
-BACKLOG_AGE_BAD_MS: Final = 300_000
-"""Age of an agent's oldest record from which on a backlog is urgent, as in the alert in docs/reference/metrics.md."""
 UNMATCHED_RARE: Final = 100
 """One unmatched SIP message in this many is normal, for example from scanners and from calls older than the agent."""
 _SIP_FINDINGS: Final = (
@@ -59,9 +58,8 @@ def examine(answers: Answers) -> list[Finding]:
     silent = [bad("answer", each.url, each.what, each.todo) for each in answers.silent]
     of_agents = [finding for agent in answers.agents for finding in findings_of_agent(agent)]
     of_settlement = [finding for each in answers.settlements for finding in _findings_of_settlement(each)]
-    return sort_findings(
-        [*silent, *findings_of_nodes(answers), *findings_of_chain(answers), *of_agents, *of_settlement]
-    )
+    of_nodes = with_known_causes([*findings_of_nodes(answers), *findings_of_chain(answers)], answers)
+    return sort_findings([*silent, *of_nodes, *of_agents, *of_settlement])
 
 
 def _findings_of_settlement(settlement: SettlementAnswers) -> Iterator[Finding]:
@@ -140,8 +138,8 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
         f"{format_count(health.backlog, 'document')} not final, the oldest waiting for "
         f"{duration_text(health.oldest_age_ms)}"
     )
-    if health.oldest_age_ms > BACKLOG_AGE_WARN_MS:
-        level = bad if health.oldest_age_ms > BACKLOG_AGE_BAD_MS else warn
+    if health.oldest_age_ms > CALL_LATE_MS:
+        level = bad if health.oldest_age_ms > CALL_STUCK_MS else warn
         yield level(
             "agent",
             about,
@@ -166,7 +164,7 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
     if health.status != "full" and not health.disks and health.disk_free_bytes < FREE_WARN_BYTES:
         level = bad if health.disk_free_bytes < FREE_BAD_BYTES else warn
         yield level("agent", about, room, "Free up disk space, or the agent will start refusing CDRs")
-    if health.status == "ok" and health.oldest_age_ms <= BACKLOG_AGE_WARN_MS:
+    if health.status == "ok" and health.oldest_age_ms <= CALL_LATE_MS:
         yield good("agent", about, f"{backlog}; {room}" if health.backlog else f"no backlog; {room}")
 
 

@@ -46,6 +46,7 @@ CHECKS: Final = {
     "clock": "clock differences between the nodes and this machine",
     "sync": "whether nodes that report being in sync are up to date",
     "finality": "time since the last final block",
+    "delivery": "the age of the oldest acknowledged call that is not final or in its account",
     "votes": "which producers are not voting, and since which height",
     "slots": "which producers are missing slots",
     "signing": "whether each node can vote and produce blocks",

@@ -16,6 +16,7 @@ from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
 from ledgerd.doctor.time_left import check_disk
 from ledgerd.node.calls.impairments import IMPAIRMENTS
 from ledgerd.node.core.monitoring.clock_skew import SUSPEND_SLOT_DIVISOR, WARN_SLOT_DIVISOR
+from ledgerd.node.core.monitoring.node_status import CALL_LATE_MS, CALL_STUCK_MS
 
 NEAR_BLOCKS: Final = 3
 """The final blocks of healthy nodes may differ by this many heights, because some get a block later than others."""
@@ -38,6 +39,10 @@ SYNC_TODO: Final = {
 _PEERS_TODO: Final = (
     "Check that they are up. Then check the peers option on both sides and the firewall, and look "
     "for 'peer connection failed' in the logs"
+)
+HEAD_AHEAD_ADVICE: Final = (
+    "If the clocks are right, they were ahead earlier, and the chain resumes at the time of its latest block. "
+    "Calls are kept until then. See docs/operate/runbook.md, The clock is wrong"
 )
 STORE_DAMAGED: Final = "the store is damaged: the node still serves intact data, but exits if it needs a damaged part"
 CONNECTION_ADVICE: Final = frozenset({SYNC_TODO["alone"], _PEERS_TODO})
@@ -69,6 +74,7 @@ def findings_of_nodes(answers: Answers) -> Iterator[Finding]:
             yield warn("answer", node.name, f"{path}: {why}", "Retry, and check the node's log")
         yield from _check_proof(node, answers)
         yield _check_sync(node, answers)
+        yield from _check_delivery(node)
         yield from _check_signing(node)
         yield from _check_damage(node)
         yield _check_disk(node, answers)
@@ -105,6 +111,26 @@ def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
         )
     elif proof is not None:
         yield good("proof", node.name, f"block {proof.height:,} is proven final from the genesis file alone")
+
+
+def check_call_age(about: str, age_ms: int, goal: str) -> Finding:
+    """Return the finding about the oldest acknowledged call. goal: what it is not yet, such as ``final``."""
+    if not age_ms:
+        return good("delivery", about, f"no acknowledged call is waiting to be {goal}")
+    what = f"the oldest acknowledged call has been waiting to be {goal} for {duration_text(age_ms)}"
+    if age_ms <= CALL_LATE_MS:
+        return good("delivery", about, what)
+    todo = "The calls are kept. Check the other findings and the log. See docs/operate/runbook.md, Calls are stuck"
+    return (bad if age_ms > CALL_STUCK_MS else warn)("delivery", about, what, todo)
+
+
+def _check_delivery(node: NodeAnswers) -> Iterator[Finding]:
+    if node.status.oldest_call_age_ms is not None:
+        yield check_call_age(node.name, node.status.oldest_call_age_ms, "final")
+    if count := node.status.unrecordable_records:
+        what = f"{format_count(count, 'acknowledged call')} could no longer be recorded in the last seven days"
+        todo = "Look for 'cannot be recorded' in the node's log. See docs/operate/runbook.md, Calls are stuck"
+        yield warn("delivery", node.name, what, todo)
 
 
 def _check_calls(node: NodeAnswers) -> Iterator[Finding]:
@@ -182,6 +208,8 @@ def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
         and abs(node.status.clock_skew_ms) > answers.slot_ms // SUSPEND_SLOT_DIVISOR
     ):
         todo = "Correct the node's clock"
+    elif node.status.head_ahead_ms:
+        todo = HEAD_AHEAD_ADVICE
     return (bad if sync.state in {"alone", "stalled"} else warn)("sync", node.name, what, todo)
 
 

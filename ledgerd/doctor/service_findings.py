@@ -23,12 +23,13 @@ from ledgerd.carrier.service.sole_copy import RESTORE_EVERYTHING, is_sole_copy
 from ledgerd.carrier.standby.link import WAITING_ADVICE
 from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.doctor.chain_findings import NO_TOLERANCE
+from ledgerd.doctor.connection_causes import CONSEQUENCES, STOP_THE_COPY
 from ledgerd.doctor.examine import examine
-from ledgerd.doctor.file_findings import examine_files
+from ledgerd.doctor.file_findings import RESTORE_VAULT, examine_files
 from ledgerd.doctor.findings import Finding, Level, bad, duration_text, good, sort_findings, warn
 from ledgerd.doctor.gather import gather
 from ledgerd.doctor.mail_findings import examine_mail
-from ledgerd.doctor.node_findings import CONNECTION_ADVICE, STORE_DAMAGED
+from ledgerd.doctor.node_findings import CONNECTION_ADVICE, STORE_DAMAGED, check_call_age
 from ledgerd.doctor.reconciliation_findings import examine_reconciliation
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, expiry_text
@@ -47,8 +48,6 @@ _WAITING_ADVICE: Final = {
 }
 _STORE_HINTS: Final = ("Restore the data directory from a backup", FROM_PEERS, RESTORE_EVERYTHING)
 """How the hints of a damaged store begin."""
-_CONSEQUENCES: Final = frozenset({"sync", "finality", "votes", "slots", "peers"})
-"""The checks that fail without a connection to the partner, and then blame its node or the network."""
 
 
 def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "") -> list[Finding]:
@@ -102,6 +101,9 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
     )
     if not open_count:
         yield warn("chain", "service", "there is no open chain", "Run ledgerctl invite PARTNER, or ledgerctl join CODE")
+    yield check_call_age("service", status.oldest_call_age_ms, "in its account")
+    if status.routing_damage:
+        yield bad("files", "service", f"no call can be routed: {status.routing_damage}", RESTORE_VAULT)
     for problem in status.problems:
         yield bad("routing", "settings", problem, "Correct the file; it is not applied until you do")
     for task in status.tasks:
@@ -168,7 +170,7 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
         if not (status.kind in {"private", "own"} and finding.what.endswith(NO_TOLERANCE))
     ]
     if (cause := _cause_of_disconnection(chain, status)) is not None:
-        findings = [cause, *(finding for finding in findings if finding.check not in _CONSEQUENCES)]
+        findings = [cause, *(finding for finding in findings if finding.check not in CONSEQUENCES)]
     elif not status.peers and status.kind != "own":
         todo = (
             "Check that the partner's service is running, and that no firewall blocks it. If the partner has moved, "
@@ -200,8 +202,7 @@ def _cause_of_disconnection(chain: Chain, status: ChainStatus) -> Finding | None
     about, partner = f"chain {status.name}", ", ".join(status.partners)
     if status.has_second_node:
         what = f"a second node uses this node's key: a copy of {chain.carrier.path} is running elsewhere"
-        todo = "Stop the copy now, and resend any CDRs that it received. Two nodes with one key can get you ejected"
-        return bad("chain", about, what, todo)
+        return bad("chain", about, what, STOP_THE_COPY)
     if status.partner_absence == "closed":
         todo = (
             f"Confirm this with {partner}, then close your side with ledgerctl close FILE --chain {status.name}. "

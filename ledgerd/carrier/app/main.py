@@ -25,7 +25,7 @@ from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.disk_usage import warn_world_readable
 from ledgerd.base.runtime.file_limit import raise_file_limit
-from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.python_process import CARRIER_GC_OBJECTS, run_main
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.alarms.service.routes import ALARMS
@@ -180,6 +180,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
         # The intake first: its lock tells a second service on this directory why it cannot start.
         await service.start()
         stack.callback(asyncio.create_task(service.measure_disk()).cancel)
+        stack.callback(run_in_background(service.account_lag.run()).cancel)
         stack.callback(asyncio.create_task(keep_noting_run(carrier)).cancel)
         await stack.enter_async_context(service.traffic.running())
         gateway = make_gateway(service, (*hosts, api.host))

@@ -15,6 +15,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
+from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.program_version import program_version
 from ledgerd.carrier.billing.journal.own_journal import Listing
@@ -31,6 +32,7 @@ from ledgerd.carrier.sources.service.review_questions import find_review_tasks
 from ledgerd.intake.agent.http_api import Metrics as AgentMetrics
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.backup.books_gap import read_books_gap
+from ledgerd.node.core.monitoring.node_status import CALL_STUCK_MS
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from p2p.farewells import CHAIN_CLOSED, CHAIN_NOT_RUNNING
 
@@ -98,10 +100,18 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         ),
         problems=problems,
         tasks=_service_tasks(service, time_ms) + await service.read_router(find_review_tasks),
+        oldest_call_age_ms=_oldest_call_age_ms(service),
+        routing_damage=service.router.damage,
         has_country=bool(service.platform.energy),
         unassigned_left_ms=None if deadline_ms is None else deadline_ms - time_ms,
         disk=service.disk.usage if service.disk is not None else None,
     )
+
+
+def _oldest_call_age_ms(service: CarrierService) -> int:
+    nodes = [runner.running.node for runner in service.chains.values() if runner.running is not None]
+    ages_ms = [node.status().oldest_call_age_ms for node in nodes]
+    return max(service.router.oldest_age_ms, service.account_lag.age_ms, *ages_ms)
 
 
 def _all_chains(service: CarrierService) -> list[ChainStatus]:
@@ -133,6 +143,14 @@ def _limits_of_unassigned_calls(windows_ms: Iterable[int]) -> set[int]:
 
 def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
     tasks = [ServiceTask("token", each.title, each.text) for each in token_reminders(service.tokens_in_force, time_ms)]
+    if service.router.damage:
+        remedy = "The calls are kept. Ask your operator to restore the file's directory from a backup."
+        tasks.append(ServiceTask("stuck", f"No call can be routed: {service.router.damage}", remedy))
+    elif (age_ms := _oldest_call_age_ms(service)) > CALL_STUCK_MS:
+        text = f"A call has not reached its account for {age_ms // MINUTE_MS:,} minutes"
+        tasks.append(
+            ServiceTask("stuck", text, "The calls are kept, but amounts are incomplete. Notify your operator.")
+        )
     if service.outbox is not None and (failure := service.outbox.failure):
         remedy = (
             "Ask your operator to correct the mail settings and restart the service, which sends the messages again."
@@ -198,10 +216,9 @@ def _chain_status(runner: ChainRunner) -> ChainStatus:
         status.final_height, status.final_age_ms = node.final.height, node.final_age_ms
         status.backlog, status.dead_letters = running.agent.backlog, running.agent.dead_letter_count
         status.missing_link_keys = sorted(runner.link_keys.lost)
-        if (transport := running.node.driver.transport) is not None:
-            status.has_second_node = transport.is_key_in_use_elsewhere
-            if not runner.is_shared and not node.peers:
-                status.partner_absence = _ABSENCES.get(transport.farewells.absence, "")
+        status.has_second_node = node.has_second_node
+        if (transport := running.node.driver.transport) is not None and not runner.is_shared and not node.peers:
+            status.partner_absence = _ABSENCES.get(transport.farewells.absence, "")
     return status
 
 
@@ -286,6 +303,11 @@ def service_metrics(status: ServiceStatus) -> Iterator[Metric]:
     if status.unassigned_left_ms is not None:
         unassigned.add_metric([], status.unassigned_left_ms / 1000)
     yield from (up, blocked, calls, age, left, unassigned)
+    yield GaugeMetricFamily(
+        "ledgerd_service_oldest_call_age_seconds",
+        "Age of the oldest acknowledged call that is not yet final or in its account, apart from held calls.",
+        value=status.oldest_call_age_ms / 1000,
+    )
     workers = GaugeMetricFamily(
         "ledgerd_service_worker_up",
         "1 if a worker is connected and can read its topics, 0 otherwise.",

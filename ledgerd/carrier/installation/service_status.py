@@ -62,7 +62,7 @@ class WaitingStatus(msgspec.Struct, frozen=True):
 class ServiceTask(msgspec.Struct, frozen=True):
     """Something about the service itself that a person must fix."""
 
-    kind: Literal["token", "mail", "restore", "upgrade", "anchor", "books", "stamp", "sources"]
+    kind: Literal["token", "mail", "restore", "upgrade", "anchor", "books", "stamp", "sources", "stuck"]
     text: str
     remedy: str
 
@@ -95,6 +95,10 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Settings that are not in use because they are invalid."""
     unassigned_left_ms: int | None = None
     """For how long assigning a trunk can still deliver the oldest call that has no partner's trunk."""
+    oldest_call_age_ms: int = 0
+    """The age of the oldest acknowledged call that is not yet final or in its account, apart from held calls."""
+    routing_damage: str = ""
+    """The damaged file because of which no call can be routed, if there is one."""
     tasks: list[ServiceTask] = []
     has_country: bool = True
     """False until the site's country is set. Calls are recorded without energy until then."""

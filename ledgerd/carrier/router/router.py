@@ -20,7 +20,7 @@ from typing import Final
 
 import msgspec
 
-from ledger.errors import LedgerError, StoreError
+from ledger.errors import LedgerError, StoreDamaged, StoreError
 from ledgerd.base.runtime.batch_turns import batch_turn
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
@@ -148,6 +148,8 @@ class Router(SpoolService):
         self._row_before_gap = None if end_row == self._position.sequence else end_row
         """The ``previous_end_row`` of the next manifest."""
         self._oldest_ms: int | None = None
+        self.damage = ""
+        """Names the damaged file, if the last step failed because of one."""
         self._examine_after: int | None = None
         """While held calls are examined again, the number of the last one so far."""
         self._examines_all = False
@@ -334,8 +336,13 @@ class Router(SpoolService):
                     is_busy = await self.step()
             except StoreError as error:
                 self._log.error("routing calls failed", error=error.sentence())
+                self.damage = f"{error.where}: {error.summary()}" if isinstance(error, StoreDamaged) else ""
+                if self._oldest_ms is None and self._unread_count:
+                    # The step failed before it read the spool.
+                    self._oldest_ms = now_ms()
                 await asyncio.sleep(RETRY_S)
                 continue
+            self.damage = ""
             if is_busy and self._is_behind:
                 continue
             await self._clean_spool()

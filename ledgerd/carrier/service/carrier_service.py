@@ -39,6 +39,7 @@ from ledgerd.carrier.reconciliation.dead_calls import DeadCallFinder
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.router.trunk_changes import TrunkChange, TrunkChanges
+from ledgerd.carrier.service.account_lag import AccountLag
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.chain_settings import read_platform, read_routing
 from ledgerd.carrier.service.closing_notice import announce_closing
@@ -96,6 +97,7 @@ class CarrierService:
         self.outbox: MailOutbox | None = None
         self._mail_server = read_mail_server(carrier)
         self.anchor_task: ServiceTask | None = None
+        self.account_lag = AccountLag(self.chains)
         self.dead_calls = DeadCallFinder()
         self.routes_changed = asyncio.Event()
         self.local_api = LocalApi("service", ["transactions", "private", "settle"])

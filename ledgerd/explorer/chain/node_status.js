@@ -30,11 +30,21 @@ function hasJustResumed({ slot, head, final, pool_records: waiting }) {
 
 const RECORDS_ARE_SAFE = "Submitted records are stored and will become final once the chain resumes.";
 
+const CALL_STUCK_MS = 300_000;
+
+/** Return the problem of a node whose chain advances without some of its calls; null if it has none. */
+function describeLateCalls({ oldest_call_age_ms: ageMs, unrecordable_records: refused }) {
+  if (ageMs > CALL_STUCK_MS) return ["bad", "Calls are stuck.", `The oldest call that is not final arrived ${f.duration(ageMs)} ago. The node keeps it, and retries.`];
+  if (refused) return ["warn", `${f.plural(refused, "call")} could not be recorded.`, "The node has kept the records, and its log gives the reason for each."];
+  return null;
+}
+
 /** Return [kind, headline, sentence] for a node with a problem, null for a healthy one. */
 async function describeFault(status) {
   const since = `No new final block since ${f.utcShort(status.now_ms - status.final_age_ms)} UTC`;
   const waiting = status.pool_records;
-  const wait = waiting ? `, and ${f.plural(waiting, "record")} ${waiting === 1 ? "is waiting" : "are waiting"}` : "";
+  const oldest = status.oldest_call_age_ms > CALL_STUCK_MS ? ` (the oldest call arrived ${f.duration(status.oldest_call_age_ms)} ago)` : "";
+  const wait = (waiting ? `, and ${f.plural(waiting, "record")} ${waiting === 1 ? "is waiting" : "are waiting"}` : "") + oldest;
   if (status.is_store_damaged) return ["bad", "This node's data is corrupted.", "Do not rely on the data shown here. The node's log identifies the damaged file."];
   if (status.is_disk_full) return ["bad", "This node's disk is full.", "The node cannot store new data until disk " +
     "space is freed."];
@@ -44,12 +54,16 @@ async function describeFault(status) {
       "not shown yet."];
   }
   if (state === "joining") return ["warn", "This node is waiting to be admitted.", "This node's key does not belong to any known member of the chain."];
+  if (status.has_second_node) return ["bad", "A second node is using this node's key.", "Stop the copy now. Two nodes with one key can get their member ejected."];
+  if (status.head_ahead_ms) {
+    return ["bad", "This node has stalled.", `The latest block is dated ${f.duration(status.head_ahead_ms)} ahead of this node's clock, and no block can follow until then. ${RECORDS_ARE_SAFE}`];
+  }
   if (state === "alone") {
     return ["bad", "This node has stalled.", `${since}${wait}: too few producers are connected to finalise blocks. ${RECORDS_ARE_SAFE}`];
   }
   // A chain that has not begun has no block to be late.
-  if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return null;
-  if (state === "in-step" && hasJustResumed(status)) return null;
+  if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return describeLateCalls(status);
+  if (state === "in-step" && hasJustResumed(status)) return describeLateCalls(status);
   return ["bad", "This node has stalled.", `${since}${wait}. ${RECORDS_ARE_SAFE}`];
 }
 

@@ -242,6 +242,7 @@ function serviceTask({ kind, text, remedy }) {
     token: { kind: "Access", href: "#/team", action: "Review" }, mail: { kind: "E-mail" }, upgrade: { kind: "Upgrade", isUrgent: false },
     restore: { kind: "Restore", href: "#/closing", action: "Review", stake: Number.MAX_VALUE },
     anchor: { kind: "Upgrade", isUrgent: false }, books: { kind: "Books", stake: Number.MAX_VALUE }, stamp: { kind: "Time stamps" },
+    stuck: { kind: "Calls", stake: Number.MAX_VALUE },
     sources: { kind: "In doubt", href: "#/import", action: "Review", isUrgent: false },
   };
   return { title: text, detail: remedy, isUrgent: true, ...byKind[kind] };

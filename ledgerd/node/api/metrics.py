@@ -171,6 +171,16 @@ class _NodeCollector(Collector):
             "ledgerd_pool_transactions", "Number of transactions that are not yet final.", status.pool_transactions
         )
         yield _gauge("ledgerd_pool_records", "Number of records that are not yet final.", status.pool_records)
+        yield _gauge(
+            "ledgerd_oldest_call_age_seconds",
+            "Age of the oldest call that this node or its embedded agent has acknowledged, and that is not final.",
+            status.oldest_call_age_ms / 1000,
+        )
+        yield _gauge(
+            "ledgerd_unrecordable_records",
+            "Acknowledged records that the chain no longer accepted, in the last seven days.",
+            status.unrecordable_records,
+        )
 
     def _storage_metrics(self, status: NodeStatus) -> Iterator[Metric]:
         yield _gauge("ledgerd_disk_full", "1 while the disk is full.", status.is_disk_full)

@@ -22,6 +22,7 @@ from ledger.state.transition import block_time_ms
 from ledger.storage.store import Store
 from ledger.transaction import Kind, Transaction
 from ledgerd.base.http.errors import NotFound
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.schemas import chain as schemas
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.core.monitoring.node_status import NodeStatus
@@ -76,6 +77,11 @@ def health_of(status: NodeStatus) -> tuple[str, str]:
         "alone": "too few producers are connected to finalise blocks",
         "stalled": f"records are pending, but no block has been finalised for {status.final_age_ms} ms",
     }
+    if status.head_ahead_ms:
+        dated = format_time(status.now_ms + status.head_ahead_ms)
+        reasons["stalled"] = (
+            f"the latest block is dated {dated}, which is in the future; no block can follow until then"
+        )
     reason = reasons.get(sync.state, f"the node is {sync.state}")
     return sync.state if reason else "ok", reason
 

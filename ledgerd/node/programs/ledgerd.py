@@ -348,6 +348,7 @@ async def _start_agent(
         profile_of = partial(_make_record_settings, config, node)
         embedded = agent_in_node(config, node, *access, vault, profile_of, read_export=extensions.read_export)
         agent, listen = await stack.enter_async_context(embedded)
+    node.agent_age_ms = lambda: agent.oldest_age_ms
     if node.scrubber is not None:
         agent.vault_damaged = partial(node.scrubber.count_damaged_places, "vault")
     return agent, listen

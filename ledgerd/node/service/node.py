@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from consensus.engine import Engine
+from consensus.engine import STALL_SLOTS, Engine
 from consensus.rows import read_joined_snapshot
 from consensus.tree import BlockNode
 from consensus.votes import FAULT_TOLERANT_MIN
@@ -90,11 +90,13 @@ class Node:
         archiver: archives old blocks; None if all are kept.
         scrubber: verifies stored data in the background; None until its task is created.
         kafka_export: returns the status of the export to Kafka; None without one.
+        agent_age_ms: returns the age of the oldest call that the embedded agent has not seen final; None without one.
         calls: access to the call service.
         call_service: the call service itself; None if it runs in a process of its own.
     """
 
     kafka_export: Callable[[], KafkaExportStatus] | None = None
+    agent_age_ms: Callable[[], int] | None = None
 
     def __init__(
         self,
@@ -401,6 +403,7 @@ class Node:
     def status(self) -> NodeStatus:
         """Return the status of the node."""
         engine, time_ms = self.engine, self._clock()
+        transport = self.driver.transport
         return NodeStatus(
             version=program_version(),
             chain_id=self.chain_id,
@@ -430,7 +433,25 @@ class Node:
             call_impairments=tuple(reason.value for reason in self.calls.figures.impairments),
             unsettled_records=self.counters.unsettled_records,
             handing_on=self.kafka_export() if self.kafka_export is not None else None,
+            oldest_call_age_ms=self._oldest_call_age_ms(time_ms),
+            unrecordable_records=self.counters.unrecordable_records,
+            head_ahead_ms=self._head_ahead_ms(time_ms),
+            sole_relay=transport.sole_relay(self.member_id or "") if transport is not None else "",
+            has_second_node=transport is not None and transport.is_key_in_use_elsewhere,
+            foreign_peers=transport.foreign_peers if transport is not None else (),
         )
+
+    def _oldest_call_age_ms(self, time_ms: int) -> int:
+        age_ms = self.agent_age_ms() if self.agent_age_ms is not None else 0
+        taken_ms = self.counters.oldest_unfinal_ms
+        return age_ms if taken_ms is None else max(age_ms, time_ms - taken_ms)
+
+    def _head_ahead_ms(self, time_ms: int) -> int:
+        """Return how long no block can follow the latest, because it was sealed while the clocks were ahead."""
+        head = self.engine.head
+        if not head.height or head.slot <= self.engine.slot_at(time_ms) + STALL_SLOTS:
+            return 0
+        return block_time_ms(self.genesis, head.slot) - time_ms
 
     def _sync_state(self, time_ms: int) -> SyncState:
         engine, sync = self.engine, self.sync.status()
@@ -443,7 +464,7 @@ class Node:
             state = "joining"
         elif not engine.is_quorum(reachable):
             state = "alone"
-        elif engine.is_stalled(time_ms):
+        elif engine.is_stalled(time_ms) or self._head_ahead_ms(time_ms):
             state = "stalled"
         else:
             state = "in-step"

@@ -12,6 +12,9 @@ from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.schemas.types import choices
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 
+CALL_LATE_MS: Final = 60_000
+CALL_STUCK_MS: Final = 300_000
+"""Ages of the oldest acknowledged call that are unusual, and urgent. The alerts and the explorer repeat the second."""
 SYNC_STATES: Final = ("in-step", "syncing", "joining", "alone", "stalled")
 """Values of ``SyncState.state``, in API, commands, metrics and docs."""
 
@@ -134,6 +137,13 @@ class NodeStatus:
         unsettled_records: how many answered calls were submitted since the start that name no partner, although the
             member has an agreement.
         call_impairments: why protection against forged calls is off or reduced; empty if it is not.
+        oldest_call_age_ms: how long ago this node or its embedded agent acknowledged the oldest call that is not final;
+            0 if there is none.
+        unrecordable_records: how many acknowledged records the chain no longer accepted, in the last seven days.
+        head_ahead_ms: how far the latest block is dated in the future; 0 if that is only a few slots.
+        sole_relay: the member whose node alone accepts connections, and relays between all others; else empty.
+        has_second_node: whether another process connects to the peers with the same node key.
+        foreign_peers: the addresses of nodes that were just refused because they have a different genesis.
     """
 
     version: str
@@ -164,3 +174,9 @@ class NodeStatus:
     handing_on: KafkaExportStatus | None = None
     unsettled_records: int = 0
     call_impairments: tuple[str, ...] = ()
+    oldest_call_age_ms: int = 0
+    unrecordable_records: int = 0
+    head_ahead_ms: int = 0
+    sole_relay: str = ""
+    has_second_node: bool = False
+    foreign_peers: tuple[str, ...] = ()

@@ -1,0 +1,36 @@
+"""Names why nodes do not stay connected where they know it, in place of advice about firewalls and other members."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from ledgerd.doctor.answers import Answers
+from ledgerd.doctor.findings import Finding, bad
+from ledgerd.doctor.node_findings import CONNECTION_ADVICE
+
+CONSEQUENCES: Final = frozenset({"sync", "finality", "votes", "slots", "peers"})
+"""The checks that fail without a connection, and then blame another node or the network."""
+STOP_THE_COPY: Final = (
+    "Stop the copy now, and resend any CDRs that it received. Two nodes with one key can get you ejected"
+)
+
+
+def with_known_causes(findings: list[Finding], answers: Answers) -> list[Finding]:
+    """Return the findings about nodes and their chain, with a cause in place of its consequences."""
+    if copied := [node for node in answers.nodes if node.status.has_second_node]:
+        causes = [bad("peers", node.name, "a second node uses this node's key", STOP_THE_COPY) for node in copied]
+        return causes + [finding for finding in findings if finding.check not in CONSEQUENCES]
+    # Anyone can connect with another genesis, so that matters only to a node that lacks a peer.
+    foreign = {node.name: node.status.foreign_peers for node in answers.nodes}
+    return [_with_foreign_peers(finding, foreign.get(finding.about, ())) for finding in findings]
+
+
+def _with_foreign_peers(finding: Finding, addresses: tuple[str, ...]) -> Finding:
+    if not addresses or finding.todo not in CONNECTION_ADVICE:
+        return finding
+    return replace(
+        finding,
+        what=f"{finding.what}; the genesis differs from that at {', '.join(addresses)}",
+        todo="Compare the genesis files. Replace the wrong one, and give that node a new data directory",
+    )
