@@ -125,7 +125,7 @@ class LedgerctlCommands(Program):
             "approve": ("ctl.govern:approve", "Approve a proposal."),
             "upgrade": ("ctl.upgrade:upgrade_app", "Change the chain's protocol version, rules and parameters."),
             "rule": ("ctl.rule:rule_app", "Write, test and propose rules for calls."),
-            "close": ("ctl.closing:close", "Close a two-member chain unilaterally, and archive it."),
+            "close": ("ctl.closing:close", "Leave a chain for good, and archive it."),
             "carry-over": ("ctl.closing:carry_over", "Move a closed chain's account to its successor."),
             "submit-transaction": ("ctl.govern:submit_transaction", "Submit a transaction that was signed elsewhere."),
         },

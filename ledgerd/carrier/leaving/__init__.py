@@ -1,1 +1,1 @@
-"""Leaving a chain of two alone: the closing archive, and carrying the account over to a successor chain."""
+"""Leaving a chain alone: the closing archive, and carrying each partner's account over to a successor chain."""

@@ -10,7 +10,7 @@ from enum import IntEnum
 from hashlib import sha256
 from typing import IO, Final, Literal, TypeVar
 
-from ledger.codec import Bytes20, Bytes32, Bytes64, Count, TimeMs, Wire, decode, encode
+from ledger.codec import Bytes20, Bytes32, Bytes64, Count, MemberId, TimeMs, Wire, decode, encode
 from ledger.crypto import PrivateKey
 from ledger.errors import EncodingError
 from ledgerd.audit.chain.export import FRAME_BYTES_MAX
@@ -33,6 +33,7 @@ class FrameType(IntEnum):
     CHAIN = 1
     STATEMENT = 2
     TRANSACTION = 3
+    ACCOUNT = 6
     CLOSING = 4
     SIGNATURE = 5
 
@@ -55,6 +56,13 @@ class OpenAmount(Wire, frozen=True):
     unpriced: Change
 
 
+class OpenAccount(Wire, frozen=True):
+    """The open amounts with one partner, on a chain of more than two members."""
+
+    partner: MemberId
+    amounts: list[OpenAmount]
+
+
 class Closing(Wire, frozen=True):
     """The member's declaration that it has closed the chain."""
 
@@ -64,6 +72,7 @@ class Closing(Wire, frozen=True):
     final_height: Count
     final_id: Bytes32
     open_amounts: list[OpenAmount]
+    """Those with the partner on a chain of two; empty on a larger one."""
 
 
 def write_closing_archive(
@@ -74,6 +83,7 @@ def write_closing_archive(
     transactions: Iterable[bytes],
     closing: Closing,
     key: PrivateKey,
+    accounts: Iterable[OpenAccount] = (),
 ) -> None:
     """Write a closing archive. export: the pieces of the chain's export. transactions: those that are not final."""
     digest = sha256(_SIGNED)
@@ -82,6 +92,7 @@ def write_closing_archive(
         (FrameType.CHAIN, _join_pieces(export)),
         (FrameType.STATEMENT, map(encode, statements)),
         (FrameType.TRANSACTION, transactions),
+        (FrameType.ACCOUNT, map(encode, accounts)),
         (FrameType.CLOSING, [encode(closing)]),
     ):
         for payload in payloads:

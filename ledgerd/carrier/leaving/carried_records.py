@@ -121,20 +121,24 @@ class RecordConverter:
         counts: of the records that were ``final`` or ``waiting``; of these, ``erased`` have lost private fields.
     """
 
-    def __init__(self, chain: ClosedChain, links: Sequence[ReferenceSecret]) -> None:
+    def __init__(self, chain: ClosedChain, partner: str, links: Sequence[ReferenceSecret]) -> None:
         """links: the successor's keys for partner references."""
         self.counts = Counter[str]()
         self._chain, self._links = chain, links
+        self._partner = partner
 
     def convert(self, selection: Selection, first_day: int) -> Iterator[CarriedRecord]:
-        """Yield the selected records, and the waiting ones that name no partner. Raises LedgerError."""
+        """Yield the selected records, and on a chain of two the waiting ones without a partner. Raises LedgerError."""
+        # On a larger chain, those may be calls with others, which this partner must not see.
+        takes_unlinked = len(self._chain.partners) == 1
         left, unfinal = dict(selection.positions), UnfinalRecords(self._chain.node.engine.index.find)
         for transaction in self._chain.unfinal_transactions():
             tx_id = tx_id_of(transaction.envelope).hex()
             linked, staying = set(left.pop(tx_id, ())), set(selection.staying.get(tx_id, ()))
             for item in unfinal.pick(transaction):
                 is_linked = item.position in linked
-                if is_linked or (item.position not in staying and item.record.setup_ms >= first_day * DAY_MS):
+                is_open = item.position not in staying and item.record.setup_ms >= first_day * DAY_MS
+                if is_linked or (takes_unlinked and is_open):
                     self.counts["waiting"] += 1
                     yield self._convert(tx_id, item, selection.routes[tx_id][item.position] if is_linked else None)
         for tx_id, positions in left.items():
@@ -170,7 +174,7 @@ class RecordConverter:
             UNKNOWN_ORIGIN if "caller" not in fields or is_reduced(fields.get("raw", b"")) else caller_prefix(caller)
         )
         call = ReferencedCall(record.setup_ms, call_id, callee * callee.startswith("+"), announcement_id(raw), origin)
-        secret = secret_for_references(self._links, self._chain.partner, day)
+        secret = secret_for_references(self._links, self._partner, day)
         assert secret is not None
         key = key_of_day(secret, day)
         (link,) = make_references(key, [(item.key, record.setup_ms)], compute_reference_tokens(key, [call]))

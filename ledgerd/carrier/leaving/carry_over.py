@@ -31,7 +31,7 @@ from ledgerd.carrier.leaving.carried_records import CarriedRecord, RecordConvert
 from ledgerd.carrier.leaving.close import ALL_DAYS
 from ledgerd.carrier.leaving.closed_chain import ClosedChain
 from ledgerd.carrier.leaving.final_account import differing_adjustments, differing_calls, open_adjustments, open_calls
-from ledgerd.carrier.leaving.verification import stated_amount
+from ledgerd.carrier.leaving.verification import ClosingReport, stated_amount
 from ledgerd.carrier.settlement.agreements.terms_reader import read_agreed_terms
 from ledgerd.carrier.settlement.disputes.notes import answer_note, propose_note
 from ledgerd.carrier.settlement.history.note_history import NoteCase, find_notes
@@ -42,7 +42,7 @@ from ledgerd.carrier.settlement.messages.partner_messages import CarryOver
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
 from ledgerd.rating.money import format_total
-from ledgerd.rating.periods import format_day, format_period
+from ledgerd.rating.periods import Days, format_day, format_period
 from ledgerd.remote.governance import not_final_error, wait_until_final
 
 NOTE_REASON: Final = "Open adjustments of the closed chain"
@@ -62,10 +62,15 @@ class AccountTransfer:
         successor: SharedAccounts,
         intake: ledgerd.Client,
         actor: str,
+        longest: ClosingReport | None = None,
     ) -> None:
-        """intake: a client for the successor's node that may submit records."""
+        """intake: a client for the successor's node that may submit records.
+
+        longest: another member's archive, if it has more final blocks than our copy.
+        """
         self._chain, self._account, self._successor, self._intake = chain, account, successor, intake
-        self._partner, self._actor = chain.partner, actor
+        self._partner, self._actor = account.partner, actor
+        self._longest = longest
 
     def run(self, first_day: int | None, *, accept_partner_periods: bool) -> Iterator[str]:
         """Carry everything over, and yield lines that say what was done and what is left to do. Raises LedgerError.
@@ -77,7 +82,7 @@ class AccountTransfer:
                 f"the successor chain has no agreement with {self._partner} yet", hint=self._agreement_hint()
             )
         cut, books, selection = self._agree_on_cut(first_day, accept_partner_periods=accept_partner_periods)
-        converter = RecordConverter(self._chain, self._successor.key_store.read_reference_keys())
+        converter = RecordConverter(self._chain, self._partner, self._successor.key_store.read_reference_keys())
         self._send_corrections(self._submit(converter.convert(selection, cut.first_day)))
         final, waiting = converter.counts["final"], converter.counts["waiting"]
         not_final = f"{waiting:,} {'was' if waiting == 1 else 'were'} not final"
@@ -106,7 +111,7 @@ class AccountTransfer:
         self, first_day: int | None, *, accept_partner_periods: bool
     ) -> tuple[CarryOver, Books, Selection]:
         """Tell the partner which days stay on the closed chain. The first such message binds both carriers."""
-        books = self._account.books
+        books = replace(self._account.books, statements=[*self._account.books.statements, *self._agreed_later()])
         while True:
             sent = list(self._successor.correspondence(self._partner).account_messages(CarryOver))
             own = [cut for _, message, cut in sent if message.sender != self._partner]
@@ -124,6 +129,25 @@ class AccountTransfer:
             if cut in own:
                 return cut, books, selection
             self._successor.send_messages(self._partner, [MessageContents(account=cut)])
+
+    def _agreed_later(self) -> list[BilledStatement]:
+        """Return the statements that were agreed after the end of our copy, as the longest archive shows."""
+        if self._longest is None:
+            return []
+        known = {statement.digest for statement in self._account.history.agreed}
+        return [
+            self._sent_statement(bytes.fromhex(balance.digest), balance.period)
+            for balance in self._longest.agreed
+            if balance.members == tuple(self._account.members) and bytes.fromhex(balance.digest) not in known
+        ]
+
+    def _sent_statement(self, digest: bytes, period: str, days: Days | None = None) -> BilledStatement:
+        """Return a statement that is not agreed in our copy. Raises ConfigError if it is missing, or has other days."""
+        sent = self._account.history.find(digest)
+        if sent is None or days not in {None, sent.days}:
+            hint = f"Ask {self._partner} for its closing archive, and settle the difference with a credit or debit note"
+            raise ConfigError(f"the statement for {period} is not in your copy of the chain", hint=hint)
+        return BilledStatement(digest, sent.days, sent.basis, sent.cut_off, sent.entries)
 
     def _check_difference(self, ours: CarryOver, first: CarryOver, *, is_accepted: bool) -> None:
         """Raise ConfigError unless we may use the cut of the first message in place of ours."""
@@ -148,17 +172,8 @@ class AccountTransfer:
         statements = [statement for statement in books.in_force if statement.digest in wanted]
         for first_day, last_day, digest in cut.statements:
             if all(statement.digest != digest for statement in statements):
-                sent = self._account.history.find(digest)
-                if sent is None or sent.days != (first_day, last_day):
-                    what = f"the statement for {format_period((first_day, last_day))} is not in your copy of the chain"
-                    raise ConfigError(
-                        what,
-                        hint=(
-                            f"Ask {self._partner} for its closing archive, and settle the difference with a "
-                            "credit or debit note"
-                        ),
-                    )
-                statements.append(BilledStatement(digest, sent.days, sent.basis, sent.cut_off, sent.entries))
+                days = first_day, last_day
+                statements.append(self._sent_statement(digest, format_period(days), days))
         return replace(books, statements=statements)
 
     def _check_successor(self, selection: Selection) -> None:
@@ -287,6 +302,10 @@ class AccountTransfer:
     def _find_warnings(self, books: Books, cut: CarryOver, selection: Selection, erased: int) -> Iterator[str]:
         account, partner = self._account, self._partner
         yield from self._chain.left_behind
+        for statement in self._agreed_later():
+            if statement in books.in_force:
+                period = format_period(statement.days)
+                yield f"{period} was agreed after your copy ends: it is due as stated, but is not in your books"
         for amount in open_calls(books, range(cut.first_day)):
             text = stated_amount(amount, list(account.members)).sentence()
             yield f"calls before {format_day(cut.first_day)} are not carried over: {text}"

@@ -1,4 +1,4 @@
-"""Closes a chain of two: stops signing for good, and writes the closing archive.
+"""Closes a chain: stops signing for good, and writes the closing archive.
 
 Source: docs/operate/leaving.md, "Close the chain".
 """
@@ -6,6 +6,7 @@ Source: docs/operate/leaving.md, "Close the chain".
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
@@ -19,9 +20,9 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.carrier.accounts.account_money import billed_periods
 from ledgerd.carrier.books.facts import FINAL_PERIODS_FILE
-from ledgerd.carrier.leaving.archive_file import ArchivedStatement, Closing, write_closing_archive
+from ledgerd.carrier.leaving.archive_file import ArchivedStatement, Closing, OpenAccount, write_closing_archive
 from ledgerd.carrier.leaving.closed_chain import ChainFiles, ClosedChain, open_closed_chain
-from ledgerd.carrier.leaving.final_account import open_adjustments, open_calls, open_final_account
+from ledgerd.carrier.leaving.final_account import open_adjustments, open_calls, open_final_accounts
 from ledgerd.carrier.leaving.verification import ClosingReport, verify_closing_archive
 from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
 from ledgerd.node.backup.files_to_copy import CLOSED_FILE
@@ -33,10 +34,11 @@ class ClosingResult(NamedTuple):
     """The verified contents of a new closing archive, and what the carrier needs to know to go on."""
 
     report: ClosingReport
-    partner: str
-    first_open_day: int | None
-    """The first day with calls that no agreed statement has billed."""
+    first_open_days: dict[str, int | None]
+    """By partner, the first day with calls that no agreed statement has billed."""
     left_behind: list[str]
+    for_members: Path | None
+    """On a chain of more than two, a second archive without amounts."""
 
 
 def close_chain(files: ChainFiles, path: Path) -> ClosingResult:
@@ -55,12 +57,17 @@ def close_chain(files: ChainFiles, path: Path) -> ClosingResult:
         draft.unlink(missing_ok=True)
         draft.touch(mode=0o600)
         replace_file(mark, b"This chain was closed with ledgerctl close.\n")
-        with open_closed_chain(files) as chain, open_final_account(chain) as account, draft.open("r+b") as file:
-            _write_archive(file, chain, account)
+        with (
+            open_closed_chain(files) as chain,
+            open_final_accounts(chain, chain.partners) as accounts,
+            draft.open("r+b") as file,
+        ):
+            _write_archive(file, chain, accounts)
             file.seek(0)
             report = verify_closing_archive(file, name=str(draft), trust=lambda _: chain.node.genesis)
-            days = [group.day for group in account.books.groups if group.day not in account.books.closed_by]
-            _keep_periods(files.settlement, account)
+            first_open_days = {account.partner: _first_open_day(account) for account in accounts}
+            _keep_periods(files.settlement, accounts)
+            for_members = _write_for_members(path, chain) if len(chain.partners) > 1 else None
         draft.replace(path)
         sync_directory(path.parent)
     except OSError as error:
@@ -69,24 +76,47 @@ def close_chain(files: ChainFiles, path: Path) -> ClosingResult:
         draft.unlink(missing_ok=True)
         if not was_closed and not path.exists():
             mark.unlink(missing_ok=True)
-    return ClosingResult(report, chain.partner, min(days, default=None), list(chain.left_behind))
+    return ClosingResult(report, first_open_days, list(chain.left_behind), for_members)
 
 
-def _keep_periods(folder: Path, account: SharedAccountState) -> None:
+def _first_open_day(account: SharedAccountState) -> int | None:
+    return min((group.day for group in account.books.groups if group.day not in account.books.closed_by), default=None)
+
+
+def _write_for_members(path: Path, chain: ClosedChain) -> Path:
+    """Write the proof that this member has closed. It has no accounts, which are not for the others to see."""
+    copy = path.with_name(f"{path.name}.from-{chain.settlement.member_id}")
+    copy.touch(mode=0o600)
+    with copy.open("wb") as file:
+        _write_archive(file, chain, [])
+    return copy
+
+
+def _keep_periods(folder: Path, accounts: Sequence[SharedAccountState]) -> None:
     """Leave the agreed periods for the carrier's books, in which they may still be unpaid."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with keep_owner(folder):
-        replace_file(folder / FINAL_PERIODS_FILE, msgspec.json.encode(billed_periods(account)))
+        periods = [period for account in accounts for period in billed_periods(account)]
+        replace_file(folder / FINAL_PERIODS_FILE, msgspec.json.encode(periods))
 
 
-def _write_archive(file: IO[bytes], chain: ClosedChain, account: SharedAccountState) -> None:
-    final, mail = chain.node.engine.final.chain, account.mail
-    amounts = [*open_calls(account.books, ALL_DAYS), *open_adjustments(account.books)]
-    digests = [statement.digest for statement in account.history.agreed if statement.is_readable]
+def _write_archive(file: IO[bytes], chain: ClosedChain, accounts: Sequence[SharedAccountState]) -> None:
+    final = chain.node.engine.final.chain
+    statements = []
+    open_accounts = []
+    for account in accounts:
+        mail = account.mail
+        digests = [statement.digest for statement in account.history.agreed if statement.is_readable]
+        statements += [ArchivedStatement(mail.statements[digest], mail.details.get(digest)) for digest in digests]
+        amounts = [*open_calls(account.books, ALL_DAYS), *open_adjustments(account.books)]
+        open_accounts.append(OpenAccount(account.partner, amounts))
+    # A chain of two has its amounts in the declaration, where earlier releases read them.
+    amounts = open_accounts.pop().amounts if len(chain.partners) == 1 else []
     write_closing_archive(
         file,
         export=export_chain(chain.node.store, chain.node.genesis),
-        statements=[ArchivedStatement(mail.statements[digest], mail.details.get(digest)) for digest in digests],
+        statements=statements,
+        accounts=open_accounts,
         transactions=map(encode, chain.unfinal_transactions()),
         closing=Closing(chain.submit_key.key_id, now_ms(), final.height, final.block_id, amounts),
         key=chain.submit_key,

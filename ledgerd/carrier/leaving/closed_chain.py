@@ -39,6 +39,7 @@ from ledgerd.intake.agent.spool_processor import align_spool_with_outbox
 from ledgerd.intake.cdr.partner_references import PartnerReferences
 from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.intake.vault.call_destinations import find_destinations, parse_query
+from ledgerd.intake.vault.packed_transactions import list_packed, read_packed
 from ledgerd.intake.vault.private_parts import PrivateView
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.app import make_app
@@ -90,7 +91,7 @@ class ClosedChain:
     node: Node
     submit_key: PrivateKey
     settlement: SharedAccounts
-    partner: str
+    partners: Sequence[str]
     folder: Path
     vaults: Sequence[Vault]
     agents: Sequence[Client]
@@ -100,7 +101,7 @@ class ClosedChain:
         """Yield this member's transactions that its node or its agents still have, in a fixed order, each once."""
         store, seen = self.node.store, set[bytes]()
         pending = (store.body(key[1:]) for key, _ in store.scan(*space_range(KeySpace.PENDING)))
-        for source in (pending, *map(_outbox_transactions, self.vaults)):
+        for source in (pending, *map(_outbox_transactions, self.vaults), *map(_packed_transactions, self.vaults)):
             for transaction in (decode(raw, Transaction) for raw in source if raw is not None):
                 tx_id = tx_id_of(transaction.envelope)
                 is_final = store.get(KeySpace.LOCATION.value + tx_id) is not None
@@ -111,6 +112,10 @@ class ClosedChain:
     def private_view(self, record_key: bytes) -> PrivateView | None:
         """Return the private fields of a record from the first vault that has it."""
         return next(filter(None, (vault.private_view(record_key) for vault in self.vaults)), None)
+
+
+def _packed_transactions(vault: Vault) -> Iterator[bytes | None]:
+    return (read_packed(vault, packed.tx_id) for packed in list_packed(vault))
 
 
 def _outbox_transactions(vault: Vault) -> Iterator[bytes]:
@@ -153,16 +158,17 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
                     raise StoreLocked.from_error(error, hint="Stop that process, then retry") from None
                 time.sleep(RETRY_S)
         node, url = stack.enter_context(_serving_node(config, read_genesis(config), store))
-        member, partner = _members_of(node, submit_key)
+        member, partners = _members_of(node, submit_key)
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="ledgerd-closing-")))
         _copy_settlement(files.settlement, folder)
         signer = TransactionSubmitter([Client(url)], submit_key, member_id=member)
         settlement = SharedAccounts(signer, signer, folder, secret)
-        settlement.update_reference_keys_with(partner)
+        for partner in partners:
+            settlement.update_reference_keys_with(partner)
         links = tuple(settlement.key_store.read_reference_keys())
         linking = {agent.vault: replace(agent.linking, links=links) for agent in files.agents}
         agents = [_StoppedAgent(one, linking.get(one.directory, PartnerReferences((), links))) for one in vaults]
-        yield ClosedChain(node, submit_key, settlement, partner, folder, vaults, agents, left_behind)
+        yield ClosedChain(node, submit_key, settlement, partners, folder, vaults, agents, left_behind)
 
 
 def _open_vaults(stack: ExitStack, files: ChainFiles, secret: bytes) -> tuple[list[Vault], list[str]]:
@@ -188,17 +194,16 @@ def _open_vaults(stack: ExitStack, files: ChainFiles, secret: bytes) -> tuple[li
     return list(vaults.values()), left_behind
 
 
-def _members_of(node: Node, submit_key: PrivateKey) -> tuple[str, str]:
-    """Return this member and its partner. Raises ConfigError unless they are the only members."""
+def _members_of(node: Node, submit_key: PrivateKey) -> tuple[str, list[str]]:
+    """Return this member and the others. Raises ConfigError if there are none."""
     state = node.engine.final.chain.state
     key = state.keys.get(submit_key.key_id)
     if key is None or key.member_id not in state.members:
         raise ConfigError("the key is not registered on this chain", where="--submit-key", actual=submit_key.key_id)
     others = sorted(set(state.members) - {key.member_id})
-    if len(others) != 1:
-        hint = "To leave a larger chain, propose your own removal with ledgerctl propose remove"
-        raise ConfigError("only a two-member chain can be closed", actual=", ".join(sorted(state.members)), hint=hint)
-    return key.member_id, others[0]
+    if not others:
+        raise ConfigError("a chain without other members cannot be closed", actual=key.member_id)
+    return key.member_id, others
 
 
 def _copy_settlement(source: Path, target: Path) -> None:

@@ -1,4 +1,4 @@
-"""The account with the partner as it stands when a chain is closed, including our records that never became final.
+"""The account with each partner as it stands when a chain is closed, including our records that never became final.
 
 Source: docs/operate/leaving.md, "What is carried over".
 """
@@ -36,13 +36,14 @@ NO_WAIT_MS: Final = 0
 
 
 @contextmanager
-def open_final_account(chain: ClosedChain) -> Iterator[SharedAccountState]:
-    """Yield the account, in which our unfinal records count as if they were in one more block. Raises LedgerError."""
+def open_final_accounts(chain: ClosedChain, partners: Sequence[str]) -> Iterator[list[SharedAccountState]]:
+    """Yield accounts in which our unfinal records count as if they were in one more block. Raises LedgerError."""
     follower = MatchingFollower(chain.settlement, FollowerSettings(chain.folder, chain.agents, NO_WAIT_MS))
     with closing(follower.tables) as tables:
         follower.catch_up()
         _add_unfinal_records(chain, tables)
-        yield SharedAccountState(chain.settlement, tables, chain.partner, chain.node.engine.final.height)
+        height = chain.node.engine.final.height
+        yield [SharedAccountState(chain.settlement, tables, partner, height) for partner in partners]
 
 
 def _add_unfinal_records(chain: ClosedChain, tables: CallDatabase) -> None:

@@ -19,6 +19,7 @@ from ledger.errors import ConfigError, InvalidProof, LedgerError, ProgramTooOld,
 from ledger.genesis import Genesis, Role, chain_id_of
 from ledger.state.agreements import pair_of
 from ledger.state.rule_set_cache import RuleSetCache
+from ledger.state.state import State
 from ledger.state.statements import StatementDigest
 from ledger.state.validation import check_envelope
 from ledger.state_entries import KeyStatus
@@ -33,7 +34,14 @@ from ledgerd.carrier.billing.formats.statement import statement_digest
 from ledgerd.carrier.billing.postings.books import Basis, BilledStatement, Books
 from ledgerd.carrier.billing.postings.lines import describe_payments, make_payment
 from ledgerd.carrier.billing.postings.views import Payment
-from ledgerd.carrier.leaving.archive_file import ArchivedStatement, Closing, ClosingReader, FrameType, OpenAmount
+from ledgerd.carrier.leaving.archive_file import (
+    ArchivedStatement,
+    Closing,
+    ClosingReader,
+    FrameType,
+    OpenAccount,
+    OpenAmount,
+)
 from ledgerd.carrier.leaving.unfinal_records import UnfinalRecords
 from ledgerd.rating.periods import Days, format_period
 
@@ -48,6 +56,7 @@ class AgreedBalance(msgspec.Struct, frozen=True):
     payments: list[Payment] | None
     """None if the archive does not have the statement."""
     is_superseded: bool
+    members: tuple[str, str]
 
 
 class StatedAmount(msgspec.Struct, frozen=True):
@@ -85,6 +94,9 @@ class ClosingReport(msgspec.Struct, frozen=True):
     agreed: list[AgreedBalance]
     not_final: NotFinal
     not_agreed: list[StatedAmount]
+    members: list[str]
+    voting_sets: list[list[str]]
+    """The members whose votes make the next block final and, during a change of that set, those who follow them."""
 
     def to_json(self) -> dict[str, Any]:
         """Return the report for programs."""
@@ -94,10 +106,12 @@ class ClosingReport(msgspec.Struct, frozen=True):
         """Return the report for people."""
         blocks = f"{format_count(self.final_height, 'block')}, {format_count(self.records, 'record')}"
         lines = [f"Final: {blocks}, up to block {self.final_height}:{self.final_id}", "Agreed by both members:"]
-        for balance in self.agreed:
+        own = [balance for balance in self.agreed if self.closed_by in balance.members]
+        for balance in own:
+            pair = f" ({' and '.join(balance.members)})" if len(self.members) > 2 else ""
             text = "amount not in the archive" if balance.payments is None else describe_payments(balance.payments)
-            lines.append(f"  {balance.period}: {text}{' Superseded, do not pay.' * balance.is_superseded}")
-        lines += [] if self.agreed else ["  no balance"]
+            lines.append(f"  {balance.period}{pair}: {text}{' Superseded, do not pay.' * balance.is_superseded}")
+        lines += [] if own else ["  no balance"]
         waiting = self.not_final
         lines += [
             f"NOT FINAL, signed by {self.closed_by} alone:",
@@ -122,13 +136,15 @@ def verify_closing_archive(file: IO[bytes], *, name: str, trust: Callable[[Expor
             check.check_blocks(source)
             agreed = check.check_statements()
             not_final, signers = check.check_transactions()
+            accounts = [reader.decode(payload, OpenAccount) for payload in reader.payloads(FrameType.ACCOUNT)]
             declared, member = check.check_signature(signers)
+            not_agreed = check.check_open_amounts(member, declared, accounts)
         except (StoreError, ProgramTooOld, ConfigError):
             raise
         except LedgerError as error:
             where = f"{check.section}{': ' * bool(error.where)}{error.where}"
             raise InvalidProof.from_error(error, where=where) from None
-        members = sorted(auditor.chain.state.members)
+        state = auditor.chain.state
     return ClosingReport(
         chain_id=chain_id_of(genesis).hex(),
         closed_by=member,
@@ -138,8 +154,16 @@ def verify_closing_archive(file: IO[bytes], *, name: str, trust: Callable[[Expor
         records=check.records,
         agreed=agreed,
         not_final=not_final,
-        not_agreed=[stated_amount(amount, members) for amount in declared.open_amounts],
+        not_agreed=not_agreed,
+        members=sorted(state.members),
+        voting_sets=voting_members(state),
     )
+
+
+def voting_members(state: State) -> list[list[str]]:
+    """Return the members of the voting set and, while a change is pending, those of the next."""
+    voting_sets = [voting for voting in (state.voting, state.voting.pending) if voting is not None]
+    return [[producer.member_id for producer in voting.producers] for voting in voting_sets]
 
 
 def stated_amount(amount: OpenAmount, members: list[str]) -> StatedAmount:
@@ -174,7 +198,7 @@ class _ArchiveCheck:
             (head.final_height, head.final_id) == (chain.height, chain.block_id),
             "the chain does not end at the declared block",
         )
-        _require(len(chain.state.members) == 2, "the chain does not have exactly two members")
+        _require(len(chain.state.members) >= 2, "the chain has only one member")
 
     def _note_statements(self, block: RawBlock) -> None:
         for raw in filter(None, block.transactions):
@@ -187,10 +211,10 @@ class _ArchiveCheck:
                     self._agreed[payload.digest] = pair_of(sender, payload.member_id), days
 
     def check_statements(self) -> list[AgreedBalance]:
-        """Return every statement that the blocks show as agreed between the two members, with its payments."""
+        """Return every statement that the blocks show as agreed between two members, with its payments."""
         self.section = "statements"
-        members = tuple(sorted(self._auditor.chain.state.members))
-        periods = {digest: days for digest, (pair, days) in self._agreed.items() if pair == members}
+        members = set(self._auditor.chain.state.members)
+        periods = {digest: days for digest, (pair, days) in self._agreed.items() if members.issuperset(pair)}
         payments = dict[bytes, list[Payment]]()
         for payload in self._reader.payloads(FrameType.STATEMENT):
             archived = self._reader.decode(payload, ArchivedStatement)
@@ -204,12 +228,16 @@ class _ArchiveCheck:
             )
             periods[digest] = statement.period.first_day, statement.period.last_day
             payments[digest] = statement_payments(statement, details)
-        books = Books(
-            0, statements=[BilledStatement(digest, days, Basis(0), 0, []) for digest, days in periods.items()]
-        )
-        in_force = {statement.digest for statement in books.in_force}
+        by_pair = dict[tuple[str, str], list[BilledStatement]]()
+        for digest, days in periods.items():
+            by_pair.setdefault(self._agreed[digest][0], []).append(BilledStatement(digest, days, Basis(0), 0, []))
+        in_force = {
+            statement.digest for billed in by_pair.values() for statement in Books(0, statements=billed).in_force
+        }
         return [
-            AgreedBalance(format_period(days), digest.hex(), payments.get(digest), digest not in in_force)
+            AgreedBalance(
+                format_period(days), digest.hex(), payments.get(digest), digest not in in_force, self._agreed[digest][0]
+            )
             for digest, days in sorted(periods.items(), key=lambda item: item[1])
         ]
 
@@ -252,3 +280,17 @@ class _ArchiveCheck:
         )
         _require(signers <= {key.member_id}, "the archive contains non-final transactions from another member")
         return declared, key.member_id
+
+    def check_open_amounts(self, member: str, declared: Closing, accounts: list[OpenAccount]) -> list[StatedAmount]:
+        """Check that each open amount names one partner of the closing member; return them all."""
+        self.section = "open amounts"
+        partners = sorted(set(self._auditor.chain.state.members) - {member})
+        if declared.open_amounts:
+            _require(len(partners) == 1, "the amounts name no partner")
+            accounts = [*accounts, OpenAccount(partners[0], declared.open_amounts)]
+        _require(all(account.partner in partners for account in accounts), "an account is not with another member")
+        return [
+            stated_amount(amount, sorted((member, account.partner)))
+            for account in accounts
+            for amount in account.amounts
+        ]

@@ -1,4 +1,4 @@
-"""``ledgerctl close`` and ``carry-over``: leave a chain of two alone, and continue its account on a successor.
+"""``ledgerctl close`` and ``carry-over``: leave a chain alone, and continue each account on a successor.
 
 Source: docs/operate/leaving.md.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import getpass
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
@@ -16,6 +17,7 @@ import typer
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import billing_today, resolve_days
@@ -39,9 +41,7 @@ class ChainOptions:
     """Options that name a chain: one in a carrier's directory, or one with separately run services."""
 
     home: Home = None
-    chain: Annotated[
-        str, typer.Option(metavar="NAME", help="Name of the two-member chain; required if there are several.")
-    ] = ""
+    chain: Annotated[str, typer.Option(metavar="NAME", help="Name of the chain; required if there are several.")] = ""
     config: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Node configuration file, if the services run separately.")
     ] = None
@@ -117,11 +117,11 @@ def close(
     *,
     at: ChainOptions,
 ) -> None:
-    """Close a two-member chain unilaterally, and write an archive that ledger-verify can check.
+    """Leave a chain for good, and write an archive that ledger-verify can check.
 
     Example: ledgerctl close beta.closing --chain beta
 
-    Your node will never sign on this chain again, so no more blocks can become final.
+    Your node will never sign on this chain again. The chain ends once the remaining producers are no quorum.
     """
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.carrier.leaving.close import close_chain
@@ -136,33 +136,48 @@ def close(
     set_up_logs("error", "text")
     with keep_owner(files.node.data):
         result = close_chain(files, out)
-    typer.echo(f"Closed the chain with {result.partner}. Wrote and verified {out}.")
+    typer.echo(f"Closed the chain with {', '.join(result.first_open_days)}. Wrote and verified {out}.")
     steps = _next_steps(result, can_invite=files.node.endpoint != NO_ENDPOINT)
     for line in (*result.report.lines(), *(f"Warning: {text}" for text in result.left_behind), *steps):
         typer.echo(line)
 
 
 def _next_steps(result: ClosingResult, *, can_invite: bool) -> list[str]:
+    from ledgerd.carrier.leaving.lost_quorum import closers_needed
+
+    if result.for_members is None:
+        ((partner, first_day),) = result.first_open_days.items()
+        return [
+            f"Make a new backup now. To continue with {partner} on a successor chain:",
+            *_steps_to_successor(partner, first_day, can_invite=can_invite),
+            "  ledgerctl carry-over",
+        ]
+    lines = [f"Make a new backup now. Send {result.for_members} to the other members; it contains no amounts."]
+    if needed := closers_needed(result.report.voting_sets, [result.report.closed_by]):
+        lines.append(
+            f"Before you can carry over, you need the same file from {format_count(needed, 'other producer')}."
+        )
+    for partner, first_day in result.first_open_days.items():
+        lines.append(f"To continue with {partner} on a successor chain:")
+        lines += _steps_to_successor(partner, first_day, can_invite=can_invite)
+        lines.append(f"  ledgerctl carry-over --to {partner} --archive FILE ...")
+    return lines
+
+
+def _steps_to_successor(partner: str, first_open_day: int | None, *, can_invite: bool) -> list[str]:
     from ledgerd.rating.periods import format_day
 
     today = now_ms() // DAY_MS
     # In another time zone, or by the other clock, a call of that day may have begun on the day before in UTC.
-    first_day = today if result.first_open_day is None else result.first_open_day - 1
+    first_day = today if first_open_day is None else first_open_day - 1
     window = min(max(today - first_day + SPARE_WINDOW_DAYS, 35), WINDOW_DAYS_MAX)
+    option = f"--record-window-days {window}"
     pairing = (
-        f"ledgerctl invite {result.partner} --record-window-days {window}"
+        f"ledgerctl invite {partner} {option}"
         if can_invite
-        else (
-            f"ledgerctl join CODE  # you have no endpoint, so ask {result.partner} to invite you with "
-            f"--record-window-days {window}"
-        )
+        else f"ledgerctl join CODE  # you have no endpoint, so ask {partner} to invite you with {option}"
     )
-    return [
-        f"Make a new backup now. To continue with {result.partner} on a successor chain:",
-        f"  {pairing}",
-        f"  ledgerctl agreement propose {result.partner} --from {format_day(first_day)} --prices ...",
-        "  ledgerctl carry-over",
-    ]
+    return [f"  {pairing}", f"  ledgerctl agreement propose {partner} --from {format_day(first_day)} --prices ..."]
 
 
 @expand_option_classes
@@ -177,6 +192,9 @@ def carry_over(
     accept_partner_periods: Annotated[
         bool, typer.Option("--accept-partner-periods", help="Use the partner's date range if it differs from yours.")
     ] = False,
+    archive: Annotated[
+        list[Path] | None, typer.Option(metavar="FILE", help="Another member's closing archive; may be repeated.")
+    ] = None,
     *,
     at: ChainOptions,
 ) -> None:
@@ -185,13 +203,15 @@ def carry_over(
     Example: ledgerctl carry-over --chain beta
 
     The successor must be running and have an agreement that covers these calls. It is safe to repeat this command.
+    On a chain of more than two, run it for each partner's successor, with the archives of the members that have closed.
     """
     import ledgerd
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.carrier.installation.directory import Carrier
     from ledgerd.carrier.leaving.carry_over import AccountTransfer
     from ledgerd.carrier.leaving.closed_chain import open_closed_chain
-    from ledgerd.carrier.leaving.final_account import open_final_account
+    from ledgerd.carrier.leaving.final_account import open_final_accounts
+    from ledgerd.carrier.leaving.lost_quorum import check_chain_has_ended
     from ledgerd.cli.settle.agreement import SettlementOptions
     from ledgerd.node.backup.files_to_copy import CLOSED_FILE
     from ledgerd.rating.periods import parse_period_days
@@ -202,27 +222,33 @@ def carry_over(
     token = carrier.read_admin_token()
     set_up_logs("error", "text")
     with keep_owner(files.node.data), keep_owner(carrier.path), open_closed_chain(files) as closed:
-        first = resolve_days(first, lambda: billing_today(closed.settlement, closed.partner))
+        longest = check_chain_has_ended(closed, archive or ())
+        chain, partner = _find_successor(carrier, to, closed.settlement.member_id, closed.partners)
+        first = resolve_days(first, lambda: billing_today(closed.settlement, partner))
         first_day = parse_period_days(first)[0] if first else None
-        chain = _find_successor(carrier, to, {closed.settlement.member_id, closed.partner})
         successor = SettlementOptions(
             chain.submit_key, chain.member_secret, folder=chain.settlement, node=[chain.api_url], token=token
         ).open()
-        with open_final_account(closed) as account, ledgerd.Client(chain.api_url, token, retry_s=RETRY_S) as intake:
-            transfer = AccountTransfer(closed, account, successor, intake, getpass.getuser())
+        with (
+            open_final_accounts(closed, [partner]) as (account,),
+            ledgerd.Client(chain.api_url, token, retry_s=RETRY_S) as intake,
+        ):
+            transfer = AccountTransfer(closed, account, successor, intake, getpass.getuser(), longest)
             for line in transfer.run(first_day, accept_partner_periods=accept_partner_periods):
                 typer.echo(line)
 
 
-def _find_successor(carrier: Carrier, name: str, members: set[str]) -> Chain:
-    """Return the open chain that the two members of a closed one have founded. Raises ConfigError."""
-    chains = [carrier.chain(name)] if name else carrier.chains()
-    founded = [one for one in chains if {member.member_id for member in one.read_genesis().members} == members]
-    fitting = [one for one in founded if not one.is_closed]
+def _find_successor(carrier: Carrier, name: str, member: str, partners: Sequence[str]) -> tuple[Chain, str]:
+    """Return the open chain that this member has founded with one of its partners, and that one. Raises ConfigError."""
+    fitting = []
+    for chain in [carrier.chain(name)] if name else carrier.chains():
+        founders = {founder.member_id for founder in chain.read_genesis().members}
+        fitting += [(chain, partner) for partner in partners if founders == {member, partner} and not chain.is_closed]
     if len(fitting) > 1:
-        raise ConfigError("several chains match, so --to is required", expected=" | ".join(one.name for one in fitting))
+        names = " | ".join(chain.name for chain, _ in fitting)
+        raise ConfigError("several chains match, so --to is required", expected=names)
     if not fitting:
-        what = f"there is no open chain between {' and '.join(sorted(members))}"
+        what = f"there is no open chain between {member} and {' or '.join(partners)}"
         raise ConfigError(
             what, where="--to", actual=name, hint="Create a successor chain with ledgerctl invite and ledgerctl join"
         )

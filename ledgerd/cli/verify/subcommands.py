@@ -182,7 +182,7 @@ def archive(
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
 ) -> None:
-    """Check a file of archived blocks, or the closing archive of a two-member chain.
+    """Check a file of archived blocks, or the closing archive of a chain.
 
     Example: ledger-verify archive 000000000001-000000001023.archive --genesis genesis.json
     """

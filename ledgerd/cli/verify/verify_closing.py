@@ -1,4 +1,4 @@
-"""``ledger-verify archive`` for the closing archive of a chain of two."""
+"""``ledger-verify archive`` for a closing archive."""
 
 from __future__ import annotations
 

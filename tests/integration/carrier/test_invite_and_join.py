@@ -9,6 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 
 import aiohttp
 import pytest
@@ -216,7 +217,8 @@ def test_documented_commands_create_a_shared_chain_and_admit_a_member(tmp_path, 
     blocks = [block for block in blocks_of("docs/start/join.md") if block.section == "Share a chain"]
     found, admit = (logical_lines(block.commands)[1] for block in blocks)
     carriers = {
-        name: make_carrier(tmp_path, name, dial_out=name != "alpha") for name in ("alpha", "beta", "gamma", "delta")
+        name: make_carrier(tmp_path, name, dial_out=name != "alpha")
+        for name in ("alpha", "beta", "gamma", "delta", "epsilon")
     }
 
     def invite(command, names):
@@ -233,21 +235,25 @@ def test_documented_commands_create_a_shared_chain_and_admit_a_member(tmp_path, 
 
     with ExitStack() as stack:
         services = {name: stack.enter_context(serving(carrier)) for name, carrier in carriers.items()}
-        assert all("settlement-1 is running" in text for text in invite(found, ["beta", "gamma"]))
-        proposed, joined = invite(admit, ["delta"])
-        assert "Other members: alpha, beta, gamma" in joined
+        assert all("settlement-1 is running" in text for text in invite(found, ["beta", "gamma", "delta"]))
+        for name in ("alpha", "beta"):
+            examine = partial(examine_service, carriers[name], timeout_s=WAIT_S)
+            services[name].until(lambda examine=examine: "the chain stops if alpha does" in str(examine()))
+        proposed, joined = invite(admit, ["epsilon"])
+        assert "Other members: alpha, beta, delta, gamma" in joined
         assert "Warning" not in proposed
-        assert "no fault tolerance left" in services["alpha"].log.read_text()
+        assert "no fault tolerance left" not in services["alpha"].log.read_text()
         proposal = re.search(r"ledgerctl approve (\w+)", proposed)[1]
-        services["beta"].until(lambda: services["beta"].get("/chains/settlement-1/v1/proposals")["proposals"])
-        delta = services["delta"]
+        services["gamma"].until(lambda: services["gamma"].get("/chains/settlement-1/v1/proposals")["proposals"])
+        epsilon = services["epsilon"]
         services["alpha"].until(lambda: services["alpha"].log.read_text().count("no member has this node key"))
-        delta.until(lambda: delta.chain("settlement-1").get("sync") == "joining")
-        findings = examine_service(carriers["delta"], timeout_s=WAIT_S)
+        epsilon.until(lambda: epsilon.chain("settlement-1").get("sync") == "joining")
+        findings = examine_service(carriers["epsilon"], timeout_s=WAIT_S)
         assert [each.what for each in findings if each.about.startswith("chain")] == ["waiting for admission"]
+        type_on(carriers["gamma"], f"ledgerctl approve {proposal}").result()
         assert "Applied at height" in type_on(carriers["beta"], f"ledgerctl approve {proposal}").result()
-        delta.until(lambda: delta.request("GET", "/chains/settlement-1/v1/members/delta")[0] == 200)
-        assert "mailbox is open" in type_on(carriers["delta"], joined.splitlines()[-1]).result()
-        log = delta.log.read_text()
+        epsilon.until(lambda: epsilon.request("GET", "/chains/settlement-1/v1/members/epsilon")[0] == 200)
+        assert "mailbox is open" in type_on(carriers["epsilon"], joined.splitlines()[-1]).result()
+        log = epsilon.log.read_text()
         assert log.count("waiting for admission") == 1
         assert not re.search("no member has this node key|submit key", log), log

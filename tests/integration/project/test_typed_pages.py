@@ -66,6 +66,8 @@ ELSEWHERE = {
     ("docs/operate/service.md", "Check it"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/leaving.md", "Close the chain"): (2, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/leaving.md", "Continue on a successor"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
+    ("docs/operate/leaving.md", "A larger chain"): (1, "tests/integration/carrier/leaving/test_lost_quorum.py"),
+    ("docs/operate/keys.md", "Replace a lost node key"): (2, "tests/integration/cluster/test_wrong_files.py"),
     ("docs/audit/carrier-audit.md", "Audit a carrier"): (1, "tests/integration/carrier/audit/test_carrier_audit.py"),
     ("docs/audit/carrier-audit.md", "Export for an auditor"): (1, "tests/integration/project/test_demo.py"),
     ("docs/operate/upkeep.md", "Backup and restore"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),

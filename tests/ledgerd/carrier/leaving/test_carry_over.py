@@ -42,6 +42,7 @@ class Halted:
 
     def __init__(self, carrier):
         self.carrier, self.settlement, self.partner = carrier, carrier.client, carrier.partner
+        self.partners = [self.partner]
         self.folder, self.agents, self.left_behind = carrier.folder, [carrier], []
         self.waiting, self.cdrs = [], {}
 
