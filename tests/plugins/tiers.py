@@ -1,4 +1,4 @@
-"""Selects the tests of a tier: ``--tier quick``, ``default`` or ``full``. See CONTRIBUTING.md, "Test tiers"."""
+"""Selects the tests of a tier: ``--tier quick``, ``default``, ``ci`` or ``full``. See CONTRIBUTING.md, "Test tiers"."""
 
 from __future__ import annotations
 
@@ -41,7 +41,42 @@ NODE_TESTS = (
     "tests/integration/node/api/test_api.py::test_a_receipt_is_there_once_the_record_is_final",
 )
 """A node takes records and CDRs over HTTP, and makes them final."""
-ADDED_TESTS = {"quick": NODE_TESTS, "default": (*NODE_TESTS, *JOURNEYS)}
+CI_TESTS = (
+    # The cluster: an installed wheel with a real Kamailio, lost quorums, expired records and votes.
+    "tests/integration/project/test_wheel.py",
+    "tests/integration/node/test_without_billing.py",
+    "tests/integration/node/api/test_api.py",
+    "tests/integration/node/api/test_expired_records.py",
+    "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
+    "tests/integration/cluster/test_governance.py",
+    # Kamailio.
+    "tests/integration/sip/test_existing_proxy.py",
+    "tests/integration/sip/test_wholesale.py",
+    # Money.
+    "tests/integration/service/test_billed_once.py",
+    "tests/integration/service/test_whole_way.py::test_every_call_of_a_history_is_signed_for_once",
+    "tests/integration/carrier/statements/test_every_amount.py",
+    "tests/integration/carrier/books/service/test_books.py",
+    # Audits.
+    "tests/integration/audit/test_verify_node.py",
+    "tests/integration/carrier/audit/test_audited_balances.py",
+    # The main pages.
+    "tests/browser/test_explorer.py",
+    "tests/browser/test_month.py",
+    "tests/browser/service/test_start_page.py",
+    "tests/browser/service/test_traffic.py",
+    # The latest upgrade, and the stored data of every release.
+    UPGRADE,
+    "tests/integration/carrier/test_upgrade_in_turn.py",
+    "tests/integration/carrier/settlement/test_upgrade_from_1_0_0.py",
+    "tests/integration/upgrades/test_upgrades.py::test_a_backup_is_restored",
+)
+"""The system tests of continuous integration, as files or tests. Keep them within 25 minutes of CPU time in all."""
+ADDED_TESTS = {
+    "quick": NODE_TESTS,
+    "default": (*NODE_TESTS, *JOURNEYS),
+    "ci": (*NODE_TESTS, *JOURNEYS, *CI_TESTS),
+}
 """What a tier runs besides the unit tests and simulations."""
 SAMPLED_WHEN_QUICK = (
     "tests/ledgerd/file_checks/",
@@ -65,8 +100,8 @@ def is_unit_test(node_id: str) -> bool:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    text = "quick, default or full (the default). If paths are given, only quick leaves any of their tests out."
-    parser.addoption("--tier", choices=["quick", "default", "full"], default="full", help=text)
+    text = "quick, default, ci or full (the default). If paths are given, only quick leaves any of their tests out."
+    parser.addoption("--tier", choices=[*ADDED_TESTS, "full"], default="full", help=text)
 
 
 def _added_tests(config: pytest.Config) -> tuple[str, ...] | None:
@@ -89,11 +124,11 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     kept, added = items, _added_tests(config)
     if added is not None:
-        if missing := set(added) - {item.nodeid for item in items}:
+        if missing := set(added).difference(*map(_names_of, items)):
             raise pytest.UsageError(f"tests/plugins/tiers.py lists tests that were not collected: {sorted(missing)}")
         kept = [item for item in _select_unit_tests(items, config.getoption("tier")) if is_unit_test(item.nodeid)]
         kept += first_cases(item for item in items if item.nodeid.startswith(SIMULATIONS))
-        kept += [item for item in items if item.nodeid in added]
+        kept += [item for item in items if not _names_of(item).isdisjoint(added)]
     if config.getoption("tier") == "quick":
         kept = first_cases(item for item in kept if not _is_slow(item))
         for item in kept:
@@ -103,9 +138,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = [item for item in items if item in chosen]
 
 
+def _names_of(item: pytest.Item) -> set[str]:
+    """Return what selects a test: its file, its function, or its case."""
+    return {item.nodeid.partition("::")[0], item.nodeid.partition("[")[0], item.nodeid}
+
+
 def _select_unit_tests(items: list[pytest.Item], tier: str) -> list[pytest.Item]:
     fast = [item for item in items if not _is_slow(item)]
-    if tier == "default":
+    if tier != "quick":
         return fast + first_cases(item for item in items if _is_slow(item) and hasattr(item, "callspec"))
     first_of_file = {item.path: item for item in reversed(fast)}
     return [item for item in fast if not item.nodeid.startswith(SAMPLED_WHEN_QUICK) or item is first_of_file[item.path]]
