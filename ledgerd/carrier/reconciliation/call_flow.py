@@ -12,11 +12,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.carrier.installation.reconciliation import OUTCOMES, ItemKind, Outcome, ReconciledDay, Size
 from ledgerd.carrier.reconciliation.dead_calls import DeadCall
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.held_calls import HeldGroup
 from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT, OpenSideGroup
 from ledgerd.carrier.routed_calls.quotes import Quote
@@ -88,47 +89,6 @@ class CallFlow(NamedTuple):
         return [*self.closed_letters, *(count for chain in self.chains for count in chain.agent)]
 
 
-class Missing(NamedTuple):
-    """Calls that were set up at some time within a span, and are not in any account."""
-
-    kind: ItemKind
-    partner: str
-    from_ms: int
-    until_ms: int
-    size: Size
-    is_passing: bool = False
-    """They have only just been delivered."""
-    spool: str = ""
-    """The directory that has them, if they are dead letters."""
-    other_partner: str = ""
-    """The partner at their other side, whose account has them."""
-    price: Quote | None = None
-    """As in ``OpenSide``. With the wording ``other_charges``, the estimated difference."""
-    wording: Literal[
-        "",
-        "possible_duplicates",
-        "thin_days",
-        "missing_numbers",
-        "missing_files",
-        "shifted_day",
-        "other_charges",
-        "assumed_terms",
-        "unread_answers",
-        "uncounted",
-        "unknown_trunks",
-        "unknown_side",
-        "half_moved",
-        "comparing_trunks",
-        "comparing_calls",
-        "waiting_or_duplicate",
-    ] = ""
-    """A case of its kind that has its own text."""
-    is_in_account: bool = False
-    """The partner's account has them wrongly, so that a correction begins there."""
-    holder: str = ""
-    """The partner to whom the trunks have to be applied, if a move waits for that."""
-
-
 @dataclass(slots=True)
 class _Tally:
     """The calls of one day: those that went in, and where they are."""
@@ -156,9 +116,9 @@ class _Delivered(_Tally):
     may_be_in_backlog: bool = False
 
 
-def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
+def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Finding]]:
     """Return each day's calls with their outcomes, the latest day first, and the calls that are not in any account."""
-    days, missing = defaultdict[int, _Tally](_Tally), list[Missing]()
+    days, missing = defaultdict[int, _Tally](_Tally), list[Finding]()
     for count in flow.router:
         if count.outcome in {call_counts.RECEIVED, call_counts.TRANSIT}:
             days[count.day].entered += _size_of(count)
@@ -167,7 +127,7 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
     for outcome, slot_ms, partner, size in _held_calls(flow):
         days[slot_ms // DAY_MS].outcomes[outcome] += size
         if outcome in ("unassigned", "waiting", "no_agreement"):
-            missing.append(Missing(outcome, partner, slot_ms, slot_ms + QUARTER_HOUR_MS, size))
+            missing.append(Finding(outcome, partner, slot_ms, slot_ms + QUARTER_HOUR_MS, size))
     missing += (_missing_held_side(side, flow.table) for side in flow.open_sides)
     for call in flow.dead:
         if not call.is_routed:
@@ -176,7 +136,7 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
         if call.partner != flow.table.carrier:
             # A call whose time is unreadable ended within the record window before it arrived, and lasted up to a day.
             span = call.time_ms - (0 if call.has_time else flow.record_window_ms + DAY_MS), call.time_ms + 1
-            letter = Missing("dead_letters", call.partner, *span, call.size, spool=call.spool)
+            letter = Finding("dead_letters", call.partner, *span, call.size, spool=call.spool)
             letter = letter._replace(wording="possible_duplicates") if call.may_be_duplicate else letter
             missing += [letter, *([letter._replace(partner=call.new_partner)] if call.new_partner else [])]
     remainders = defaultdict[int, Size](Size)
@@ -187,34 +147,34 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Missing]]:
             days[day].entered -= delivered.left
         elif delivered.left.calls:
             remainders[day] += delivered.left
-            missing.append(Missing("remainder", partner, day * DAY_MS, (day + 1) * DAY_MS, delivered.left))
+            missing.append(Finding("remainder", partner, day * DAY_MS, (day + 1) * DAY_MS, delivered.left))
         for name, size in delivered.outcomes.items():
             days[day].outcomes[name] += size
     counted = [day for day in sorted(days, reverse=True) if flow.days[0] <= day <= flow.days[1]]
     for day in counted:
         if (in_router := days[day].left - remainders[day]).calls:
-            missing.append(Missing("remainder", "", day * DAY_MS, (day + 1) * DAY_MS, in_router))
+            missing.append(Finding("remainder", "", day * DAY_MS, (day + 1) * DAY_MS, in_router))
     return [_make_day(day, days[day]) for day in counted], missing
 
 
-def find_moving(groups: Sequence[MoveGroup], missing: Sequence[Missing], now_ms: int) -> Iterator[Missing]:
+def find_moving(groups: Sequence[MoveGroup], missing: Sequence[Finding], now_ms: int) -> Iterator[Finding]:
     """Yield the calls that have yet to leave or reach an account, unless ``missing`` already has the cause."""
     explained = {(calls.partner, calls.from_ms // DAY_MS) for calls in missing if calls.size.calls > 0}
     for group in groups:
         if group.is_leaving or (group.partner, group.slot_ms // DAY_MS) not in explained:
             kind: ItemKind = "waiting" if now_ms - group.began_ms < PASSING_MS else "moving"
             span = group.slot_ms, group.slot_ms + QUARTER_HOUR_MS
-            calls = Missing(kind, group.partner, *span, Size(group.calls, group.seconds))
+            calls = Finding(kind, group.partner, *span, Size(group.calls, group.seconds))
             yield calls._replace(kind="moving", wording="half_moved", holder=group.holder) if group.holder else calls
 
 
-def find_missing_sides(unheld: Sequence[OpenSideGroup], lone: Sequence[LoneLegs]) -> Iterator[Missing]:
+def find_missing_sides(unheld: Sequence[OpenSideGroup], lone: Sequence[LoneLegs]) -> Iterator[Finding]:
     """Yield the missing sides of calls that are not held. They have no part in the balance of received calls."""
     yield from map(_missing_side, unheld)
     for legs in lone:
         # Any of several partners may be at the missing side of another's call.
         others = " or ".join(legs.partners) if len(legs.partners) <= NAMED_PARTNERS_MAX else "several partners"
-        yield Missing(
+        yield Finding(
             kind=legs.problem,
             partner="",
             from_ms=legs.from_ms,
@@ -224,10 +184,10 @@ def find_missing_sides(unheld: Sequence[OpenSideGroup], lone: Sequence[LoneLegs]
         )
 
 
-def find_expired(groups: Sequence[ExpiredGroup]) -> Iterator[Missing]:
+def find_expired(groups: Sequence[ExpiredGroup]) -> Iterator[Finding]:
     """Yield the calls that expired before their trunks were assigned, and so may be any partner's."""
     for group in groups:
-        yield Missing("expired", "", group.slot_ms, group.slot_ms + QUARTER_HOUR_MS, Size(group.calls, group.seconds))
+        yield Finding("expired", "", group.slot_ms, group.slot_ms + QUARTER_HOUR_MS, Size(group.calls, group.seconds))
 
 
 def _size_of(count: CallCount) -> Size:
@@ -248,9 +208,9 @@ def _held_calls(flow: CallFlow) -> Iterator[tuple[Outcome, int, str, Size]]:
             yield _outcome_of_held(flow.table, partner, slot_ms), slot_ms, partner, size
 
 
-def _missing_side(side: OpenSideGroup) -> Missing:
+def _missing_side(side: OpenSideGroup) -> Finding:
     is_partner_known = side.problem == NUMBER_FORMAT
-    return Missing(
+    return Finding(
         kind=side.problem,
         partner=side.partner if is_partner_known else "",
         from_ms=side.slot_ms,
@@ -261,7 +221,7 @@ def _missing_side(side: OpenSideGroup) -> Missing:
     )
 
 
-def _missing_held_side(side: OpenSideGroup, table: RoutingTable) -> Missing:
+def _missing_held_side(side: OpenSideGroup, table: RoutingTable) -> Finding:
     calls = _missing_side(side)
     if side.is_one_sided and side.problem != NUMBER_FORMAT and not table.holds_one_sided:
         # A person has decided on these calls, and the router has yet to examine them again.
@@ -318,7 +278,7 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
     return found
 
 
-def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iterator[Missing]:
+def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iterator[Finding]:
     """Give outcomes to the delivered calls that settlement lacks, and yield those that it should still get."""
     span, limits = (day * DAY_MS, (day + 1) * DAY_MS), delivered.limits
     # A letter that a restart wrote twice, or whose call was sent again meanwhile, may outnumber the missing calls.
@@ -330,15 +290,15 @@ def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iter
     duplicates = delivered.explain("duplicates", limits[call_counts.DELIVERED_AGAIN] + limits[call_counts.DUPLICATE])
     delivered.explain("closed_chain", limits["closed"])
     if (unreferenced := delivered.explain("no_agreement", limits[call_counts.UNREFERENCED])).calls:
-        yield Missing("unreferenced", partner, *span, unreferenced)
+        yield Finding("unreferenced", partner, *span, unreferenced)
     if delivered.pending_since_ms is None:
         return
     is_passing = now_ms - delivered.pending_since_ms < PASSING_MS
     if (waiting := delivered.explain("waiting", delivered.left)).calls:
-        yield Missing("waiting", partner, *span, waiting, is_passing)
+        yield Finding("waiting", partner, *span, waiting, is_passing)
     elif duplicates.calls and delivered.may_be_in_backlog:
         # After a crash, the limit includes calls that were passed on twice and counted once. They may not be final yet.
-        yield Missing("waiting", partner, *span, duplicates, is_passing, wording="waiting_or_duplicate")
+        yield Finding("waiting", partner, *span, duplicates, is_passing, wording="waiting_or_duplicate")
 
 
 def _make_day(day: int, tally: _Tally) -> ReconciledDay:

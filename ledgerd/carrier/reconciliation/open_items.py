@@ -13,7 +13,8 @@ from typing import Final
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.installation.reconciliation import ItemKind, OpenItem, Size, Worth
-from ledgerd.carrier.reconciliation.call_flow import NAMED_PARTNERS_MAX, Missing
+from ledgerd.carrier.reconciliation.call_flow import NAMED_PARTNERS_MAX
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.statements.own_calls import OwnCalls
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import DAYS_MAX, Calendar, Days, format_day, format_period, runs_of
@@ -262,7 +263,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
 
 
 def make_open_items(
-    missing: Sequence[Missing],
+    missing: Sequence[Finding],
     priced: Sequence[OwnCalls],
     carrier: str,
     zones: Mapping[str, str],
@@ -273,7 +274,7 @@ def make_open_items(
     priced: the calls to estimate from. zones: the billing time zone of each partner that has had an agreement.
     own_until_ms: until when each account that is based on our records alone takes calls.
     """
-    groups = defaultdict[tuple[ItemKind, str, str, bool, str, bool], list[Missing]](list)
+    groups = defaultdict[tuple[ItemKind, str, str, bool, str, bool], list[Finding]](list)
     for calls in missing:
         needs_rates = calls.kind == "no_agreement" and calls.from_ms < own_until_ms.get(calls.partner, 0)
         currency = calls.price.currency if calls.price else ""

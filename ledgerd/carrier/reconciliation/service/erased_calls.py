@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.installation.reconciliation import Size, UnrecognisedCalls
-from ledgerd.carrier.reconciliation.call_flow import CallFlow, Missing
+from ledgerd.carrier.reconciliation.call_flow import CallFlow
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.router.router import Router
 from ledgerd.intake.agent.call_counts import ERASED, ERASED_LETTER, ERASED_UNDATED, read_counts_since
 from ledgerd.rating.periods import format_day
 
 
-def find_erased(flow: CallFlow, window_ms: int, router: Router) -> list[Missing]:
+def find_erased(flow: CallFlow, window_ms: int, router: Router) -> list[Finding]:
     """Return the erased calls that may be of the days of ``flow``. Blocks; raises StoreError.
 
     window_ms: the longest time after its end for which a chain accepts a call.
@@ -23,7 +24,7 @@ def find_erased(flow: CallFlow, window_ms: int, router: Router) -> list[Missing]
     counts = read_counts_since(router.vault, flow.days[0], (ERASED, ERASED_LETTER, ERASED_UNDATED))
     counts += [count for count in flow.counts_of_chains if count.outcome == ERASED_LETTER]
     return [
-        Missing(
+        Finding(
             kind="erased",
             partner=count.partner,
             from_ms=count.day * DAY_MS - (window_ms + DAY_MS if count.outcome == ERASED_UNDATED else 0),

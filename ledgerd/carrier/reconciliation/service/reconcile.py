@@ -24,13 +24,13 @@ from ledgerd.carrier.reconciliation.call_flow import (
     SYNC_WAIT_S,
     CallFlow,
     ChainCalls,
-    Missing,
     balance_calls,
     find_expired,
     find_missing_sides,
     find_moving,
 )
 from ledgerd.carrier.reconciliation.dead_calls import calls_of
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.reconciliation.open_items import make_open_items
 from ledgerd.carrier.reconciliation.service.erased_calls import find_erased, find_unrecognised
 from ledgerd.carrier.routed_calls.table import HOLD_MS, KEEP_MS
@@ -114,7 +114,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     window_ms = max(service.record_windows().values(), default=HOLD_MS)
     rows, missing = balance_calls(flow._replace(record_window_ms=window_ms))
     if (router := service.router).backlog >= READ_DOCUMENTS + router.unjoined_document_count or not read.is_routed:
-        missing.append(Missing("waiting", "", 0, time_ms, Size(router.backlog or 1)))
+        missing.append(Finding("waiting", "", 0, time_ms, Size(router.backlog or 1)))
     if router.recent.has_call_before(until_ms, time_ms):
         missing = [calls._replace(is_passing=False) for calls in missing]
     missing = [calls for calls in missing if _is_within(calls, scope.partner, from_ms, until_ms)]
@@ -178,18 +178,18 @@ async def _count_moves(service: CarrierService, partner: str, from_ms: int, unti
     return await service.read_router(count)
 
 
-async def _find_uncorrected(service: CarrierService, partner: str, from_ms: int, until_ms: int) -> list[Missing]:
+async def _find_uncorrected(service: CarrierService, partner: str, from_ms: int, until_ms: int) -> list[Finding]:
     """Return the calls that have reached an account before their corrected times, and have those sent now."""
     moves = await service.read_router(lambda router: router.moves.read_corrected(from_ms, until_ms))
     if unexpected := await asyncio.to_thread(find_unexpected, dict(service.chains), moves, partner):
         service.moves_due.set()
     return [
-        Missing("waiting", partner, move.call.setup_ms, move.call.setup_ms + 1, Size(1, move.billed_seconds))
+        Finding("waiting", partner, move.call.setup_ms, move.call.setup_ms + 1, Size(1, move.billed_seconds))
         for move in unexpected
     ]
 
 
-async def _review_calls(service: CarrierService, until_ms: int) -> list[Missing]:
+async def _review_calls(service: CarrierService, until_ms: int) -> list[Finding]:
     """Have the calls before a time reviewed for copies; return an item if that is not finished."""
 
     def review(router: Router) -> bool:
@@ -201,21 +201,21 @@ async def _review_calls(service: CarrierService, until_ms: int) -> list[Missing]
     if await service.read_router(review):
         return []
     service.router.hurry()
-    return [Missing("waiting", "", 0, until_ms, Size(1), wording="comparing_calls")]
+    return [Finding("waiting", "", 0, until_ms, Size(1), wording="comparing_calls")]
 
 
-def _find_recorded_copies(router: Router) -> list[Missing]:
+def _find_recorded_copies(router: Router) -> list[Finding]:
     """Return the calls that were recorded before they became possible duplicates, or may still become so. Blocks."""
     delivered = router.earlier.delivered
-    waiting = Missing("waiting", "", 0, now_ms(), Size(1), wording="comparing_calls")
+    waiting = Finding("waiting", "", 0, now_ms(), Size(1), wording="comparing_calls")
     uncompared = [waiting] if delivered.overlaps.look_backs() else []
     return uncompared + [
-        Missing("recorded_twice", copy.partner, copy.setup_ms, copy.setup_ms + 1, Size(1, copy.seconds))
+        Finding("recorded_twice", copy.partner, copy.setup_ms, copy.setup_ms + 1, Size(1, copy.seconds))
         for copy in delivered.copies.read()
     ]
 
 
-def _find_unheld(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
+def _find_unheld(from_ms: int, until_ms: int, router: Router) -> list[Finding]:
     """Return the calls that may lack one side or both, although they are not held. Blocks."""
     table = router.table
     lone = [legs for legs in router.single_legs.read(table) if legs.until_ms > from_ms]
@@ -225,31 +225,31 @@ def _find_unheld(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
     ]
 
 
-def _find_unpaired(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
+def _find_unpaired(from_ms: int, until_ms: int, router: Router) -> list[Finding]:
     """Return the single legs whose counterparts are missing, although the counts of their days agree. Blocks."""
     return list(find_missing_sides((), router.single_legs.read_unpaired(router.table, from_ms, until_ms)))
 
 
-def _find_lost(router: Router) -> list[Missing]:
+def _find_lost(router: Router) -> list[Finding]:
     """Return one call for all that the router has lost. They may have been imported, and so be of any earlier day."""
     gap = read_gap(router.directory)
-    return [] if gap is None else [Missing("lost", "", 0, gap.until_ms or now_ms(), Size(1))]
+    return [] if gap is None else [Finding("lost", "", 0, gap.until_ms or now_ms(), Size(1))]
 
 
-def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Missing]:
+def _find_unjoined(from_ms: int, until_ms: int, router: Router) -> list[Finding]:
     """Return the calls that wait for further documents. A complete one is sure to arrive. Blocks."""
     missing = []
     for source in router.unjoined.find(from_ms, until_ms):
         is_complete = isinstance(source, SourceCall) and source.group != PARTIAL
         kind: ItemKind = "waiting" if is_complete else "incomplete"
         calls = calls_of(source, router.table, earliest_ms(source))
-        missing += [Missing(kind, call.partner, call.time_ms, call.time_ms + 1, call.size) for call in calls]
+        missing += [Finding(kind, call.partner, call.time_ms, call.time_ms + 1, call.size) for call in calls]
     return missing
 
 
 def _find_at_sources(
     service: CarrierService, unread: list[Question], scope: Scope, days: Days, chains: list[ChainCalls], router: Router
-) -> tuple[list[Missing], list[str]]:
+) -> tuple[list[Finding], list[str]]:
     """Return the calls that the sources may not have delivered, and a period's notices about them. Blocks."""
     span_ms = None
     if scope.partner and scope.from_ms is not None:
@@ -280,7 +280,7 @@ def _find_at_sources(
 
 
 async def _read_priced(
-    runners: list[ChainRunner], chains: list[ChainCalls], partner: str, days: Days, missing: list[Missing]
+    runners: list[ChainRunner], chains: list[ChainCalls], partner: str, days: Days, missing: list[Finding]
 ) -> list[OwnCalls]:
     """Return the calls by which missing ones are valued: those of the days or, if a source has left none, before."""
 
@@ -295,14 +295,14 @@ async def _read_priced(
     return priced_in(await asyncio.gather(*(count_chain(runner, before) for runner in runners)))
 
 
-def _without_impossible_sides(service: CarrierService, partner: str, missing: list[Missing]) -> list[Missing]:
+def _without_impossible_sides(service: CarrierService, partner: str, missing: list[Finding]) -> list[Finding]:
     """Leave out the calls that a partner's account has already, or for whose unknown side it has no rates. Blocks."""
     directions = {tariff.direction for tariff in list_tariffs(service) if tariff.partner == partner}
     impossible = {kind for kind, side in _UNKNOWN_SIDES.items() if directions and side not in directions}
     return [calls for calls in missing if calls.other_partner != partner and calls.kind not in impossible]
 
 
-def _is_within(calls: Missing, partner: str, from_ms: int, until_ms: int) -> bool:
+def _is_within(calls: Finding, partner: str, from_ms: int, until_ms: int) -> bool:
     if partner and calls.partner not in {"", partner}:
         return False
     # Only the day of delivered calls is known. Those that have only just ended did not begin in an earlier period.

@@ -20,7 +20,7 @@ from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.partners.own_rates import OwnRates
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile, deck_key
 from ledgerd.carrier.partners.rate_drafts import format_start
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.quotes import Quote
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.sources.service.source_questions import Question, question_id
@@ -72,7 +72,7 @@ def _about_partner(
             source="",
             text=f"The saved answers and open questions about the decks of {partner} cannot be read: "
             f"{error.sentence()}. Restore the file from a backup, or delete it and check the rates.",
-            missing=[Missing("misread", partner, *span_ms, Size(1), wording="unread_answers")],
+            missing=[Finding("misread", partner, *span_ms, Size(1), wording="unread_answers")],
         )
         return
     asked = defaultdict[str, dict[str, list[DeckQuestion]]](dict)
@@ -147,8 +147,8 @@ def _uploads_of(calls: _Calls, by_prefix: Mapping[str, Sequence[Rate]]) -> set[i
     return uploads
 
 
-def _as_missing(partner: str, groups: Sequence[_Calls]) -> Missing:
-    return Missing(
+def _as_missing(partner: str, groups: Sequence[_Calls]) -> Finding:
+    return Finding(
         kind="misread",
         partner=partner,
         from_ms=min(calls.first_ms for calls in groups),

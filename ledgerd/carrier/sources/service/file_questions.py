@@ -13,7 +13,7 @@ from typing import Final
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.sources.file_log import SourceFile, ZoneUse
 from ledgerd.carrier.sources.gaps.number_gaps import NumberGap, find_number_gaps
 from ledgerd.carrier.sources.gaps.shifted_rhythm import find_shift
@@ -52,12 +52,12 @@ def _about_numbers(facts: SourceFacts, span_ms: tuple[int, int]) -> Iterator[Que
         )
 
 
-def _estimate(facts: SourceFacts, source: str, gaps: Sequence[NumberGap]) -> Iterator[Missing]:
+def _estimate(facts: SourceFacts, source: str, gaps: Sequence[NumberGap]) -> Iterator[Finding]:
     totals = sum_counts(facts.hours.get(source, {}).values())
     for gap in gaps:
         calls = max(gap.rows * totals.calls // max(totals.rows, 1), 1)
         size = Size(calls, calls * totals.seconds // max(totals.calls, 1))
-        yield Missing("silent_days", "", gap.from_ms, gap.until_ms, size, wording="missing_numbers")
+        yield Finding("silent_days", "", gap.from_ms, gap.until_ms, size, wording="missing_numbers")
 
 
 def _about_zones(facts: SourceFacts) -> Iterator[Question]:
@@ -74,7 +74,7 @@ def _about_zones(facts: SourceFacts) -> Iterator[Question]:
         if all(use.is_chosen for _, use in files) or log.is_ignored(name):
             continue
         hours, usual = facts.router.sources.counts.read_file_hours(source), Counter[int]()
-        shifts, missing = dict[int, int](), list[Missing]()
+        shifts, missing = dict[int, int](), list[Finding]()
         for file, use in files:
             own = hours.get(file.number, {})
             rows = {hour: count.rows for hour, count in own.items()}
@@ -84,7 +84,7 @@ def _about_zones(facts: SourceFacts) -> Iterator[Question]:
                 continue
             shifts[file.number], margin = shift, abs(shift)
             span_ms = (min(own) - margin) * HOUR_MS, (max(own) + 1 + margin) * HOUR_MS
-            missing.append(Missing("misread", "", *span_ms, Size(totals.calls, totals.seconds), wording="shifted_day"))
+            missing.append(Finding("misread", "", *span_ms, Size(totals.calls, totals.seconds), wording="shifted_day"))
         if shifts:
             shift = next(iter(shifts.values()))
             yield Question(

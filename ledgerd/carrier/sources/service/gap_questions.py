@@ -12,7 +12,7 @@ from typing import Final
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.sources.gaps.empty_hours import (
     COMPARED_DAYS,
     DAY_HOURS,
@@ -167,7 +167,7 @@ class GapQuestions:
                     text=f"The {format_count(added.calls, 'answered call')} in {self._facts.name_of(file)} were taken "
                     f"for late calls of {self._facts.title_of(source)}. If they are from a further switch, check their "
                     f"time zone, and import its calls after {format_minute(hours.stop * HOUR_MS)} UTC.",
-                    missing=[Missing("silent_days", "", hours.stop * HOUR_MS, until_ms, size)],
+                    missing=[Finding("silent_days", "", hours.stop * HOUR_MS, until_ms, size)],
                     confirm=partial(self._log.ignore, [name]),
                     stops_closing=False,
                 )
@@ -188,7 +188,7 @@ class GapQuestions:
                 text=f"No calls that began after {format_minute(silent.start * HOUR_MS)} UTC have arrived from "
                 f"{self._facts.title_of(source)}, which had only just started. Unless that was a trial, check its "
                 "connection, and import the calls since then.",
-                missing=[Missing("silent_days", "", silent.start * HOUR_MS, silent.stop * HOUR_MS, size)],
+                missing=[Finding("silent_days", "", silent.start * HOUR_MS, silent.stop * HOUR_MS, size)],
                 confirm=partial(self._log.accept_quiet_hours, source, silent),
                 retire=self._retire(source, silent),
                 stops_closing=False,
@@ -218,7 +218,7 @@ class GapQuestions:
                     id=question_id("short gap", switch.key, gap.slots.start, gap.slots.stop),
                     source=switch.source,
                     text=self._describe_gap(switch, f"between {format_minute(from_ms)} and {format_minute(until_ms)}"),
-                    missing=[Missing("silent_days", "", from_ms, until_ms, size)],
+                    missing=[Finding("silent_days", "", from_ms, until_ms, size)],
                     confirm=partial(self._accept_silence, switch, gap.slots),
                     is_task=False,
                 )
@@ -292,11 +292,11 @@ def _common(first: range, second: range) -> range:
     return range(max(first.start, second.start), min(first.stop, second.stop))
 
 
-def missing_within(span: range, days: Iterable[EmptyHours], totals: HourCount) -> Iterator[Missing]:
+def missing_within(span: range, days: Iterable[EmptyHours], totals: HourCount) -> Iterator[Finding]:
     """Yield the calls that some days lack within a span of hours. totals: for the average duration."""
     for hours, calls in days:
         # A period may begin or end within a day in UTC.
         if own := _common(hours, span):
             share = max(calls * len(own) // len(hours), 1)
             size = Size(share, share * totals.seconds // max(totals.calls, 1))
-            yield Missing("silent_days", "", own.start * HOUR_MS, own.stop * HOUR_MS, size)
+            yield Finding("silent_days", "", own.start * HOUR_MS, own.stop * HOUR_MS, size)

@@ -13,7 +13,7 @@ from typing import Final
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.table import ALWAYS, KEEP_MS, Cover
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.sources.gaps.empty_hours import COMPARED_DAYS, DAY_HOURS, WEEK_DAYS, Hours, find_missing_start
@@ -99,7 +99,7 @@ def _find_late_sources(facts: SourceFacts, partner: str, span: range) -> Iterato
             yield source, expected
 
 
-def _estimate(facts: SourceFacts, source: str, terms: Cover, span: range, recorded: Collection[int]) -> list[Missing]:
+def _estimate(facts: SourceFacts, source: str, terms: Cover, span: range, recorded: Collection[int]) -> list[Finding]:
     """Return the calls that a span lacks before a source's first, as far as the partner's terms cover them."""
     hours = facts.hours[source]
     first_hour = min(hours)
@@ -112,7 +112,7 @@ def _estimate(facts: SourceFacts, source: str, terms: Cover, span: range, record
     return list(missing_within(span, unrecorded, sum_counts(hours.values())))
 
 
-def _ask(facts: SourceFacts, source: str, missing: Sequence[Missing]) -> Question:
+def _ask(facts: SourceFacts, source: str, missing: Sequence[Finding]) -> Question:
     first = format_minute(min(facts.hours[source]) * HOUR_MS)
     return Question(
         id=question_id("late start", source),

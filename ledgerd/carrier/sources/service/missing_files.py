@@ -12,7 +12,7 @@ from functools import partial
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.sources.gaps.name_gaps import NamedFile, NameGap, find_name_gaps
 from ledgerd.carrier.sources.service.source_facts import SourceFacts, sum_counts
 from ledgerd.carrier.sources.service.source_questions import Question, question_id
@@ -46,12 +46,12 @@ def _read_files(facts: SourceFacts) -> Iterator[NamedFile]:
 
 
 def _ask(facts: SourceFacts, source: str, gaps: Sequence[NameGap]) -> Question:
-    totals, missing = sum_counts(facts.hours.get(source, {}).values()), list[Missing]()
+    totals, missing = sum_counts(facts.hours.get(source, {}).values()), list[Finding]()
     for gap in gaps:
         calls = max(gap.rows * totals.calls // max(totals.rows, 1), 1)
         size = Size(calls, calls * totals.seconds // max(totals.calls, 1))
         from_ms, until_ms = gap.hours.start * HOUR_MS, gap.hours.stop * HOUR_MS
-        missing.append(Missing("silent_days", "", from_ms, until_ms, size, wording="missing_files"))
+        missing.append(Finding("silent_days", "", from_ms, until_ms, size, wording="missing_files"))
     decisions, files = list(map(_decision_name, gaps)), format_count(sum(gap.files for gap in gaps), "file")
     return Question(
         id=question_id("missing files", decisions),

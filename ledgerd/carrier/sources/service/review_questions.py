@@ -18,7 +18,7 @@ from ledgerd.carrier.duplicates.rules.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.duplicates.rules.unmarked_parts import Cut, CutCall
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.installation.service_status import ServiceTask
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.fingerprint import PRESETS
 from ledgerd.carrier.routed_calls.manifests import RowSource
 from ledgerd.carrier.router.router import Router
@@ -41,7 +41,7 @@ def find_review_questions(router: Router) -> list[Question]:
     ]
 
 
-def find_questioned_calls(router: Router) -> list[Missing]:
+def find_questioned_calls(router: Router) -> list[Finding]:
     """Return the calls of those questions that stop a closing. Blocks; raises StoreError."""
     delivered = router.earlier.delivered
     mirrored = (calls for found in delivered.parallel.read().values() if _is_mirrored(found) for calls in found)
@@ -127,7 +127,7 @@ def _describe_cuts(cuts: Collection[Cut]) -> str:
     return f" after {timer}" if timer_ms else " at the same time of day"
 
 
-def _between(missing: Sequence[Missing]) -> str:
+def _between(missing: Sequence[Finding]) -> str:
     times_ms = min(calls.from_ms for calls in missing), max(calls.until_ms for calls in missing) - 1
     first, last = map(format_minute, times_ms)
     return f"At {first} UTC" if first == last else f"Between {first} and {last} UTC"
@@ -162,9 +162,9 @@ def _size_of(found: Sequence[ParallelCalls]) -> Size:
     return sum((Size(calls.calls, calls.seconds) for calls in found), Size())
 
 
-def _as_missing(calls: ParallelCalls) -> Missing:
-    return Missing("parallel_sources", "", calls.first_ms, calls.last_ms + 1, Size(calls.calls, calls.seconds))
+def _as_missing(calls: ParallelCalls) -> Finding:
+    return Finding("parallel_sources", "", calls.first_ms, calls.last_ms + 1, Size(calls.calls, calls.seconds))
 
 
-def _part_as_missing(call: CutCall) -> Missing:
-    return Missing("misread", "", call.part_ms, call.part_ms + 1, Size(1, -(-call.part_talk_ms // 1000)))
+def _part_as_missing(call: CutCall) -> Finding:
+    return Finding("misread", "", call.part_ms, call.part_ms + 1, Size(1, -(-call.part_talk_ms // 1000)))

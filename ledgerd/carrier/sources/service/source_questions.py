@@ -18,7 +18,7 @@ from ledger.util.time_units import QUARTER_HOUR_MS
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.manifests import RowSource
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
@@ -101,7 +101,7 @@ class Question(NamedTuple):
     """Stays the same while the question is open."""
     source: str
     text: str
-    missing: Sequence[Missing]
+    missing: Sequence[Finding]
     """All of one kind."""
     confirm: Callable[[], None] | None = None
     """Notes that no calls are missing; None if that cannot be decided. Blocks; raises StoreError."""
@@ -175,7 +175,7 @@ class SourceQuestions:
             id=question_id("import", run.id),
             source=self._files[run.file].source if run.file in self._files else "",
             text=text,
-            missing=[Missing(kind, "", 0, run.began_ms, size)],
+            missing=[Finding(kind, "", 0, run.began_ms, size)],
             confirm=None if is_running else partial(self._log.save, ended=[run.id]),
         )
 
@@ -186,7 +186,7 @@ class SourceQuestions:
                 text = (
                     f"Undoing the import of {self._facts.name_of(number)} is delayed, and continues by itself. {delay}"
                 )
-                missing = Missing("undoing" if delay else "waiting", "", 0, self._now_ms, size)
+                missing = Finding("undoing" if delay else "waiting", "", 0, self._now_ms, size)
                 yield Question(question_id("undo", number), file.source, text, [missing])
 
     def _about_files(
@@ -211,13 +211,13 @@ class SourceQuestions:
                 id=question_id("files", inputs),
                 source="",
                 text=_describe_files(watch, problem, files),
-                missing=[Missing(kind, "", 0, f.modified_ms + 1, self._size_of_rows(estimate_rows(f))) for f in files],
+                missing=[Finding(kind, "", 0, f.modified_ms + 1, self._size_of_rows(estimate_rows(f))) for f in files],
                 confirm=partial(self._log.ignore, inputs),
             )
         for watch in (each.name for each in watches if errors.get(each.name) and (each.name, "stuck") not in groups):
             if not self._log.is_ignored(name := f"{watch}/{errors[watch]}".encode(errors="replace")):
                 text = f"The watch {watch} cannot read its files. The doctor and the service log show why."
-                missing = [Missing("unread_files", "", 0, self._now_ms, Size(1))]
+                missing = [Finding("unread_files", "", 0, self._now_ms, Size(1))]
                 yield Question(question_id("watch", name), "", text, missing, partial(self._log.ignore, [name]))
 
     def _about_removed(self, files: Sequence[FailedFile]) -> Question:
@@ -227,7 +227,7 @@ class SourceQuestions:
             source="",
             text=f"A watch could not read {list_names(file.name for file in files)}. Each file has since been removed "
             "from failed/. Send it again, or import it.",
-            missing=[Missing("unread_files", "", 0, f.modified_ms + 1, self._size_of_rows(f.rows)) for f in files],
+            missing=[Finding("unread_files", "", 0, f.modified_ms + 1, self._size_of_rows(f.rows)) for f in files],
             confirm=partial(self._log.save_failed_files, forgotten=keys),
         )
 
@@ -248,7 +248,7 @@ class SourceQuestions:
             id=question_id("skipped", *skipped),
             source=self._files[skipped.file].source if skipped.file in self._files else skipped.source,
             text=text,
-            missing=[Missing("skipped_rows", "", skipped.from_ms, skipped.until_ms, size)],
+            missing=[Finding("skipped_rows", "", skipped.from_ms, skipped.until_ms, size)],
             confirm=partial(self._log.accept_skipped, [skipped]),
             is_task=skipped.reason != "too_old",
         )
@@ -256,7 +256,7 @@ class SourceQuestions:
     def _about_doubts(self) -> Iterator[Question]:
         for (source, subject), doubts in self._sources.doubts.read().items():
             kind, text = _DOUBT_KINDS[subject], _DOUBT_TEXTS[subject].format(source=self._facts.title_of(source))
-            missing = [Missing(kind, "", d.from_ms, d.until_ms, Size(d.calls, d.seconds)) for d in doubts.values()]
+            missing = [Finding(kind, "", d.from_ms, d.until_ms, Size(d.calls, d.seconds)) for d in doubts.values()]
             if subject == "charges":
                 figures = self._sources.doubts.read_figures(source)
                 text += describe_figures(each for own in figures.values() for each in own)
@@ -290,7 +290,7 @@ class SourceQuestions:
                 f"send the CDRs of {start} to {end} UTC again."
             )
             missing = [
-                Missing(
+                Finding(
                     "dropped_copies", "", each.slot_ms, each.slot_ms + QUARTER_HOUR_MS, Size(each.calls, each.seconds)
                 )
                 for each in groups
@@ -329,7 +329,7 @@ async def find_unread(service: CarrierService) -> list[Question]:
     return await service.read_router(lambda router: SourceQuestions(SourceFacts(router)).unread(watches, errors))
 
 
-def estimate_for(partner: str, days: Days, missing: Sequence[Missing], router: Router) -> list[Missing]:
+def estimate_for(partner: str, days: Days, missing: Sequence[Finding], router: Router) -> list[Finding]:
     """Return the missing calls, with the estimates reduced to a partner's share of the traffic. Blocks."""
     received, own = Size(), Size()
     for count in read_call_counts(router.vault, days[0] - COMPARED_DAYS, days[1]):

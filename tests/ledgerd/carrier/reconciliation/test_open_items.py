@@ -6,13 +6,13 @@ import pytest
 
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.reconciliation.open_items import make_open_items
 
 
 def item_for(kind, start, length_ms, zone=None, seconds=60):
     from_ms = 1000 * int(datetime.fromisoformat(f"{start}+00:00").timestamp())
-    calls = Missing(kind, "beta", from_ms, from_ms + length_ms, Size(1, seconds))
+    calls = Finding(kind, "beta", from_ms, from_ms + length_ms, Size(1, seconds))
     (item,) = make_open_items([calls], [], "alpha", {"beta": zone} if zone else {})
     return item
 

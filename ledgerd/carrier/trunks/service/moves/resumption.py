@@ -13,7 +13,8 @@ from ledgerd.carrier.accounts.corrections.open_reroutings import OpenReroutings
 from ledgerd.carrier.accounts.corrections.reassignment import reassign_records
 from ledgerd.carrier.accounts.corrections.rerouting import resume_rerouting
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import PASSING_MS, Missing
+from ledgerd.carrier.reconciliation.call_flow import PASSING_MS
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 
@@ -49,14 +50,14 @@ def resume_interrupted(service: CarrierService) -> None:
             decisions.finish(decision)
 
 
-def find_unfinished(service: CarrierService) -> list[Missing]:
+def find_unfinished(service: CarrierService) -> list[Finding]:
     """Return the calls of the open decisions. At first, they may be any partner's. Blocks; raises StoreError."""
     missing = []
     for decision in open_reroutings(service).read():
         # The account's days may begin before or after those in UTC.
         span = (decision.days[0] - 1) * DAY_MS, (decision.days[1] + 2) * DAY_MS
         if now_ms() - decision.began_ms < PASSING_MS:
-            missing.append(Missing("waiting", "", *span, Size(decision.calls)))
+            missing.append(Finding("waiting", "", *span, Size(decision.calls)))
         else:
-            missing.append(Missing("moving", decision.partner, *span, Size(decision.calls)))
+            missing.append(Finding("moving", decision.partner, *span, Size(decision.calls)))
     return missing

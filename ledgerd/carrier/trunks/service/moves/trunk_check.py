@@ -25,7 +25,8 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import SYNC_WAIT_S, Missing
+from ledgerd.carrier.reconciliation.call_flow import SYNC_WAIT_S
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.quotes import Quote
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.router.router import Router
@@ -56,7 +57,7 @@ class _ClosedPeriod(NamedTuple):
 
 
 class _Result(NamedTuple):
-    undecided: list[tuple[Missing, bool]]
+    undecided: list[tuple[Finding, bool]]
     """Each with whether its account lacks the calls."""
     settled: list[TrunkChange]
     is_complete: bool
@@ -78,7 +79,7 @@ def _comparisons_of(service: CarrierService) -> _Comparisons:
     return _COMPARISONS.setdefault(service, _Comparisons())
 
 
-async def find_misrouted(service: CarrierService, known: Sequence[Missing], *, is_period: bool) -> list[Missing]:
+async def find_misrouted(service: CarrierService, known: Sequence[Finding], *, is_period: bool) -> list[Finding]:
     """Return the calls that need a decision. Raises StoreError.
 
     known: the other open items, which may already explain why an account lacks a call.
@@ -110,7 +111,7 @@ async def find_misrouted(service: CarrierService, known: Sequence[Missing], *, i
         )
     ]
     if is_period and not result.is_complete:
-        missing.append(Missing("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
+        missing.append(Finding("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
     return missing
 
 
@@ -159,7 +160,7 @@ def _find_undecided(
     with comparisons.lock:
         is_complete = _compare(service, comparisons, runners, changes, from_ms=first_ms, deadline_s=deadline_s)
         differences = [pair for _, totals in comparisons.by_slot.values() for pair in totals.items()]
-    undecided, unsettled = list[tuple[Missing, bool]](), set[TrunkChange]()
+    undecided, unsettled = list[tuple[Finding, bool]](), set[TrunkChange]()
     counted = find_unread(service, runners, changes, chains.keys() - runners.keys())
     unread = ((*each, False) for each in chain(counted, find_uncounted(service, changes)))
     for change, calls, is_lacking in chain(_list_calls(differences, changes), unread):
@@ -252,17 +253,17 @@ def _may_concern(change: TrunkChange, slot_ms: int, partners: Sequence[str]) -> 
 
 def _list_calls(
     differences: Sequence[tuple[Difference, Total]], changes: Sequence[TrunkChange]
-) -> Iterator[tuple[TrunkChange, Missing, bool]]:
+) -> Iterator[tuple[TrunkChange, Finding, bool]]:
     """Yield the calls with their change, and whether their account lacks them."""
     for each, (size, units) in differences:
         span, price = (each.slot_ms, each.slot_ms + QUARTER_HOUR_MS), Quote(units, each.currency)
-        calls = Missing(each.kind, each.partner, *span, size, price=price if each.currency else None)
+        calls = Finding(each.kind, each.partner, *span, size, price=price if each.currency else None)
         if each.is_unknown_side:
             calls = calls._replace(partner="", other_partner=each.partner, wording="unknown_side")
         yield each.change, calls._replace(is_in_account=not each.is_lacking), each.is_lacking
     for change in changes:
         for partner, day, count, seconds in change.unstored:
-            calls = Missing("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds))
+            calls = Finding("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds))
             yield change, calls if partner else calls._replace(wording="unknown_trunks"), False
 
 
@@ -298,7 +299,7 @@ def _find_old(
     return list(filter(is_old, old))
 
 
-def _stops_until(calls: Missing, change: TrunkChange, closed: Sequence[_ClosedPeriod], recorded_ms: int) -> int:
+def _stops_until(calls: Finding, change: TrunkChange, closed: Sequence[_ClosedPeriod], recorded_ms: int) -> int:
     """Return until when periods have to wait for a decision on some calls; 0 if it has been taken.
 
     recorded_ms: when a held call or a dead letter of their day may last have been recorded with the former trunks. An

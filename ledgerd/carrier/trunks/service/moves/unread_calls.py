@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size
-from ledgerd.carrier.reconciliation.call_flow import Missing
+from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.router.trunk_changes import TrunkChange
 from ledgerd.carrier.service.carrier_service import CarrierService
@@ -26,7 +26,7 @@ def find_unread(
     runners: Mapping[str, ChainRunner],
     changes: Sequence[TrunkChange],
     stopped: Collection[str],
-) -> Iterator[tuple[TrunkChange, Missing]]:
+) -> Iterator[tuple[TrunkChange, Finding]]:
     """Yield the calls for each partner that may have or lack them, with their latest change. Blocks; raises StoreError.
 
     runners: the chains that run. stopped: the names of those that will run again.
@@ -49,10 +49,10 @@ def find_unread(
                 latest[count.partner] = change
         span, size = (count.day * DAY_MS, (count.day + 1) * DAY_MS), Size(count.calls, count.seconds)
         for partner, change in latest.items():
-            yield change, Missing("waiting" if is_stopped else "uncomparable", partner, *span, size)
+            yield change, Finding("waiting" if is_stopped else "uncomparable", partner, *span, size)
 
 
-def find_uncounted(service: CarrierService, changes: Sequence[TrunkChange]) -> Iterator[tuple[TrunkChange, Missing]]:
+def find_uncounted(service: CarrierService, changes: Sequence[TrunkChange]) -> Iterator[tuple[TrunkChange, Finding]]:
     """Yield one call for all that a partner may have or lack, among those that have neither a record nor a count."""
     lost_ms, carrier = service.router.past_counts.complete_since_ms, service.router.table.carrier
     closed = {partner for chain in dict(service.closed).values() for partner in chain.partners}
@@ -66,7 +66,7 @@ def find_uncounted(service: CarrierService, changes: Sequence[TrunkChange]) -> I
         for kind, partner, from_ms in set(spans):
             # Until the change, so that the next statement waits if the earlier periods are closed.
             if (first_ms := max(from_ms, change.time_ms - KEEP_MS)) < lost_ms:
-                yield change, Missing(kind, partner, first_ms, change.time_ms, Size(1), wording="uncounted")
+                yield change, Finding(kind, partner, first_ms, change.time_ms, Size(1), wording="uncounted")
 
 
 def _find_takers(change: TrunkChange, count: CallCount, carrier: str, *, is_stopped: bool) -> Iterator[str]:
