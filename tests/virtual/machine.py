@@ -12,7 +12,6 @@ from harness.virtual_network import MemoryNetwork
 
 from tests.virtual.dates import START
 from tests.virtual.file_times import shift_file_times
-from tests.waiting import WAIT_S
 
 DECK_BYTES_MAX = 10**7
 
@@ -38,7 +37,6 @@ def virtual_machine(*, at_present=False):
         # A child process would protect the service's memory from a deck, and take a second to start.
         patch.setattr("ledgerd.base.runtime.limited_worker.SMALL_TEXT_BYTES", DECK_BYTES_MAX)
         # The review for a statement is limited in CPU time, which is not virtual.
-        patch.setattr("ledgerd.carrier.duplicates.overlaps.review._WAIT_S", WAIT_S)
         try:
             yield machine
         finally:

@@ -50,6 +50,7 @@ from ledgerd.carrier.partners.service.partner_routes import PARTNER_ROUTES, post
 from ledgerd.carrier.partners.service.partner_settings import PARTNER_SETTINGS_ROUTES
 from ledgerd.carrier.partners.service.partner_sheets.routes import PARTNER_SHEET_ROUTE
 from ledgerd.carrier.partners.service.rate_review.routes import RATE_REVIEW_ROUTES
+from ledgerd.carrier.reconciliation.service.question_routes import QUESTION_ROUTES
 from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
 from ledgerd.carrier.routed_calls.withdrawn_calls import Release
 from ledgerd.carrier.router.route_corrections import RouteQuery, RouteState, correct_routes
@@ -119,7 +120,7 @@ async def get_reconciliation(request: web.Request) -> Reconciliation:
     found = await reconcile(service, scope)
     if "settle-read" in (service.tokens.roles_of(request) or ()):
         return found
-    return replace(found, items=[replace(item, worth=None) for item in found.items])
+    return replace(found, items=[replace(item, worth=None) for item in found.items], notices=[])
 
 
 async def get_chain_reconciliation(request: web.Request) -> web.Response:
@@ -292,6 +293,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *INVOICE_ROUTES,
     *UPLOAD_ROUTES,
     IMPORT_ROUTE,
+    *QUESTION_ROUTES,
     *SOURCE_ROUTES,
     CALL_SOURCE_ROUTE,
     *REJECTED_CALL_ROUTES,

@@ -28,7 +28,6 @@ from ledgerd.carrier.routed_calls.table import HISTORY_MS, HOLD_MS
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import chain_of_each_partner, takes_other_calls
-from ledgerd.carrier.sources.service.review_questions import find_review_tasks
 from ledgerd.intake.agent.http_api import Metrics as AgentMetrics
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.backup.books_gap import read_books_gap
@@ -99,7 +98,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
             if name not in need_no_trunk and (not chain.is_shared or name in chain.agreements)
         ),
         problems=problems,
-        tasks=_service_tasks(service, time_ms) + await service.read_router(find_review_tasks),
+        tasks=_service_tasks(service, time_ms),
         oldest_call_age_ms=_oldest_call_age_ms(service),
         routing_damage=service.router.damage,
         has_country=bool(service.platform.energy),

@@ -10,7 +10,7 @@ from functools import cached_property
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from ledgerd.carrier.duplicates.rules.same_call import Side, Sides
+from ledgerd.carrier.duplicates.same_call import Side, Sides
 from ledgerd.carrier.duplicates.sightings import End, Passage
 from ledgerd.carrier.routed_calls.examination import ReadCall
 from ledgerd.carrier.routed_calls.fingerprint import Fingerprint
@@ -108,18 +108,6 @@ class CallEnds:
             if any(other.partner == holder.partner or 0 != other.trunk == holder.trunk for other in earlier):
                 return Side.SAME
         return Side.CHANGED if self._present_holders.isdisjoint(earlier) else Side.OTHER
-
-    def has_changed(self, holders: Collection[Holder]) -> bool:
-        """Return whether an earlier call's side has moved, or its trunk was edited or has had other partners."""
-        partners = {holder.partner for holder in holders}
-        return len(partners) > 1 or any(self._partners_by_trunk.get(trunk) != partners for _, trunk in holders if trunk)
-
-    @cached_property
-    def _partners_by_trunk(self) -> dict[int, set[str]]:
-        partners: dict[int, set[str]] = {}
-        for holder in self._present_holders:
-            partners.setdefault(holder.trunk, set()).add(holder.partner)
-        return partners
 
     @cached_property
     def _present_holders(self) -> set[Holder]:

@@ -1,4 +1,4 @@
-"""Applies the rule of ``ledgerd.carrier.duplicates.rules`` to a step's CDRs, and finds the earlier call of each.
+"""Applies the rule of ``ledgerd.carrier.duplicates.same_call`` to a step's CDRs, and finds the earlier call of each.
 
 Each side is matched by itself, because one source may have a CDR for each side where another has one for the call.
 
@@ -16,17 +16,11 @@ from typing import Final, NamedTuple
 
 from ledgerd.carrier.duplicates.call_ends import CallEnds, Holder, Holders
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
-from ledgerd.carrier.duplicates.doubts.doubtful_cdrs import BY_SOURCE, Claims, Fate, Suspect
-from ledgerd.carrier.duplicates.doubts.near_misses import NearMiss, pair_near_misses
+from ledgerd.carrier.duplicates.doubtful_cdrs import BY_SOURCE, Claims, Fate, Suspect
+from ledgerd.carrier.duplicates.near_misses import NearMiss, pair_near_misses
 from ledgerd.carrier.duplicates.nearby_calls import NearbyCalls, keys_of_copies
-from ledgerd.carrier.duplicates.overlaps.call_search import CallSearch
-from ledgerd.carrier.duplicates.overlaps.match_check import Match
-from ledgerd.carrier.duplicates.overlaps.other_dates import OtherDates
-from ledgerd.carrier.duplicates.overlaps.source_judge import SourceJudge, SourceRows
-from ledgerd.carrier.duplicates.overlaps.twin_finder import TwinFinder
-from ledgerd.carrier.duplicates.rules.look_alikes import Call, Partners, Row, SideName
-from ledgerd.carrier.duplicates.rules.one_to_one import Distance, match_one_to_one
-from ledgerd.carrier.duplicates.rules.same_call import (
+from ledgerd.carrier.duplicates.one_to_one import Distance, match_one_to_one
+from ledgerd.carrier.duplicates.same_call import (
     NEAR_MS,
     Doubt,
     Side,
@@ -37,9 +31,10 @@ from ledgerd.carrier.duplicates.rules.same_call import (
     is_other_branch,
     needs_generation,
 )
-from ledgerd.carrier.duplicates.sightings import CdrName, Sighting, name_of
+from ledgerd.carrier.duplicates.sightings import CdrName, SideName, Sighting, name_of
+from ledgerd.carrier.duplicates.zone_copies import ZoneCopyFinder
 from ledgerd.carrier.routed_calls.examination import ReadCall
-from ledgerd.carrier.routed_calls.fingerprint import PLATFORM, UNNAMED_EXPORT, Fingerprint
+from ledgerd.carrier.routed_calls.fingerprint import UNNAMED_EXPORT, Fingerprint, layout_of
 from ledgerd.carrier.routed_calls.table import Delivery
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
@@ -83,14 +78,11 @@ class CallMatcher:
         documents_of: Callable[[int], Sequence[bytes]],
     ) -> None:
         self._delivered, self._ends, self._reads, self._cdrs = delivered, ends, reads, cdrs
-        self._documents_of, calls = documents_of, [read.call for read in reads]
-        self.nearby = NearbyCalls(delivered, calls, cdrs)
-        self._search = CallSearch(delivered, self.nearby, calls)
+        self._documents_of = documents_of
+        self.nearby = NearbyCalls(delivered, [read.call for read in reads], cdrs)
         self._shared_ids = delivered.layouts_with_shared_call_ids() if self.nearby.has_several_sources else set()
         self._matches = defaultdict[int, dict[str, _Candidate]](dict)
         self._doubts: dict[int, Suspect] = {}
-        self._partners: dict[int, Partners] = {}
-        """By the identity of a route, which ``ends`` keeps."""
         self._claims: Claims
         """Of the writer that is being matched."""
         self._savers: list[Callable[[sqlite3.Connection], None]] = []
@@ -103,19 +95,15 @@ class CallMatcher:
 
     def _match(self, writer: int, indexes: Sequence[int]) -> None:
         self._claims = claims = Claims(self._delivered.doubts, writer, self._cdrs, indexes)
-        twins = TwinFinder(self._delivered, self.nearby, self._search, {index: self._cdrs[index] for index in indexes})
         self._match_discarded()
         misses = self._match_with_other_sources(indexes) if self.nearby.has_several_sources else []
-        OtherDates(self._delivered, self.nearby, writer, self._cdrs).propose(indexes, self._matches)
-        if self.nearby.slots_by_writer or writer == UNNAMED_EXPORT:
-            self._judge_as_a_whole(writer, indexes)
+        if self.nearby.slots_by_writer:
+            self._doubts |= self._find_zone_copies(writer, indexes)
         if misses:
-            is_one_to_one = not twins.is_known and writer != UNNAMED_EXPORT
             misses = [each for each in misses if _DIRECTIONS[each.side[0]] not in self._matches.get(each.position, ())]
             taken = {side for index in indexes for side in self._matched_sides(index)}
-            self._doubts |= pair_near_misses(misses, self._doubts, taken, claims if is_one_to_one else None)
-        if writer != UNNAMED_EXPORT and twins.is_suspected(self._partners_of, partial(self._describe, indexes[0])):
-            self._find_twins(twins, indexes)
+            # The rows of sensitive calls do not name their file, so several of them may repeat one call.
+            self._doubts |= pair_near_misses(misses, self._doubts, taken, None if writer == UNNAMED_EXPORT else claims)
         if self._doubts:
             leaders = self._leaders_among(indexes)
             self._doubts |= {index: self._doubts[first] for index, first in leaders.items() if first in self._doubts}
@@ -149,101 +137,44 @@ class CallMatcher:
                 held[index] = claims.rows_of(index, suspect, self._documents_of(index), has_other_side=has_other_side)
                 taken += suspect.sides if suspect.rank is not None else ()
         self._savers.append(partial(claims.save, held=held, lapsed=claims.outranked_by(taken)))
-        # The later parts of these calls may already be recorded.
-        slots = {self._doubts[index].earlier.number_slot for index in held}
-        self._savers.append(partial(self._delivered.reviews.mark, slots=slots))
 
     def _is_separate(self, index: int) -> bool:
         return self._delivered.is_separate(self._documents_of(index)[0])
 
-    def _judge_as_a_whole(self, writer: int, indexes: Sequence[int]) -> None:
-        """Add the doubts that only the CDRs of a source together give rise to."""
-        judge = SourceJudge(self._delivered, self.nearby, self._search, writer)
-        if not judge.has_rivals:
-            return
-        if judge.admit(len(indexes)):
-            self._add_doubts_of(judge, indexes)
-        if judge.has_skipped:
-            slots = {self._cdrs[index].number_slot for index in indexes}
-            self._savers.append(partial(self._delivered.reviews.mark, slots=slots, is_unsearched=True))
+    def _find_zone_copies(self, writer: int, indexes: Sequence[int]) -> dict[int, Suspect]:
+        """Return the doubts about a writer's CDRs if it repeats another source in a different time zone."""
+        finder = ZoneCopyFinder(self.nearby, self._cdrs, writer, self._have_same_partners)
+        new = [index for index in indexes if index not in self._matches and not self.nearby.with_call_id(index)]
+        shifts = finder.find_shifts(new, self._delivered.zone_comparisons)
+        if self._claims.has_any:
+            # The last rows of a file may be too few to show the shift again.
+            shifts |= self._delivered.doubts.zone_shifts(writer)
+        taken = {side for index in indexes for side in self._matched_sides(index)} if shifts else set()
+        leaders = self._leaders_among(new) if shifts else {}
+        suspects: dict[int, Suspect] = {}
+        copies = finder.find_copies([index for index in new if index not in leaders], shifts)
+        for copy in sorted(copies, key=lambda copy: copy.gap_ms):
+            # A call accounts for only one CDR of a source, so the closest one claims it.
+            sides = [side for side in self._free_sides(copy.position, copy.earlier) if side not in taken]
+            if sides and copy.position not in suspects:
+                suspects[copy.position] = Suspect(Verdict.OTHER_CLOCK, copy.earlier.cdr, sides)
+                taken.update(sides)
+        return suspects
 
-    def _add_doubts_of(self, judge: SourceJudge, indexes: Sequence[int]) -> None:
-        partners = {index: own for index in indexes if any(own := self._unmatched_partners(index))}
-        leaders = self._leaders_among([index for index in indexes if index in partners or index in self._matches])
-        matches = [
-            Match(
-                Row(index, self._cdrs[index], self._partners_of(index)), match.earlier.cdr, self._matched_sides(index)
-            )
-            for index in indexes
-            for match in [*self._matches.get(index, {}).values()][:1]
-            if match.distance != _DECIDED
-        ]
-        rows = SourceRows(
-            unmatched=[Row(index, self._cdrs[index], own) for index, own in partners.items() if index not in leaders],
-            matches=matches,
-            taken={side for index in indexes for side in self._matched_sides(index)},
-            describe=partial(self._describe, indexes[0]),
-            judged=self._claims.before.keys(),
-        )
-        self._doubts |= (doubts := judge.find_doubts(rows))
-        for match in matches:
-            if (suspect := doubts.get(match.row.position)) is not None and suspect.sides == match.sides:
-                del self._matches[match.row.position]
-        self._savers.append(judge.save)
+    def _have_same_partners(self, index: int, earlier: Sighting) -> bool:
+        return self._compare_sides(index, earlier).agree
 
-    def _find_twins(self, twins: TwinFinder, indexes: Sequence[int]) -> None:
-        """Add the doubts about CDRs that repeat another of their source under another Call-ID."""
-
-        def describe(earlier: Sighting) -> Call:
-            call = self._describe(indexes[0], earlier)
-            return call._replace(
-                is_reported=any(self._claims.is_claimed(side, BY_SOURCE) for side in enumerate(call.names))
-            )
-
-        new = [index for index in indexes if not self._find_in_own_source(index).directions]
-        leaders, own, rows = self._leaders_among(new), dict[int, Call](), list[Row]()
-        for index in (index for index in new if index not in leaders):
-            cdr, name = self._cdrs[index], name_of(self._cdrs[index])
-            names = dict(self._matched_sides(index))
-            own[index] = Call(
-                cdr, self._partners_of(index), (names.get(0, name), names.get(1, name)), is_reported=False
-            )
-            if index not in self._doubts and any(partners := self._unmatched_partners(index)):
-                rows.append(Row(index, cdr, partners))
-        self._doubts |= twins.find_doubts(rows, own, describe, self._claims.before)
-        self._savers.append(twins.save)
-
-    def _partners_of(self, index: int) -> Partners:
-        route = self._reads[index].route
-        if (partners := self._partners.get(id(route))) is None:
-            partners = self._partners[id(route)] = _partners_in(self._ends.holders_of(route))
-        return partners
-
-    def _unmatched_partners(self, index: int) -> Partners:
-        """Return a CDR's partners at the sides that no earlier CDR is known to have."""
-        with_call_id = self.nearby.with_call_id(index)
-        if not with_call_id and index not in self._matches:
-            return self._partners_of(index)
-        if self._cdrs[index].source == PLATFORM and any(earlier.cdr.source == PLATFORM for earlier in with_call_id):
-            # Between platforms, a common Call-ID decides.
-            return "", ""
-        (customer, supplier), known = self._partners_of(index), set(self._matches.get(index, ()))
-        if with_call_id:
-            known |= self._find_in_own_source(index).directions
-        return "" if INCOMING in known else customer, "" if OUTGOING in known else supplier
-
-    def _describe(self, index: int, earlier: Sighting) -> Call:
-        """Return an earlier CDR as it is compared with those that have the writer of a CDR."""
-        originals, writer = self._originals_of(index, earlier), self._cdrs[index].writer
-        names = [originals[direction].name if direction in originals else None for direction in _DIRECTIONS]
-        is_reported = any(
-            each.cdr.writer == writer and each is not earlier
-            for direction, original in originals.items()
-            for each in self.nearby.cdrs_of_side(original, direction)
-        ) or any(self._claims.is_claimed(side, BY_SOURCE) for side in enumerate(names))
-        holders = self._holders_of(index, earlier)
-        changed = [side for side, each in enumerate(_DIRECTIONS) if self._ends.has_changed(holders.get(each, ()))]
-        return Call(earlier.cdr, _partners_in(holders), (names[0], names[1]), is_reported, tuple(changed))
+    def _free_sides(self, index: int, earlier: Sighting) -> list[SideName]:
+        """Return the sides of an earlier call that a CDR has too, and that no other CDR of its writer accounts for."""
+        writer = self._cdrs[index].writer
+        named = self._ends.holders_of(self._reads[index].route)
+        sides = []
+        for direction, original in self._originals_of(index, earlier).items():
+            side = _DIRECTIONS.index(direction), original.name
+            is_matched = any(other.cdr.writer == writer for other in self.nearby.cdrs_of_side(original, direction))
+            if direction in named and not is_matched and not self._claims.is_claimed(side, BY_SOURCE):
+                sides.append(side)
+        return sides
 
     def _match_with_other_sources(self, indexes: Sequence[int]) -> list[NearMiss]:
         """Match a writer's CDRs, and return the calls that they nearly match."""
@@ -416,15 +347,16 @@ class CallMatcher:
     def save(self, db: sqlite3.Connection, sightings: Sequence[Sighting]) -> None:
         """Remember CDRs, in the open transaction of ``db``."""
         self._delivered.save(db, sightings, self._shared_ids)
+        compared = {
+            (layout_of(self._cdrs[index].writer), layout_of(match.earlier.cdr.writer))
+            for index, matches in self._matches.items()
+            for match in matches.values()
+        }
+        self._delivered.mark_compared(db, compared)
         # They refer to this object, and that cycle would keep the step's calls in memory.
         savers, self._savers = self._savers, []
         for save in savers:
             save(db)
-
-
-def _partners_in(holders: Holders) -> Partners:
-    customer, supplier = (max((holder.partner for holder in holders.get(side, ())), default="") for side in _DIRECTIONS)
-    return customer, supplier
 
 
 def _closest_that_are_same(candidates: Iterable[_Candidate]) -> dict[Sighting, _Candidate]:

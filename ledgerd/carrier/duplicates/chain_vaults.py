@@ -20,8 +20,7 @@ from ledger.cdr import Leg, call_commitments, record_keys_of_calls
 from ledger.errors import StoreLocked
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.carrier.duplicates.overlaps.erased_sides import ErasedSides
-from ledgerd.carrier.duplicates.overlaps.recorded_numbers import PartyReader
+from ledgerd.carrier.duplicates.erased_sides import ErasedSides
 from ledgerd.carrier.routed_calls.shared_vaults import shared_vault
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.intake.agent.building.build_results import content_hash_input
@@ -48,8 +47,6 @@ class ChainVault(NamedTuple):
     """Returns whether the chain has calls that are not in its vault yet."""
     read_transaction: Callable[[bytes], bytes | None] = lambda _tx_id: None
     """Returns an encoded transaction if the chain runs and its node has it. Raises StoreError."""
-    parties: PartyReader | None = None
-    """None if the chain is retired."""
 
     @property
     def exists(self) -> bool:
@@ -131,10 +128,6 @@ class ChainVaults:
             counts = read_call_counts(self._own, day, day)
             self._earlier_by_day[day] = chains & {count.chain for count in counts if count.outcome == DELIVERED}
         return self._earlier_by_day[day]
-
-    def party_readers(self) -> list[PartyReader]:
-        """Return those of the chains that take calls."""
-        return [vault.parties for vault in self.by_chain.values() if vault.parties]
 
     def is_retired(self, chain: str) -> bool:
         """Return whether a chain takes no more calls, or is gone."""

@@ -8,6 +8,7 @@ Source: docs/operate/duplicates.md.
 from __future__ import annotations
 
 import sqlite3
+from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
 from operator import itemgetter
@@ -15,16 +16,12 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ledgerd.carrier.duplicates.doubts.cut_calls import CutCalls
-from ledgerd.carrier.duplicates.doubts.doubtful_cdrs import DoubtfulCdrs
-from ledgerd.carrier.duplicates.doubts.parallel_sources import ParallelSources
-from ledgerd.carrier.duplicates.doubts.recorded_calls import RecordedCalls
-from ledgerd.carrier.duplicates.doubts.recorded_copies import RecordedCopies
-from ledgerd.carrier.duplicates.doubts.review_state import ReviewState
-from ledgerd.carrier.duplicates.doubts.uncompared_sources import UncomparedSources
+from ledger.util.time_units import DAY_MS
+from ledgerd.carrier.duplicates.doubtful_cdrs import DoubtfulCdrs
 from ledgerd.carrier.duplicates.fingerprints import CALLER_BITS, FingerprintKeys
-from ledgerd.carrier.duplicates.known_overlaps import KnownOverlaps
-from ledgerd.carrier.duplicates.rules.same_call import LONG_CALL_MS
+from ledgerd.carrier.duplicates.paired_calls import PairedCalls
+from ledgerd.carrier.duplicates.recorded_copies import RecordedCopies
+from ledgerd.carrier.duplicates.same_call import LONG_CALL_MS
 from ledgerd.carrier.duplicates.sightings import (
     CALLED_SHIFT,
     CALLER_SHIFT,
@@ -44,7 +41,6 @@ from ledgerd.carrier.routed_calls.fingerprint import (
     NUMBER_SLOT_SHIFT,
     PLATFORM,
     UNDONE,
-    Fingerprint,
     first_key_at,
 )
 from ledgerd.carrier.routed_calls.table import KEEP_MS
@@ -52,6 +48,7 @@ from ledgerd.carrier.routed_calls.withdrawn_calls import WithdrawnCall
 from ledgerd.intake.vault.vault import Vault
 
 _INSERT_ROWS: Final = 90
+_AROUND_MS: Final = (-2 << NUMBER_SLOT_BITS, 2 << NUMBER_SLOT_BITS)
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS delivered_call (
         key INTEGER, offset_ms INTEGER, talk_ms INTEGER, identity INTEGER, outcome INTEGER, content INTEGER,
@@ -68,6 +65,9 @@ _SCHEMA: Final = (
     "CREATE TABLE IF NOT EXISTS source_slot (slot INTEGER, source INTEGER, PRIMARY KEY (slot, source)) WITHOUT ROWID",
     """CREATE TABLE IF NOT EXISTS shared_call_ids (
         layout INTEGER, other INTEGER, PRIMARY KEY (layout, other)
+    ) WITHOUT ROWID""",
+    """CREATE TABLE IF NOT EXISTS compared_sources (
+        layout INTEGER, other INTEGER, PRIMARY KEY (layout, other)  -- the first is the larger
     ) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS separate_call (document BLOB PRIMARY KEY, decided_ms INTEGER) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS undone_call (call_id INTEGER, key INTEGER, PRIMARY KEY (call_id, key)) WITHOUT ROWID",
@@ -116,10 +116,12 @@ class DeliveredCalls:
     """The delivered calls in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
-        self._vault, self.overlaps = vault, KnownOverlaps(vault)
-        self.parallel, self.uncompared, self.cuts = ParallelSources(vault), UncomparedSources(vault), CutCalls(vault)
-        self.doubts, self.copies = DoubtfulCdrs(vault), RecordedCopies(vault, self.parallel)
-        self.recorded, self.reviews = RecordedCalls(vault), ReviewState(vault)
+        self._vault = vault
+        self.doubts = DoubtfulCdrs(vault)
+        self.copies = RecordedCopies(vault)
+        self.pairs = PairedCalls(vault)
+        self.zone_comparisons: dict[tuple[int, int], deque[int | None]] = {}
+        """See ``zone_copies.RecentComparisons``."""
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
         with vault.transaction() as db:
             for statement in _SCHEMA:
@@ -154,24 +156,14 @@ class DeliveredCalls:
         with self._vault.read_connection() as db:
             return msgspec.json.decode(db.execute(query, (str(sorted(slots)), *values)).fetchone()[0], type=list[int])
 
-    def keys_like(
-        self, key_slots: Collection[int], cdrs: Sequence[Fingerprint], *, has_both: bool, limit: int
-    ) -> list[int]:
-        """Return up to some keys of the CDRs with the duration and one or both numbers of any, in slots of a key."""
-        among = "IN (SELECT value FROM json_each(?))"
-        query = f"""SELECT call.key FROM json_each(?) AS slot CROSS JOIN delivered_call AS call
+    def keys_with_called_number(self, key_slots: Collection[int], hashes: Collection[int]) -> list[int]:
+        """Return the keys of the CDRs in some slots of a key that have one of some hashes of a called number."""
+        query = f"""SELECT json_group_array(call.key) FROM json_each(?) AS slot CROSS JOIN delivered_call AS call
             WHERE call.key >= slot.value << {CALL_ID_BITS} AND call.key < slot.value + 1 << {CALL_ID_BITS}
-                AND talk_ms > 0 AND talk_ms / 1000 {among} AND (identity >> {CALLED_SHIFT} {among}
-                {"AND" if has_both else "OR"} (identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} {among}) LIMIT ?"""  # noqa: S608 - constants
-        seconds = {cdr.talk_ms // 1000 + step for cdr in cdrs for step in (-1, 0, 1)}
-        values = key_slots, seconds, {cdr.called for cdr in cdrs}, {cdr.caller for cdr in cdrs}
+                AND identity >> {CALLED_SHIFT} IN (SELECT value FROM json_each(?))"""  # noqa: S608 - constants
         with self._vault.read_connection() as db:
-            return [key for (key,) in db.execute(query, (*(str([*each]) for each in values), limit))]
-
-    def count_in_slots(self, slots: Collection[int]) -> int:
-        """Return the number of rows in some slots."""
-        with self._vault.read_connection() as db:
-            return int(db.execute(f"SELECT count(*) FROM {_IN_SLOTS}", (str(sorted(slots)),)).fetchone()[0])  # noqa: S608 - constants
+            (keys,) = db.execute(query, (str(sorted(key_slots)), str([*hashes]))).fetchone()
+        return msgspec.json.decode(keys, type=list[int])
 
     def keys_of_long_calls(self, call_ids: Collection[int]) -> list[int]:
         """Return the keys of the long calls that have one of some hashes of a Call-ID."""
@@ -186,15 +178,20 @@ class DeliveredCalls:
         with self._vault.read_connection() as db:
             return db.execute(query, (first_slot, last_slot, other_than)).fetchall()
 
-    def has_several_writers(self) -> bool:
-        """Return whether the calls are from more than one ``Fingerprint.writer``."""
-        with self._vault.read_connection() as db:
-            return bool(db.execute("SELECT min(source) < max(source) FROM source_slot").fetchone()[0])
-
     def layouts_with_shared_call_ids(self) -> set[tuple[int, int]]:
         """Return the pairs of layouts that have given a call the same Call-ID."""
         with self._vault.read_connection() as db:
             return set(db.execute("SELECT layout, other FROM shared_call_ids"))
+
+    def compared_layouts(self) -> set[frozenset[int]]:
+        """Return the pairs of layouts that have had a call in common."""
+        with self._vault.read_connection() as db:
+            return set(map(frozenset, db.execute("SELECT layout, other FROM compared_sources")))
+
+    @staticmethod
+    def mark_compared(db: sqlite3.Connection, pairs: Iterable[tuple[int, int]]) -> None:
+        """Remember layouts that have a call in common, in the open transaction of ``db``."""
+        db.executemany("INSERT OR IGNORE INTO compared_sources VALUES (max(?1, ?2), min(?1, ?2))", pairs)
 
     def save(self, db: sqlite3.Connection, sightings: Sequence[Sighting], layouts: Iterable[tuple[int, int]]) -> None:
         """Remember CDRs, and layouts that share Call-IDs, in the open transaction of ``db``."""
@@ -229,7 +226,10 @@ class DeliveredCalls:
         by_slot = {(cdr.key >> NUMBER_SLOT_SHIFT, cdr.source, cdr.platform): cdr for cdr in cdrs}
         slots = {(cdr.number_slot, cdr.writer) for cdr in by_slot.values()}
         db.executemany("INSERT OR IGNORE INTO source_slot VALUES (?, ?)", slots)
-        self.reviews.mark(db, (slot for slot, _ in slots))
+        # One CDR stands for its slot, which may reach into another day.
+        self.pairs.forget(
+            {(cdr.setup_ms + margin_ms) // DAY_MS for cdr in by_slot.values() for margin_ms in _AROUND_MS}
+        )
         db.executemany("INSERT OR IGNORE INTO shared_call_ids VALUES (?, ?)", layouts)
 
     def mark_separate(self, documents: Iterable[bytes], now_ms: int) -> None:
@@ -275,10 +275,6 @@ class DeliveredCalls:
             db.execute("DELETE FROM source_slot WHERE slot < ?", (before_ms >> NUMBER_SLOT_BITS,))
             db.execute("DELETE FROM withdrawn_side WHERE setup_ms < ?", (before_ms,))
             db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))
-            self.overlaps.prune(db, before_ms >> NUMBER_SLOT_BITS)
-            self.reviews.prune(db, before_ms)
-            for findings in (self.parallel, self.uncompared, self.cuts):
-                findings.prune(db, before_ms)
             self.doubts.prune(db, first_key_at(before_ms))
             self.copies.prune(db, first_key_at(before_ms))
 

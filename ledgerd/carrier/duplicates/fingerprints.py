@@ -139,13 +139,6 @@ def hash_numbers(keys: FingerprintKeys, places: Sequence[tuple[Digits, int]]) ->
     ]
 
 
-def hash_called_number(keys: FingerprintKeys, call: SourceCall, slots: Sequence[int]) -> list[int]:
-    """Return the hash that a call's called number has in each of many slots; none if it has no such number."""
-    digits, _ = digits_of(call)
-    hashes = _hashes(keys.numbers, [f"{slot} {digits}" for slot in slots], "I") if digits else ()
-    return [value % _CALLED_NUMBERS or 1 for value in hashes]
-
-
 def hash_lrn_of(keys: FingerprintKeys, call: SourceCall, slot: int) -> int:
     """Return the hash that a call's LRN has in a slot of time; 0 if it has none."""
     lrn = find_lrn(call, dial_string(call.callee))

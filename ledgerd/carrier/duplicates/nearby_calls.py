@@ -18,11 +18,11 @@ from msgspec.structs import replace
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls, Wanted
 from ledgerd.carrier.duplicates.fingerprints import Digits, Numbers, digits_of, hash_lrn_of, hash_numbers
-from ledgerd.carrier.duplicates.rules.clock_shifts import SHIFT_SLOTS
-from ledgerd.carrier.duplicates.rules.same_call import (
+from ledgerd.carrier.duplicates.same_call import (
     LONG_CALL_MS,
     NEAR_MS,
     START_TOLERANCE_MS,
+    ZONE_MARGIN_MS,
     ZONE_SHIFTS_MS,
     ZONE_STEP_MS,
     apart_ms,
@@ -44,8 +44,6 @@ from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 
 _ZONE_SLOTS: Final = (max(ZONE_SHIFTS_MS) >> NUMBER_SLOT_BITS) + 2
 _KEY_SLOT_MS: Final = 1 << KEY_SLOT_BITS
-_ZONE_MARGIN_MS: Final = _KEY_SLOT_MS // 2
-"""How far from the shifted time a call in another time zone is looked for."""
 
 
 def keys_of_copies(cdr: Fingerprint) -> tuple[int, ...]:
@@ -82,6 +80,8 @@ class NearbyCalls:
         self._digits: dict[int, Digits] = {}
         self._by_name: dict[CdrName, Sighting] = {}
         self._by_key: dict[int, list[Sighting]] = {}
+        self._by_called: dict[tuple[int, int], list[Sighting]] = {}
+        """By slot and hash."""
         self._copies = defaultdict[tuple[CdrName, str], list[Sighting]](list)
         self.indexes_by_writer = _group_by_writer(cdrs)
         self.slots_by_writer = self._read_writers()
@@ -112,7 +112,7 @@ class NearbyCalls:
             return {}
         first, last, writers = min(own)[0], max(own)[0], {writer for _, writer in own}
         sole_writer = min(writers) if len(writers) == 1 else None
-        stored = self._delivered.sources_between(first - SHIFT_SLOTS, last + SHIFT_SLOTS, other_than=sole_writer)
+        stored = self._delivered.sources_between(first - _ZONE_SLOTS, last + _ZONE_SLOTS, other_than=sole_writer)
         slots: dict[int, set[int]] = {}
         for slot, writer in (*stored, *own) if sole_writer is None else stored:
             slots.setdefault(writer, set()).add(slot)
@@ -173,7 +173,7 @@ class NearbyCalls:
                 if cdr.is_answered and cdr.call_id_form and cdr.layout == layout:
                     setup_ms, call_id = cdr.setup_ms, cdr.call_id
                     for shift_ms in ZONE_SHIFTS_MS:
-                        for time_ms in (setup_ms + shift_ms - _ZONE_MARGIN_MS, setup_ms + shift_ms + _ZONE_MARGIN_MS):
+                        for time_ms in (setup_ms + shift_ms - ZONE_MARGIN_MS, setup_ms + shift_ms + ZONE_MARGIN_MS):
                             if time_ms >> NUMBER_SLOT_BITS in slots:
                                 yield first_key_at(time_ms) + call_id
 
@@ -186,7 +186,7 @@ class NearbyCalls:
         }
         for shift_ms in (ZONE_STEP_MS * count for count in halves - {0}):
             for cdr in self._cdrs:
-                for margin_ms in () if cdr.is_answered else (-_ZONE_MARGIN_MS, _ZONE_MARGIN_MS):
+                for margin_ms in () if cdr.is_answered else (-ZONE_MARGIN_MS, ZONE_MARGIN_MS):
                     yield first_key_at(cdr.setup_ms + shift_ms + margin_ms) + cdr.call_id
 
     def _keys_of_parts(self) -> Iterator[int]:
@@ -204,16 +204,25 @@ class NearbyCalls:
             if name not in self._by_name:
                 self.add(sighting)
 
-    @property
-    def sightings(self) -> Collection[Sighting]:
-        """All the CDRs that have been read or added."""
-        return self._by_name.values()
+    def read_by_called_number(self, key_slots: Collection[int], hashes: Collection[int]) -> None:
+        """Add the stored CDRs of some minutes that have one of some hashes of a called number. Raises StoreError."""
+        self.read(self._delivered.keys_with_called_number(key_slots, hashes))
+
+    def with_called_number(self, slot: int, called: int) -> Sequence[Sighting]:
+        """Return the CDRs of a slot that have a hash of a called number."""
+        return self._by_called.get((slot, called), ())
+
+    def number_tag(self, index: int) -> int:
+        """Return a hash of a CDR's called number that is equal at all times. It must not be stored."""
+        ((called, _),) = self.numbers_at([(index, 0)])
+        return called
 
     def add(self, sighting: Sighting) -> None:
         """Let the step's later CDRs find one, or what has been added to it."""
         known = self._by_name.setdefault(sighting.name, sighting)
         if known is sighting:
             self._by_key.setdefault(sighting.cdr.key, []).append(sighting)
+            self._by_called.setdefault((sighting.cdr.number_slot, sighting.cdr.called), []).append(sighting)
         else:
             known.passages += sighting.passages
             known.originals = known.originals | sighting.originals

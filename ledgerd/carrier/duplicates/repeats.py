@@ -25,7 +25,7 @@ from ledgerd.carrier.duplicates.chain_vaults import ChainVaults
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.fingerprints import make_fingerprints
 from ledgerd.carrier.duplicates.interrupted_steps import InterruptedSteps
-from ledgerd.carrier.duplicates.rules.same_call import Doubt
+from ledgerd.carrier.duplicates.same_call import Doubt
 from ledgerd.carrier.duplicates.sightings import name_of
 from ledgerd.carrier.duplicates.vault_search import Recover, VaultSearch
 from ledgerd.carrier.routed_calls.examination import ReadCall
@@ -266,22 +266,6 @@ class RepeatFinder:
                 for index, (routed, _) in enumerate(self._calls)
             )
             self._matcher.save(db, list(filter(None, sightings)))
-            if self._earlier.vaults.erased:
-                self._list_copies_of_erased(db)
-
-    def _list_copies_of_erased(self, db: sqlite3.Connection) -> None:
-        for index, ((routed, read), cdr) in enumerate(zip(self._calls, self._fingerprints, strict=True)):
-            if (finding := self._findings.get(index)) is not None and finding.doubt:
-                # A person has decided that it is a further call.
-                continue
-            new = {partner for delivery in routed.delivered for partner in delivery.partners}
-            # The partners of an interrupted step count as repeated, although the call is new.
-            new -= routed.repeated_for if routed.is_repeat else set()
-            ends = [(each.partner, self._ends.direction_of(each, read.call)) for each in routed.routes]
-            added = [end for end in ends if end[0] in new]
-            self._earlier.delivered.copies.save(
-                db, self._earlier.vaults.erased.find_copies(db, cdr, added, routed.taken_ms)
-            )
 
 
 def _documents_of(calls: Sequence[tuple[RoutedCall, ReadCall]], index: int) -> list[bytes]:

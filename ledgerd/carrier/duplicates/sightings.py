@@ -59,6 +59,8 @@ _ORIGINAL: Final = struct.Struct("<?qi")
 Columns = tuple[int, int, int, int, int, int, int, bytes | None]
 CdrName = tuple[int, int]
 """The columns ``key`` and ``content`` of a CDR's rows."""
+SideName = tuple[int, CdrName]
+"""0 for the customer's side of a call or 1 for the supplier's, and the CDR from which it was first delivered."""
 
 
 class End(NamedTuple):

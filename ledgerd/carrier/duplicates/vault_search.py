@@ -11,7 +11,7 @@ from ledger.errors import LedgerError
 from ledgerd.carrier.duplicates.call_ends import CallEnds, has_same_trunks
 from ledgerd.carrier.duplicates.chain_vaults import ChainVaults, RecordedSide
 from ledgerd.carrier.duplicates.fingerprints import FingerprintKeys, make_fingerprints
-from ledgerd.carrier.duplicates.rules.same_call import Doubt, is_copy
+from ledgerd.carrier.duplicates.same_call import Doubt, is_copy
 from ledgerd.carrier.routed_calls.examination import ReadCall
 from ledgerd.carrier.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.routed_calls.table import RoutingTable

@@ -5,6 +5,7 @@ Source: docs/operate/service.md, "Reconciliation".
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Final, Literal, get_args
 
 import msgspec
@@ -129,6 +130,13 @@ class OpenItem(msgspec.Struct, frozen=True):
     """The calls precede an account that is based on your records alone, which earlier rates extend."""
 
 
+def describe_worth(item: OpenItem) -> str:
+    """Return the value of an item's calls as a phrase."""
+    if item.worth is None:
+        return "of unknown value"
+    return f"worth about {Decimal(item.worth.amount):,} {item.worth.currency}"
+
+
 class UnmatchedTrunk(msgspec.Struct, frozen=True):
     """A partner's trunk that no recent call has matched."""
 
@@ -188,7 +196,7 @@ class Reconciliation(msgspec.Struct, frozen=True):
     unrecognised: list[UnrecognisedCalls] | None = None
     """Of all days. Null while the service reads earlier calls again, as after a restore."""
     notices: list[str] = msgspec.field(default_factory=list)
-    """For a partner and a span of time, what to check about its sources. This stops no closing."""
+    """For a partner and a span of time, the suspicions that stop no closing. Requires the role ``settle-read``."""
 
     def totals(self) -> dict[str, Size]:
         """Return the sums of all days: ``received``, each outcome, and ``remainder``."""

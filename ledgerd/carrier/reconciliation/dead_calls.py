@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from ledgerd.carrier.duplicates.rules.same_call import DOUBT
+from ledgerd.carrier.duplicates.same_call import DOUBT
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.intake.agent.call_counts import CallCount

@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Final
+from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.installation.reconciliation import ItemKind, OpenItem, Size, Worth
+from ledgerd.carrier.installation.reconciliation import ItemKind, OpenItem, Size, Worth, describe_worth
 from ledgerd.carrier.reconciliation.call_flow import NAMED_PARTNERS_MAX
-from ledgerd.carrier.reconciliation.findings import Finding
+from ledgerd.carrier.reconciliation.findings import Advice, Finding, format_days
 from ledgerd.carrier.statements.own_calls import OwnCalls
 from ledgerd.rating.money import format_total
-from ledgerd.rating.periods import DAYS_MAX, Calendar, Days, format_day, format_period, runs_of
+from ledgerd.rating.periods import DAYS_MAX, Calendar, format_day, format_period
 
 _IF_UNNAMED: Final = (
     "If their CDRs name none or arrived over 35 days ago, also send CDRs with that side, or confirm that such calls "
@@ -77,11 +77,6 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Retry in a few minutes",
         "",
     ),
-    "comparing_calls": (
-        "an unknown number of calls that are still being checked for duplicates",
-        "Retry in a few minutes",
-        "",
-    ),
     "no_agreement": (
         "{size}{with_partner} that no agreement covers",
         "Make an agreement that starts on {first_day}",
@@ -117,8 +112,13 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "Withdraw the duplicates with a correction, then dismiss them under “Rejected” on the start page",
         "ledgerctl correction withdraw {partner} {period} FILE --reason TEXT",
     ),
+    "paired_calls": (
+        "{size}{with_partner} that a source has probably reported twice",
+        "Withdraw the copies or undo their import, then confirm on the Import page that the other calls are separate",
+        "ledgerctl sources list",
+    ),
     "parallel_sources": (
-        "{size} that two sources have probably both recorded",
+        "{size} that two sources may both have recorded",
         "Undo the import that repeats them, or confirm on the Import page that they are separate calls",
         "ledgerctl sources list",
     ),
@@ -179,13 +179,8 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "",
     ),
     "silent_days": (
-        "an estimated {size} from {days} (UTC), at times for which a source sent none",
-        "Import the calls of these times" + _OR_CONFIRM,
-        "ledgerctl sources list",
-    ),
-    "thin_days": (
-        "an estimated {size} from {days} (UTC), at times for which a source sent far fewer than usual",
-        "Import the calls of these times" + _OR_CONFIRM,
+        "an estimated {size} from {days} (UTC), for which none have arrived",
+        "Import the calls of these days" + _OR_CONFIRM,
         "ledgerctl sources list",
     ),
     "missing_numbers": (
@@ -196,11 +191,6 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "missing_files": (
         "an estimated {size} in files that are missing from a numbered or dated sequence",
         "Import these files" + _OR_CONFIRM,
-        "ledgerctl sources list",
-    ),
-    "shifted_day": (
-        "{size} that may have been read in the wrong time zone",
-        "See the reason on the Import page, and import the files again or confirm them",
         "ledgerctl sources list",
     ),
     "unread_files": (
@@ -238,11 +228,6 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "See the Import page, and restore the partner's profile",
         "ledgerctl sources list",
     ),
-    "unclear_attempts": (
-        "{size} without an answer, which may be failovers rather than redials",
-        "Import them with Call-IDs or the last attempt, or confirm on the Import page that they count as calls",
-        "ledgerctl sources list",
-    ),
     "undoing": (
         "{size} of an import that is still being undone",
         "See the cause of the delay on the Import page",
@@ -262,8 +247,19 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
 """For each kind of item: its text, its remedy and the command."""
 
 
+class _Case(NamedTuple):
+    """What the findings of one item have in common."""
+
+    kind: ItemKind
+    wording: str
+    partner: str
+    currency: str
+    needs_rates: bool
+    advice: Advice | None
+
+
 def make_open_items(
-    missing: Sequence[Finding],
+    findings: Sequence[Finding],
     priced: Sequence[OwnCalls],
     carrier: str,
     zones: Mapping[str, str],
@@ -274,55 +270,78 @@ def make_open_items(
     priced: the calls to estimate from. zones: the billing time zone of each partner that has had an agreement.
     own_until_ms: until when each account that is based on our records alone takes calls.
     """
-    groups = defaultdict[tuple[ItemKind, str, str, bool, str, bool], list[Finding]](list)
-    for calls in missing:
-        needs_rates = calls.kind == "no_agreement" and calls.from_ms < own_until_ms.get(calls.partner, 0)
-        currency = calls.price.currency if calls.price else ""
-        groups[
-            calls.kind, calls.wording or calls.kind, calls.partner, calls.size.calls < 0, currency, needs_rates
-        ].append(calls)
+    groups = defaultdict[_Case, list[Finding]](list)
+    for finding in findings:
+        partner = finding.partner
+        needs_rates = finding.kind == "no_agreement" and finding.from_ms < own_until_ms.get(partner, 0)
+        wording: str = finding.wording or finding.kind
+        if finding.size.calls < 0:
+            wording = "surplus"
+        elif needs_rates:
+            wording = "earlier_rates"
+        elif finding.kind == "no_agreement" and (partner not in zones or partner in own_until_ms):
+            wording = "first_agreement"
+        currency = finding.price.currency if finding.price else ""
+        groups[_Case(finding.kind, wording, partner, currency, needs_rates, finding.advice)].append(finding)
     items = []
-    for (kind, case, partner, is_surplus, currency, needs_rates), group in groups.items():
-        size = sum((calls.size for calls in group), Size())
-        # The span of a dead letter ends with its call's setup or, if that is unreadable, with its arrival.
-        first_ms = min(calls.until_ms - 1 if calls.spool else calls.from_ms or calls.until_ms for calls in group)
-        calendar = Calendar(((0, zones.get(partner, "UTC")),))
-        first_day, last_day = calendar.day_of(first_ms), calendar.day_of(max(calls.until_ms for calls in group) - 1)
-        others = sorted({calls.other_partner for calls in group})
-        values = {
-            "size": size,
-            "carrier": carrier,
-            "others": ", ".join(others) if len(others) <= NAMED_PARTNERS_MAX else f"{len(others)} partners",
-            "spool": shlex.quote(group[0].spool),
-            "partner": partner,
-            "holder": partner if any(calls.is_in_account for calls in group) else group[0].holder or "PARTNER",
-            "with_partner": f" with {partner}" * bool(partner),
-            "days": ", ".join(map(_format_run, runs_of({(calls.until_ms - 1) // DAY_MS for calls in group}))),
-            "day": format_day(first_ms // DAY_MS),
-            # The next agreement may keep the time zone, or have the default.
-            "first_day": format_day(min(first_day, first_ms // DAY_MS)),
-            "period": format_period((first_day, min(max(first_day, last_day), first_day + DAYS_MAX - 1))),
-        }
-        is_first = kind == "no_agreement" and (partner not in zones or partner in own_until_ms)
-        wording = _WORDING[
-            "surplus" if is_surplus else "earlier_rates" if needs_rates else "first_agreement" if is_first else case
-        ]
-        text, remedy, command = (part.format(**values) for part in wording)
-        worth = (
-            Worth(
-                format_total(sum(calls.price.units for calls in group if calls.price)),
-                currency,
-                is_estimate=case == "other_charges",
-            )
-            if currency
-            else _estimate(size, [calls for calls in priced if partner in {"", calls.partner}])
-        )
-        items.append(OpenItem(kind, partner, size, first_ms, worth, text, remedy, command, needs_rates))
+    for case, group in groups.items():
+        size = sum((finding.size for finding in group), Size())
+        if case.advice is None:
+            # The span of a dead letter ends with its call's setup or, if that is unreadable, with its arrival.
+            first_ms = min(calls.until_ms - 1 if calls.spool else calls.from_ms or calls.until_ms for calls in group)
+            values = _values_of(group, first_ms, zones.get(case.partner, "UTC")) | {"size": size, "carrier": carrier}
+            advice = Advice(*(part.format(**values) for part in _WORDING[case.wording]))
+        else:
+            first_ms = group[0].from_ms
+            advice = case.advice._replace(text=case.advice.text.replace("{size}", str(size)))
+        if case.currency:
+            amount = format_total(sum(finding.price.units for finding in group if finding.price))
+            worth: Worth | None = Worth(amount, case.currency, is_estimate=case.wording == "other_charges")
+        else:
+            worth = _estimate(size, [calls for calls in priced if case.partner in {"", calls.partner}])
+        items.append(OpenItem(case.kind, case.partner, size, first_ms, worth, *advice, case.needs_rates))
     return sorted(items, key=lambda item: (-item.size.seconds, item.kind, item.partner))
 
 
-def _format_run(days: Days) -> str:
-    return " to ".join(map(format_day, sorted(set(days))))
+def _values_of(group: Sequence[Finding], first_ms: int, zone: str) -> dict[str, object]:
+    """Return what the wording of an item may name."""
+    partner = group[0].partner
+    calendar = Calendar(((0, zone),))
+    first_day = calendar.day_of(first_ms)
+    last_day = calendar.day_of(max(calls.until_ms for calls in group) - 1)
+    others = sorted({calls.other_partner for calls in group})
+    return {
+        "others": ", ".join(others) if len(others) <= NAMED_PARTNERS_MAX else f"{len(others)} partners",
+        "spool": shlex.quote(group[0].spool),
+        "partner": partner,
+        "holder": partner if any(calls.is_in_account for calls in group) else group[0].holder or "PARTNER",
+        "with_partner": f" with {partner}" if partner else "",
+        "days": format_days((calls.until_ms - 1) // DAY_MS for calls in group),
+        "day": format_day(first_ms // DAY_MS),
+        # The next agreement may keep the time zone, or have the default.
+        "first_day": format_day(min(first_day, first_ms // DAY_MS)),
+        "period": format_period((first_day, min(max(first_day, last_day), first_day + DAYS_MAX - 1))),
+    }
+
+
+def group_by_question(findings: Iterable[Finding]) -> dict[str, list[Finding]]:
+    """Return findings by the ID of their question, which is empty if they have none."""
+    groups = defaultdict[str, list[Finding]](list)
+    for finding in findings:
+        groups[finding.question.id if finding.question else ""].append(finding)
+    return groups
+
+
+def make_notices(findings: Sequence[Finding], describe: Callable[[Sequence[Finding]], list[OpenItem]]) -> list[str]:
+    """Return a text for each cause among findings that stop no closing, with the value of its calls."""
+    notices = []
+    for group in group_by_question(findings).values():
+        for item in describe(group):
+            if (question := group[0].question) is None:
+                notices.append(f"Check {item.text}, {describe_worth(item)}. {item.remedy}.")
+            else:
+                notices.append(f"{question.text} This concerns {item.size}, {describe_worth(item)}.")
+    return notices
 
 
 def _estimate(size: Size, priced: Sequence[OwnCalls]) -> Worth | None:

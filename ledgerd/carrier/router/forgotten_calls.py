@@ -27,8 +27,8 @@ from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.duplicates.call_ends import CallEnds
 from ledgerd.carrier.duplicates.chain_vaults import ChainVaults, open_vault
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
+from ledgerd.carrier.duplicates.erased_sides import ErasedSide
 from ledgerd.carrier.duplicates.fingerprints import make_fingerprints
-from ledgerd.carrier.duplicates.overlaps.erased_sides import ErasedSide
 from ledgerd.carrier.duplicates.sightings import Sighting, name_of
 from ledgerd.carrier.routed_calls.examination import ReadCall
 from ledgerd.carrier.routed_calls.manifests import RowSource
@@ -180,7 +180,7 @@ class ForgottenCalls:
 
         def save(db: sqlite3.Connection) -> None:
             self._delivered.save(db, sightings + [cdr for side in newly_erased for cdr in set_aside.get(side, ())], ())
-            self._vaults.erased.save(db, [side for side in newly_erased if side not in set_aside], progress.noticed_ms)
+            self._vaults.erased.save(db, [side for side in newly_erased if side not in set_aside])
             UnheldSides.recover(db, recovered)
             counts.save(db, now_ms)
             self._source_counts.restore_hours(db, received)

@@ -29,7 +29,6 @@ from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.duplicates.chain_vaults import ChainVault, ChainVaults
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.interrupted_steps import InterruptedSteps
-from ledgerd.carrier.duplicates.overlaps.review import SETTLED_MS, Review
 from ledgerd.carrier.duplicates.repeats import EarlierCalls, RepeatFinder
 from ledgerd.carrier.routed_calls.held_calls import HeldCalls, RoutedCall
 from ledgerd.carrier.routed_calls.manifests import Manifest, ManifestLog
@@ -113,7 +112,6 @@ class Router(SpoolService):
         manifests: what became of the rows of each batch.
         sources: the same by source and file, and the hours that each source covers.
         unjoined: the calls that wait for further documents.
-        review: finds the copies among the recorded calls.
         recent: the calls that may still be on their way to an account.
         sorter: reads documents as calls.
         numbers: reads the numbers of calls, and learns the formats of their trunks.
@@ -188,7 +186,6 @@ class Router(SpoolService):
         self._forgotten = ForgottenCalls(
             self.vault, vaults, delivered, recovery, erased=self.erased_cdrs, counts=self.sources.counts
         )
-        self.review = Review(self.vault, delivered, vaults.party_readers)
         self.earlier = EarlierCalls(
             delivered=delivered,
             interrupted=InterruptedSteps(self.vault),
@@ -377,12 +374,7 @@ class Router(SpoolService):
         if is_busy:
             await asyncio.gather(*(self._deliver(name, chains[name], result) for name in result.deliveries))
             await self._in_thread(partial(self._commit, result, end, examined))
-        # The review reads the remembered calls, so it waits for those that were forgotten.
-        if is_reviewing := self.review.has_work and not self.earlier.vaults.unread:
-            await self._in_thread(partial(self.review.take_step, self.table.leg))
-            await self._in_thread(self.copies.save)
-            self._is_behind = True
-        return is_busy or is_remembering or is_reviewing
+        return is_busy or is_remembering
 
     def _remember(self, time_ms: int) -> bool:
         """Remember some forgotten calls; once a chain is read, release the calls that were held for it."""
@@ -524,9 +516,6 @@ class Router(SpoolService):
             await asyncio.sleep(UPKEEP_S)
             try:
                 await self.delete_expired()
-                await self._in_thread(partial(self.review.request, self._settings.now_ms() - SETTLED_MS))
-                if self.review.has_work:
-                    self.hurry()
             except StoreError as error:
                 self._log.error("retention: deletion failed", error=error.sentence())
 

@@ -18,7 +18,7 @@ import msgspec
 from ledger.codec import encode
 from ledger.errors import LedgerError
 from ledgerd.carrier.duplicates.repeats import RepeatFinder
-from ledgerd.carrier.duplicates.rules.same_call import Doubt
+from ledgerd.carrier.duplicates.same_call import Doubt
 from ledgerd.carrier.routed_calls.examination import Examination, ReadCall, Verdict, examine_calls, judge_calls
 from ledgerd.carrier.routed_calls.held_calls import DAMAGED, Documents, RoutedCall
 from ledgerd.carrier.routed_calls.manifests import RowCount, RowFate, RowSource, count_rows

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
-from functools import partial
 from typing import NamedTuple, Protocol
 
 from ledgerd.base.runtime.keyfile import Token
 from ledgerd.carrier.duplicates.chain_vaults import ChainVault
-from ledgerd.carrier.duplicates.overlaps.recorded_numbers import PartyReader
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import ChainHost
-from ledgerd.carrier.service.recorded_parties import has_caught_up, read_parties
 from ledgerd.carrier.workers.hub import WorkerHub
 from ledgerd.intake.agent.http_api import AgentHttpApi
 from ledgerd.intake.config.options import Address, AgentConfig
@@ -58,5 +55,4 @@ def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: boo
         accounts=accounts,
         is_spooling=lambda: agent is not None and agent.unrecorded_count > 0,
         read_transaction=lambda tx_id: None if running is None else running.node.store.body(tx_id),
-        parties=None if is_retired else PartyReader(partial(read_parties, runner), partial(has_caught_up, runner)),
     )

@@ -29,6 +29,8 @@ _ADD: Final = """INSERT INTO source_doubt SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7
     WHERE (?2, ?3) NOT IN (SELECT source, subject FROM accepted_doubt)
     ON CONFLICT DO UPDATE SET from_ms = min(from_ms, excluded.from_ms), until_ms = max(until_ms, excluded.until_ms),
         calls = calls + excluded.calls, seconds = seconds + excluded.seconds"""
+_READ: Final = "SELECT * FROM source_doubt WHERE subject != 'failovers'"
+"""Release 1.4 also asked about unanswered rows that may be failovers, on which no amount depends."""
 
 
 class DoubtLog:
@@ -58,7 +60,7 @@ class DoubtLog:
         """Return the open doubts by source and subject, and then by file."""
         doubts = defaultdict[tuple[str, DoubtSubject], dict[int, CallDoubt]](dict)
         with self._vault.read_connection() as db:
-            for file, source, subject, from_ms, until_ms, calls, seconds in db.execute("SELECT * FROM source_doubt"):
+            for file, source, subject, from_ms, until_ms, calls, seconds in db.execute(_READ):
                 doubt = CallDoubt(subject=subject, calls=calls, seconds=seconds, from_ms=from_ms, until_ms=until_ms)
                 doubts[source, subject][file] = doubt
         return doubts

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import QUARTER_HOUR_MS
 from ledgerd.carrier.duplicates.fingerprints import FingerprintKeys, make_fingerprints
-from ledgerd.carrier.duplicates.rules.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS
+from ledgerd.carrier.duplicates.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS
 from ledgerd.carrier.duplicates.sightings import CdrName, name_of
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS, Fingerprint
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall

@@ -184,13 +184,10 @@ class FileLog:
     Attributes:
         delays: by the ID of an import or the number of an undone file, why it is waiting. A full disk may be the
             reason, so this is only in memory.
-        late_starts: by source and partner, the hours of the last period that was found to begin before the source's
-            calls. Each review or closing finds it again, so this is only in memory too.
     """
 
     def __init__(self, vault: Vault) -> None:
         self._vault, self.delays = vault, dict[str | int, str]()
-        self.late_starts = dict[str, dict[str, range]]()
         with vault.transaction() as db:
             for statement in _SCHEMA:
                 db.execute(statement)

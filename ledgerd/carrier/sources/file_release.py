@@ -15,9 +15,8 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
-from ledgerd.carrier.duplicates.doubts.doubtful_cdrs import HASH_BYTES, DoubtfulSide, Fate
-from ledgerd.carrier.duplicates.rules.clock_shifts import SHIFT_MS_MAX
-from ledgerd.carrier.duplicates.rules.same_call import START_TOLERANCE_MS
+from ledgerd.carrier.duplicates.doubtful_cdrs import HASH_BYTES, DoubtfulSide, Fate
+from ledgerd.carrier.duplicates.same_call import SHIFT_MS_MAX, START_TOLERANCE_MS
 from ledgerd.carrier.duplicates.sightings import (
     PLATFORM_NUMBER_SHIFT,
     SOURCE_BYTES,
@@ -35,7 +34,6 @@ from ledgerd.carrier.routed_calls.fingerprint import (
     KEY_SLOT_BITS,
     UNDONE,
     first_key_at,
-    layout_of,
 )
 from ledgerd.carrier.routed_calls.held_calls import READ_CALLS, HeldCalls
 from ledgerd.carrier.sources.dropped_copies import DroppedCopy
@@ -189,13 +187,10 @@ class FileRelease:
                 "DELETE FROM undone_record WHERE (file, chain, partner) = (?, ?, ?)", (self._file, chain, partner)
             )
 
-    def release(self, db: sqlite3.Connection, writers: Iterable[int], withdrawn: Sequence[Sighting]) -> None:
+    def release(self, db: sqlite3.Connection, withdrawn: Sequence[Sighting]) -> None:
         """Forget the listed CDRs, in the open transaction of ``db``, while no step runs.
 
-        Args:
-            db: the router's database.
-            writers: each ``Fingerprint.writer`` that they have.
-            withdrawn: those of ``listed_copies`` that a person has withdrawn. They have to be sent again too.
+        withdrawn: those of ``listed_copies`` that a person has withdrawn. They have to be sent again too.
         """
         file, delivered = self._file, self._delivered
         db.execute(f"DELETE FROM {_LISTED}")  # noqa: S608 - a constant
@@ -221,7 +216,9 @@ class FileRelease:
         db.execute(f"INSERT OR IGNORE INTO undone_call {unmarked}")
         db.execute(_UNDO, (pack_source(UNDONE),))
         db.execute("DELETE FROM released_cdr")
-        self._forget_overlaps(db, writers)
+        db.execute("DELETE FROM source_slot WHERE source = ?", (file,))
+        delivered.pairs.forget()
+        delivered.zone_comparisons.clear()
         self._sources.forget(db, file)
 
     def _detach_copies(self, db: sqlite3.Connection, claiming_keys: Sequence[int]) -> list[DroppedCopy]:
@@ -266,22 +263,6 @@ class FileRelease:
             talk_ms=talk_ms,
             called=0,
         )
-
-    def _forget_overlaps(self, db: sqlite3.Connection, writers: Iterable[int]) -> None:
-        """Forget what the file has shown of its source, such as a wrong clock."""
-        overlaps = self._delivered.overlaps
-        db.execute("DELETE FROM source_slot WHERE source = ?", (self._file,))
-        overlaps.forget(db, self._file)
-        self._delivered.reviews.forget(db, self._file)
-        for findings in (self._delivered.parallel, self._delivered.uncompared, self._delivered.cuts):
-            findings.forget(db, self._file)
-        for writer in {self._file, *writers}:
-            for table in ("source_overlap", "look_back"):
-                delete = f"DELETE FROM {table} WHERE shift_ms != 0 AND (writer = ? OR other = ?)"  # noqa: S608 - constants
-                db.execute(delete, (writer, layout_of(writer)))
-            overlaps.suspicions_of(writer).tallies.clear()
-            overlaps.suspicions_of(writer).match_tallies.clear()
-            overlaps.suspicions_of(writer).time_tallies.clear()
 
 
 def forget_joined_parts(vault: Vault, until_ms: int) -> None:

@@ -5,16 +5,17 @@ Source: docs/connect/import.md, "Sources".
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
-from operator import add
 from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.util.time_units import HOUR_MS
+from ledgerd.carrier.duplicates.fingerprints import writers_named
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.manifests import ManifestLog, RowCount, RowFate, RowSource
 from ledgerd.carrier.routed_calls.table import KEEP_MS, RoutingTable
@@ -25,10 +26,7 @@ from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
 from ledgerd.intake.vault.vault import Vault
 
-HOUR_SLOTS: Final = 12
-SLOT_MS: Final = HOUR_MS // HOUR_SLOTS
-Slots = Mapping[int, int]
-"""By hour, a bit for each five minutes in which any call was set up; the lowest is the first."""
+DAY_HOURS: Final = 24
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS source_rows (
         file INTEGER, source TEXT, fate TEXT, rows INTEGER, read_ms INTEGER,
@@ -36,8 +34,9 @@ _SCHEMA: Final = (
     ) WITHOUT ROWID""",
     """CREATE TABLE IF NOT EXISTS switch_hour (
         source TEXT, hour INTEGER, file INTEGER,
-        switch TEXT,    -- its name and its sender, as far as they are known
-        rows INTEGER, calls INTEGER, seconds INTEGER, slots INTEGER,
+        switch TEXT,    -- its sender, if known. Release 1.4 stored "NAME via SENDER"
+        rows INTEGER, calls INTEGER, seconds INTEGER,
+        slots INTEGER,  -- unused
         PRIMARY KEY (source, hour, file, switch)
     ) WITHOUT ROWID""",
     """CREATE TABLE IF NOT EXISTS source_partner (
@@ -48,9 +47,8 @@ _SCHEMA: Final = (
 )
 _ADD_ROWS: Final = """INSERT INTO source_rows VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
     SET rows = rows + excluded.rows, read_ms = max(read_ms, excluded.read_ms)"""
-_ADD_HOUR: Final = """INSERT INTO switch_hour VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
-    rows = rows + excluded.rows, calls = calls + excluded.calls, seconds = seconds + excluded.seconds,
-    slots = slots | excluded.slots"""
+_ADD_HOUR: Final = """INSERT INTO switch_hour VALUES (?, ?, ?, ?, ?, ?, ?, 0) ON CONFLICT DO UPDATE SET
+    rows = rows + excluded.rows, calls = calls + excluded.calls, seconds = seconds + excluded.seconds"""
 
 
 class HourCount(NamedTuple):
@@ -63,25 +61,13 @@ class HourCount(NamedTuple):
     seconds: int
 
 
-class Coverage(NamedTuple):
-    """When a source, a switch or a file has calls."""
+Hours = Mapping[int, HourCount]
+"""The hours in which a source has any call, counted from 1970."""
 
-    hours: dict[int, HourCount]
-    slots: dict[int, int]
 
-    def add(self, hour: int, count: HourCount, slots: int) -> None:
-        """Count further calls of an hour."""
-        self.hours[hour] = HourCount(*map(add, self.hours[hour], count)) if hour in self.hours else count
-        self.slots[hour] = self.slots.get(hour, 0) | slots
-
-    @classmethod
-    def sum_of(cls, parts: Iterable[Coverage]) -> Coverage:
-        """Return the coverage of several together."""
-        total = cls({}, {})
-        for part in parts:
-            for hour, count in part.hours.items():
-                total.add(hour, count, part.slots[hour])
-        return total
+def sum_counts(counts: Iterable[HourCount]) -> HourCount:
+    """Return the sum of some hours."""
+    return HourCount(*map(sum, zip(HourCount(0, 0, 0), *counts, strict=True)))
 
 
 class FileRows(NamedTuple):
@@ -99,6 +85,12 @@ def source_name(source: RowSource) -> str:
     """Return the name of a source: a platform, a mapping, or all exports with the same columns."""
     layout = source.export >> FILE_BITS
     return f"export-{layout:04x}" if layout else source.mapping or kind_name(source.kind)
+
+
+def layouts_named(source: str) -> tuple[int, ...]:
+    """Return each ``layout_of(Fingerprint.writer)`` that a name from ``source_name`` may stand for."""
+    export = re.fullmatch(r"export-([0-9a-f]{4,})", source)
+    return (int(export[1], 16) << FILE_BITS,) if export else writers_named(source)
 
 
 class SourceCounts:
@@ -135,34 +127,32 @@ class SourceCounts:
         query = "SELECT total(rows) FROM source_rows WHERE file = ? AND source = ? AND fate = 'held' AND rows > 0"
         return int(db.execute(query, (source.export, source_name(source))).fetchone()[0])
 
-    def add_hours(self, db: sqlite3.Connection, source: RowSource, switch: str, calls: Sequence[RoutedCall]) -> None:
-        """Count the calls of a source that a step has read for the first time. switch: empty if unknown."""
+    def add_hours(self, db: sqlite3.Connection, source: RowSource, sender: str, calls: Sequence[RoutedCall]) -> None:
+        """Count the calls of a source that a step has read for the first time. sender: empty if unknown."""
         times = []
         for call in calls:
             is_billable = (call.routes or call.is_open) and not (call.is_repeat or call.is_held_twice)
             times.append((call.setup_ms, call.seconds if is_billable else 0))
-        self._add_times(db, source_name(source), times, file=source.export, switch=switch)
+        self._add_times(db, source_name(source), times, file=source.export, sender=sender)
 
     def restore_hours(self, db: sqlite3.Connection, calls: Iterable[tuple[RowSource, SourceCall]]) -> None:
-        """Count recorded calls that this vault has lost, if it knows their source, but not by file or switch."""
+        """Count recorded calls that this vault has lost, if it knows their source, but not by file or sender."""
         times_by_source = defaultdict[str, list[tuple[int, int]]](list)
         for source, call in calls:
             times_by_source[source_name(source)].append((call.setup_ms or call.end_ms, talk_seconds(call)))
         for name, times in times_by_source.items():
             if db.execute("SELECT 1 FROM switch_hour WHERE source = ?", (name,)).fetchone():
-                self._add_times(db, name, times, file=0, switch="")
+                self._add_times(db, name, times, file=0, sender="")
 
     def _add_times(
-        self, db: sqlite3.Connection, name: str, times: Sequence[tuple[int, int]], *, file: int, switch: str
+        self, db: sqlite3.Connection, name: str, times: Sequence[tuple[int, int]], *, file: int, sender: str
     ) -> None:
         """times: the setup of each call, and its billable seconds."""
-        seconds_by_hour, slots = defaultdict[int, list[int]](list), defaultdict[int, int](int)
+        seconds_by_hour = defaultdict[int, list[int]](list)
         for setup_ms, seconds in times:
             seconds_by_hour[setup_ms // HOUR_MS].append(seconds)
-        for slot in {setup_ms // SLOT_MS for setup_ms, _ in times}:
-            slots[slot // HOUR_SLOTS] |= 1 << slot % HOUR_SLOTS
         rows = [
-            (name, hour, file, switch, len(own), len(own) - own.count(0), sum(own), slots[hour])
+            (name, hour, file, sender, len(own), len(own) - own.count(0), sum(own))
             for hour, own in seconds_by_hour.items()
         ]
         db.executemany(_ADD_HOUR, rows)
@@ -203,12 +193,12 @@ class SourceCounts:
         with self._vault.read_connection() as db:
             return {source for (source,) in db.execute(query, (1 << FILE_BITS,))}
 
-    def read_switch(self, source: str) -> str:
-        """Return the first switch of a source, preferably one behind a watch; empty if it is unknown."""
+    def read_sender(self, source: str) -> str:
+        """Return the first sender of a source, preferably a watch; empty if it is unknown."""
         query = "SELECT switch FROM switch_hour WHERE source = ? ORDER BY switch NOT LIKE '%the watch %', hour LIMIT 1"
         with self._vault.read_connection() as db:
             row = db.execute(query, (source,)).fetchone()
-        return str(row[0]) if row else ""
+        return str(row[0]).rpartition(" via ")[2] if row else ""
 
     def read_rows(self, file: int | None = None) -> list[FileRows]:
         """Return the sums of one file, or all."""
@@ -229,31 +219,6 @@ class SourceCounts:
                     hours.setdefault(source, {})[hour] = HourCount(*count)
                 self._cached = now_hour, hours
             return self._cached[1]
-
-    def read_coverage(self, since_hour: int, span_hours_min: int) -> dict[str, dict[tuple[str, int], Coverage]]:
-        """Return by source the coverage of each switch and file. The files that span fewer hours count as file 0."""
-        any_slots = " | ".join(f"max(slots & {1 << bit})" for bit in range(HOUR_SLOTS))
-        query = f"""SELECT json_group_array(json_array(source, switch, part, hour, slots, rows, calls, seconds)) FROM (
-            SELECT source, switch, hour, {any_slots} AS slots, sum(rows) AS rows, sum(calls) AS calls,
-                sum(seconds) AS seconds, file * (file IN (SELECT file FROM switch_hour WHERE hour >= :since
-                    GROUP BY file HAVING max(hour) - min(hour) + 1 >= :span)) AS part
-            FROM switch_hour WHERE hour >= :since GROUP BY source, hour, switch, part)"""  # noqa: S608 - numbers
-        with self._vault.read_connection() as db:
-            (encoded,) = db.execute(query, {"since": since_hour, "span": span_hours_min}).fetchone()
-        parts = defaultdict[str, dict[tuple[str, int], Coverage]](lambda: defaultdict(lambda: Coverage({}, {})))
-        for source, switch, file, hour, slots, *count in msgspec.json.decode(encoded):
-            parts[source][switch, file].add(hour, HourCount(*count), slots)
-        return dict(parts)
-
-    def read_file_hours(self, source: str) -> dict[int, dict[int, HourCount]]:
-        """Return the hours of each file of a source."""
-        query = """SELECT file, hour, sum(rows), sum(calls), sum(seconds) FROM switch_hour WHERE source = ? AND file
-            GROUP BY hour, file"""
-        files = defaultdict[int, dict[int, HourCount]](dict)
-        with self._vault.read_connection() as db:
-            for file, hour, *count in db.execute(query, (source,)):
-                files[file][hour] = HourCount(*count)
-        return files
 
     def read_spans(self) -> dict[int, tuple[int, int]]:
         """Return for each file from when, and until before when, its calls were set up, in whole hours."""

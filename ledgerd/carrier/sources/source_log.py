@@ -24,7 +24,7 @@ from ledgerd.carrier.sources.file_log import FileLog
 from ledgerd.carrier.sources.file_notes import FileNotes
 from ledgerd.carrier.sources.numbered_files import NumberedFiles
 from ledgerd.carrier.sources.source_counts import SourceCounts
-from ledgerd.carrier.sources.switch_names import SwitchNames
+from ledgerd.carrier.sources.timed_out_calls import TimedOutCalls
 from ledgerd.carrier.sources.unmarked_rows import NO_FILE, UnmarkedRows
 from ledgerd.carrier.sources.waiting_charges import WaitingCharges
 from ledgerd.intake.agent.inputs.senders import Senders
@@ -81,6 +81,7 @@ class SourceLog:
         numbers: the record numbers in each export.
         unmarked: the imported rows that do not name their file.
         dropped: the calls that have to be sent again after an undo.
+        timed_out: the calls that a timer ended.
         senders: those of the rows in the spool.
     """
 
@@ -89,7 +90,9 @@ class SourceLog:
         self.unmarked, self.dropped = UnmarkedRows(vault, delivered), DroppedCopies(vault, delivered.keys)
         self.doubts, self.notes, self.charges = DoubtLog(vault), FileNotes(vault), WaitingCharges(vault)
         self.numbers = NumberedFiles(vault)
-        self.senders, self._switches, self._pruned_day = Senders(), SwitchNames(), 0
+        self.timed_out = TimedOutCalls(vault)
+        self.senders = Senders()
+        self._pruned_day = 0
         with vault.transaction() as db:
             db.execute(_SCHEMA)
 
@@ -103,7 +106,7 @@ class SourceLog:
         titles, taken = dict[str, str](), Counter[str]()
         sources = {file.source for file in files if file.number >> FILE_BITS} | self.counts.read_exports()
         for source in sorted(sources, key=lambda name: (first[name].changed_ms if name in first else 0, name)):
-            sender = self.counts.read_switch(source).rpartition(" via ")[2] or "a watch"
+            sender = self.counts.read_sender(source) or "a watch"
             title = f"exports like {first[source].name}" if source in first else f"exports from {sender}"
             taken[title] += 1
             titles[source] = title if taken[title] == 1 else f"{title} (format {taken[title]})"
@@ -148,8 +151,8 @@ class SourceLog:
             for call in new:
                 by_sender[self.senders.take(call.documents[0][1])].append(call)
             for sender, own in by_sender.items():
-                for name, written in self._switches.split(own).items():
-                    self.counts.add_hours(db, source, " via ".join(filter(None, (name, sender))), written)
+                self.counts.add_hours(db, source, sender, own)
+            self.timed_out.save(db, source.export, calls)
             self.counts.add_partners(db, source, calls, result.table)
             if len(new) < len(calls):
                 held = self.counts.count_held(db, source)
@@ -203,6 +206,7 @@ class SourceLog:
         self.notes.forget(db, file)
         self.numbers.forget(db, file)
         self.charges.forget(db, file)
+        self.timed_out.forget(db, file)
         db.execute(_REMOVE_LEGS, {"file": file})
         db.execute("DELETE FROM single_leg WHERE calls <= 0")
         db.execute("DELETE FROM file_leg WHERE file = ?", (file,))
@@ -217,6 +221,7 @@ class SourceLog:
             self.notes.prune(db, now_ms - KEEP_MS)
             self.charges.prune(db, now_ms - KEEP_MS)
             self.numbers.prune(db, now_ms - KEEP_MS)
+            self.timed_out.prune(db, now_ms - KEEP_MS)
             self.unmarked.prune(db, now_ms)
             db.execute("DELETE FROM file_leg WHERE day < ?", ((now_ms - KEEP_MS) // DAY_MS,))
         self._pruned_day = now_ms // DAY_MS

@@ -6,16 +6,14 @@ Source: docs/settle/balances.md, "What stops a signature".
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from decimal import Decimal
 from typing import Final
 
 from ledgerd.carrier.billing.postings.views import Obstacle
-from ledgerd.carrier.installation.reconciliation import OpenItem
+from ledgerd.carrier.installation.reconciliation import OpenItem, describe_worth
 
 _ON_THEIR_WAY: Final = frozenset({"waiting", "unread_messages"})
 _OTHERWISE: Final = {
     "misread": "with them",
-    "unclear_attempts": "with them",
     "moving": "without them",
     "misrouted": "with them as recorded",
     "uncomparable": "with them as recorded",
@@ -33,18 +31,12 @@ def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
     missing = [item for item in items if item.size.calls > 0]
     total = sum(item.size.calls for item in missing if item.kind not in _ON_THEIR_WAY)
     for item in missing:
-        worth = (
-            "of unknown value"
-            if item.worth is None
-            else f"worth about {Decimal(item.worth.amount):,} {item.worth.currency}"
-        )
+        worth = describe_worth(item)
         if item.kind in _ON_THEIR_WAY:
             yield Obstacle("waiting", f"{item.text}, {worth}", item.remedy)
         else:
             verb = "be wrong by" if item.kind in _OTHERWISE else "lack"
             text = f"this statement may {verb} {item.text}, {worth}"
-            if item.kind == "unclear_attempts":
-                text = f"the answer ratio of this period may count {item.text}"
             otherwise = _OTHERWISE.get(item.kind, "without them")
             yield Obstacle(
                 code="missing",

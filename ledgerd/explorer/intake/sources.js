@@ -79,15 +79,16 @@ function totalsText({ rows, read_ms: readMs }) {
 /** @type {Record<string, string[]>} by the kind of a question, its title and the effect of a confirmation */
 const DECISIONS = {
   misread: ["Calls may be billed wrongly", "Periods can then be closed with them."],
-  unclear_attempts: ["Answer ratios may be too low", "Periods can then be closed with them."],
-  parallel_sources: ["Calls may be billed twice", "You will not be asked this about these two sources again."],
+  parallel_sources: ["Calls may be billed twice", "Periods can then be closed with them."],
 };
 
 function questionView(question, { mayEdit, refresh }) {
   const size = `About ${f.plural(question.size.calls, "call")}${question.worth ? `, worth about ${money(question.worth.amount, question.worth.currency)}` : ""}`;
-  const [title, effect] = DECISIONS[question.kind] ?? ["Calls may be missing", question.stops_closing ? "Periods can then be closed without them." : "This notice is then removed."];
+  const [subject, ifStopped] = DECISIONS[question.kind] ?? ["Calls may be missing", "Periods can then be closed without them."];
+  const title = question.stops_closing ? subject : `Notice: ${subject.toLowerCase()}`;
+  const effect = question.stops_closing ? ifStopped : "This notice is then removed.";
   const decide = async (/** @type {boolean} */ isRetired) => {
-    const retirement = "Stop expecting calls from this source or switch until it sends another? Periods can then be closed without them.";
+    const retirement = "Stop expecting calls from this source until it sends another? Periods can then be closed without them.";
     if (!await ask(isRetired ? retirement : `Confirm that ${question.finding}? ${effect}`, "Confirm")) return;
     await runForm(form, async () => {
       await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body: { is_retired: isRetired } });
@@ -95,7 +96,7 @@ function questionView(question, { mayEdit, refresh }) {
     });
   };
   const form = signingForm(title, () => decide(false),
-    h("p", { class: "banner warn" }, `${question.text} ${size}.`),
+    h("p", { class: question.stops_closing ? "banner warn" : "banner" }, `${question.text} ${size}.`),
     mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, capitalised(question.finding)),
       question.can_retire ? h("button", { type: "button", onclick: () => decide(true) }, "The source is no longer used") : null) : null);
   return form;

@@ -17,7 +17,7 @@ const OUTCOMES = {
 };
 /** @type {Record<string, string>} */
 const KINDS = { unassigned: "Trunks", expired: "Expired", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", rate_by: "Ported numbers", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", recorded_twice: "Duplicates", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka", uncommitted_messages: "Kafka" };
-const SOURCE_KINDS = ["silent_days", "unread_files", "unfinished_import", "skipped_rows", "misread", "unclear_attempts", "undoing", "dropped_copies", "parallel_sources"];
+const SOURCE_KINDS = ["silent_days", "unread_files", "unfinished_import", "skipped_rows", "misread", "undoing", "dropped_copies", "parallel_sources"];
 /** @type {Record<string, string>} */
 const WORTH = { misread: "They are billed at", no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to", rate_by: "In doubt: up to" };
 const DAY_MS = 86_400_000;
@@ -58,8 +58,7 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status)
     const [href, action] = item.needs_rates ? [`#/rates?partner=${item.partner}`, "Upload"] : item.partner && !chain ? [] : remedyLink(item.kind, `chains/${chain?.name}/`, "", item.partner);
     const leftMs = item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
     const expiry = typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind) ? "" : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
-    const withoutWorth = item.kind === "unclear_attempts" ? "No amount depends on them." : "The value is unknown.";
-    const worth = item.worth ? `${!item.worth.is_estimate && WORTH[item.kind] || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : withoutWorth;
+    const worth = item.worth ? `${!item.worth.is_estimate && WORTH[item.kind] || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
     const remedy = item.kind === "waiting" ? "The chain with this partner is missing or not running" : item.remedy;
     return {
       kind: KINDS[item.kind] ?? (SOURCE_KINDS.includes(item.kind) ? "Sources" : "Waiting"), title: capitalised(item.text), href, action, isUrgent: !expiry || leftMs < URGENT_MS,

@@ -24,7 +24,7 @@ from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, PartialRecords, insert_integers
 from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, columns_by_side, find_side_columns, trunk_columns
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
-from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns, find_unclear_rows
+from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
 from ledgerd.file_checks.exports.record_numbers import find_record_numbers
 from ledgerd.file_checks.exports.ringing import explain_ringing, is_talk_time_assumed
@@ -189,7 +189,7 @@ class ExportFile(PricedFiles):
     @cached_property
     def ringing(self) -> str:
         """Why the durations seem to include ringing; empty if they do not, or if the user has accepted that."""
-        return "" if self.choices.ringing else explain_ringing(self.db, self.sides["ours"])
+        return "" if self.choices.ringing else explain_ringing(self.sides["ours"])
 
     @cached_property
     def assumed_talk_time(self) -> str:
@@ -220,13 +220,8 @@ class ExportFile(PricedFiles):
             reading = f"{self.ringing}, so the billed durations would include ringing"
             yield Guess("ringing", reading, confirm={"ringing": "billed"})
 
-    @cached_property
-    def unclear_attempts(self) -> CallDoubt | None:
-        """The unanswered rows that may be either a failover or a redial."""
-        return find_unclear_rows(self.db, self.details)
-
     def doubts(self) -> list[CallDoubt]:
-        """Return the calls that are skipped although they may be billable, may be billed too long, or may be none."""
+        """Return the calls that are skipped although they may be billable, or may be billed too long."""
         # The file itself says that an internal call has no partner.
         queries: dict[DoubtSubject, str] = {
             "short_numbers": f"""SELECT seconds, begun_ms FROM ours_excluded JOIN ours_text ON ours_text.rowid = row
@@ -239,7 +234,7 @@ class ExportFile(PricedFiles):
         elif self.assumed_talk_time:
             ringing_s = f"least((talk_ms + 999) // 1000, {USUAL_RINGING_S})"
             queries["talk_time"] = f"SELECT {ringing_s}, least(start_ms, answer_ms) FROM ours"
-        doubts = [self.unclear_attempts] if self.unclear_attempts else []
+        doubts = []
         if empty := self.sides["ours"].empty_answers:
             doubts.append(
                 CallDoubt(

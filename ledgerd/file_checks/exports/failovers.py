@@ -5,7 +5,6 @@ Source: docs/connect/import.md, "Failover".
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator
 from itertools import chain, groupby
 from operator import itemgetter
@@ -14,8 +13,7 @@ from typing import TYPE_CHECKING, Final
 from ledgerd.file_checks.calls.part_columns import last_attempt_sql
 from ledgerd.file_checks.calls.side_columns import columns_by_side, trunks_sql
 from ledgerd.file_checks.calls.talk_sources import other_columns
-from ledgerd.intake.agent.inputs.file_summary import CallDoubt
-from ledgerd.intake.cdr.rows.attempts import Attempt, find_failed_attempts, find_unclear_attempts
+from ledgerd.intake.cdr.rows.attempts import Attempt, find_failed_attempts
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -55,19 +53,7 @@ def failed_attempt_rows(db: DuckDBPyConnection, details: DetailColumns) -> Itera
         yield from (numbers[index] for index in find_failed_attempts(attempts, have_call_id=have_call_id))
 
 
-def find_unclear_rows(db: DuckDBPyConnection, details: DetailColumns) -> CallDoubt | None:
-    """Return the rows of the view ``export_call`` that count as calls but may be failed attempts, if there are any."""
-    groups = _similar_rows(db, details, "call.call_id = ''")
-    setups_ms = array("q", (row.setup_ms for _, attempts, _ in groups for row in find_unclear_attempts(attempts)))
-    if not setups_ms:
-        return None
-    from_ms, until_ms = min(setups_ms), max(setups_ms) + 1
-    return CallDoubt(subject="failovers", calls=len(setups_ms), seconds=0, from_ms=from_ms, until_ms=until_ms)
-
-
-def _similar_rows(
-    db: DuckDBPyConnection, details: DetailColumns, condition: str = "TRUE"
-) -> Iterator[tuple[list[int], list[Attempt], bool]]:
+def _similar_rows(db: DuckDBPyConnection, details: DetailColumns) -> Iterator[tuple[list[int], list[Attempt], bool]]:
     """Yield the unflagged rows that may be one call: their numbers, their attempts, and whether they have a Call-ID."""
     # Each attempt may have the number as it was sent to its supplier.
     cursor = db.execute(f"""SELECT
@@ -76,7 +62,6 @@ def _similar_rows(
             CASE WHEN answer_ms IS NULL THEN greatest(end_ms, setup_ms + longest_duration_ms) ELSE end_ms END,
             answer_ms IS NOT NULL, supplier_key
         FROM {_CALLS} AND is_last_attempt IS NULL AND supplier_key IS NOT NULL AND (call.call_id <> '' OR caller <> '')
-            AND {condition}
         QUALIFY count(*) OVER (PARTITION BY key) > 1 AND bool_or(answer_ms IS NULL) OVER (PARTITION BY key)
         ORDER BY key, row""")
     rows = chain.from_iterable(iter(lambda: cursor.fetchmany(BATCH_ROWS), []))

@@ -6,8 +6,6 @@ Source: docs/connect/import.md, "Calls in doubt".
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from math import gcd, sqrt
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.base.tables.column_names import normalize_column_name
@@ -21,12 +19,6 @@ CLOCK_STEP_MS: Final = 1_000
 """Times in whole seconds may differ from a duration by this much."""
 UNANSWERED_SHARE: Final = 0.1
 """If so many calls have no duration, these are not only the ones that failed before they rang."""
-SHORT_CALL_S: Final = 3
-"""Some calls end within this time of their answer, but hardly any within this time of their setup."""
-ONSET_S: Final = range(6)
-PLATEAU_S: Final = range(12, 36)
-"""Counted from the shortest duration. Ringing varies, so it makes the first ones rarer than these."""
-DEVIATIONS_MIN: Final = 3
 _TALK_NAME: Final = re.compile(
     r"bill|talk|convers|connect|charg|answered|incall|holdtime|sessiontime|real|actual|rated|feetime|accounted|"
     r"gesprae?ch|通话"
@@ -34,7 +26,7 @@ _TALK_NAME: Final = re.compile(
 _SETUP_NAME: Final = re.compile(r"setup|invite|seiz|initiat|attempt|originat")
 
 
-def explain_ringing(db: DuckDBPyConnection, table: CallTable) -> str:
+def explain_ringing(table: CallTable) -> str:
     """Return why a file's durations seem to include ringing; empty if they do not."""
     file, source = table.file, table.file.talk_sources[0]
     if source.column is None:
@@ -43,8 +35,6 @@ def explain_ringing(db: DuckDBPyConnection, table: CallTable) -> str:
         return f"unanswered calls in {file.file} also have a {source.column.name} value"
     if _spans_ringing(file) or (_may_be_whole_call(file) and _begins_at_setup(file)):
         return f"{source.column.name} in {file.file} is the time from start to end"
-    if is_talk_time_assumed(db, file) and (shortest_s := _find_gradual_onset(_count_durations(db, file))):
-        return f"no call in {file.file} is shorter than {shortest_s} seconds, and few are nearly that short"
     return ""
 
 
@@ -78,25 +68,6 @@ def _begins_at_setup(file: CallFile) -> bool:
     rows = zip(start.times_ms(), end.times_ms(), file.sample_durations_ms(), strict=True)
     matches = [abs(last - first - talk) <= CLOCK_STEP_MS for first, last, talk in rows if first and last and talk]
     return 2 * matches.count(True) > len(matches)
-
-
-def _count_durations(db: DuckDBPyConnection, file: CallFile) -> dict[int, int]:
-    """Return the answered calls by their duration in seconds."""
-    query = f"SELECT (talk_ms + 999) // 1000, count(*) FROM {file.name} WHERE talk_ms > 0 GROUP BY ALL"
-    return dict(db.execute(query).fetchall())
-
-
-def _find_gradual_onset(calls: Mapping[int, int]) -> int:
-    """Return the shortest duration if short calls are missing as ringing would cause it; otherwise 0.
-
-    A minimum duration or a filter leaves a sharp limit instead, and increments leave multiples.
-    """
-    shortest_s = min(calls, default=0)
-    if shortest_s <= SHORT_CALL_S or gcd(*(seconds - shortest_s for seconds in calls)) != 1:
-        return 0
-    first, later = (sum(calls.get(shortest_s + step, 0) for step in steps) for steps in (ONSET_S, PLATEAU_S))
-    expected = later * len(ONSET_S) / len(PLATEAU_S)
-    return shortest_s if expected - first >= max(expected / 2, DEVIATIONS_MIN * sqrt(expected)) else 0
 
 
 def _has_unanswered_durations(file: CallFile) -> bool:

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
-from ledgerd.carrier.duplicates.overlaps.erased_sides import ErasedSide
+from ledgerd.carrier.duplicates.erased_sides import ErasedSide
 from ledgerd.carrier.duplicates.sightings import Sighting
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.carrier.routed_calls.table import KEEP_MS

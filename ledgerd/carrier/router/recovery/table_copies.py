@@ -22,7 +22,7 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.vault.vault import Vault
 
 COPIED_TABLES: Final = (
-    *("recorded_copy", "source_overlap", "twin_slot", "look_back", "separate_call", "doubtful_side"),
+    *("recorded_copy", "separate_call", "doubtful_side"),
     *("open_move", "withdrawn_side", "unheld_side", "single_leg", "unpaired_leg", "erased_cdr", "expired_call"),
     *("trunk_change", "past_count"),
 )

@@ -1,1 +1,1 @@
-"""Finds the files, record numbers, hours and days that a source may lack. No I/O."""
+"""Finds the days, files and record numbers that the sources may lack. No I/O."""

@@ -10,21 +10,22 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime, timedelta
 from itertools import pairwise
 from statistics import fmean
 from typing import Final, NamedTuple
 
 from ledgerd.carrier.sources.file_log import NAME_DATE
-from ledgerd.carrier.sources.gaps.empty_hours import (
-    BREAK_HOURS_MAX,
-    BURST_ROWS_MAX,
-    DAY_OFF_CALLS,
-    EVIDENCE_MIN,
-    WEEK_DAYS,
-    is_holiday,
-)
+from ledgerd.carrier.sources.gaps.silent_days import WEEK_DAYS
+from ledgerd.rating.periods import EPOCH
 
+BREAK_HOURS_MAX: Final = 6
+"""A longer gap may be a night or a day off."""
+BUSY_ROWS: Final = 14
+BUSY_DAY_ROWS: Final = 30
+"""Some switches write no empty file. One is missing only if comparable files, or daily ones, all have so many rows."""
+BURST_ROWS_MAX: Final = 8
+_FIXED_HOLIDAYS: Final = frozenset({(1, 1), (5, 1), (12, 24), (12, 25), (12, 26), (12, 31)})
 FILES_MIN: Final = 5
 REGULAR_SHARE: Final = 0.7
 """A sequence is regular if this share of its files follows its predecessor by one step."""
@@ -139,7 +140,7 @@ class _Sequence:
             # A file is named after the beginning or the end of its time.
             days = range((first_minute - self._step) // _DAY_MINUTES, (first_minute + minutes - 1) // _DAY_MINUTES + 1)
             beside = [self.places[missing.start - 1].rows, self.places[missing.stop].rows]
-            is_expected = all(map(self._are_busy, [beside, *samples])) and not any(map(is_holiday, days))
+            is_expected = all(map(self._are_busy, [beside, *samples])) and not any(map(_is_holiday, days))
         return max(round(sum(fmean(rows) for rows in samples if rows)), 1) * is_expected
 
     def _compared_with(self, place: int, gap_minutes: int) -> list[int]:
@@ -151,7 +152,7 @@ class _Sequence:
 
     def _are_busy(self, rows: Sequence[int]) -> bool:
         """Return whether some files are all too large for a time like theirs to have no call by chance."""
-        rows_min = DAY_OFF_CALLS if self._step >= _DAY_MINUTES else EVIDENCE_MIN
+        rows_min = BUSY_DAY_ROWS if self._step >= _DAY_MINUTES else BUSY_ROWS
         # The smallest file may be one burst of calls.
         burst = min(self._fewest_rows, BURST_ROWS_MAX) if self._fewest_rows < rows_min else 1
         return len(rows) >= COMPARED_MIN and min(rows) >= rows_min * burst
@@ -160,6 +161,19 @@ class _Sequence:
         """Return the other places that are up to ``count`` times some minutes away, within the sequence."""
         distance, end = max(round(minutes / self._step), 1), next(reversed(self.places))
         return [at for times in range(-count, count + 1) if times and 0 <= (at := place + times * distance) <= end]
+
+
+def _is_holiday(day: int) -> bool:
+    """Return whether a day is a public holiday in many countries."""
+    when = EPOCH + timedelta(day)
+    return (when.month, when.day) in _FIXED_HOLIDAYS or (when - _easter_sunday(when.year)).days in {-2, 1}
+
+
+def _easter_sunday(year: int) -> date:
+    """Return the first Sunday after the ecclesiastical full moon of spring, for 1900 to 2199."""
+    moon_days = (19 * (year % 19) + 24) % 30
+    full_moon = date(year, 3, 21) + timedelta(moon_days - (moon_days >= 28))
+    return full_moon + timedelta(WEEK_DAYS - full_moon.isoweekday() % WEEK_DAYS)
 
 
 def _may_be_clock_change(minute: int, length: int) -> bool:
@@ -172,11 +186,11 @@ def _may_be_clock_change(minute: int, length: int) -> bool:
 def _read_name(name: str) -> Iterator[tuple[tuple[str, ...], int]]:
     """Yield each sequence that a name may belong to, with its number or its time in minutes."""
     name = _COMPRESSION.sub("", name).upper()
-    if date := NAME_DATE.search(name):
-        time = _TIME.match(name, date.end())
-        end = time.end() if time else date.end()
-        digits = "".join(_DIGITS.findall(name[date.start() : end]))
-        name = f"{name[: date.start()]}/{name[end:]}"
+    if dated := NAME_DATE.search(name):
+        time = _TIME.match(name, dated.end())
+        end = time.end() if time else dated.end()
+        digits = "".join(_DIGITS.findall(name[dated.start() : end]))
+        name = f"{name[: dated.start()]}/{name[end:]}"
         with suppress(ValueError):
             if len(digits) >= _DATE_DIGITS:
                 moment = datetime.fromisoformat(f"{digits[:_DATE_DIGITS]}T{digits[_DATE_DIGITS:]:0<4.4}Z")
@@ -184,9 +198,9 @@ def _read_name(name: str) -> Iterator[tuple[tuple[str, ...], int]]:
     for number in _DIGITS.finditer(name):
         pattern = "counter", name[: number.start()], name[number.end() :]
         yield pattern, int(number[0])
-        if date:
+        if dated:
             # The counter may begin again each day.
-            yield (*pattern, date[0]), int(number[0])
+            yield (*pattern, dated[0]), int(number[0])
 
 
 def find_name_gaps(files: Iterable[NamedFile]) -> list[NameGap]:

@@ -21,8 +21,8 @@ from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.schemas.types import Count
-from ledgerd.carrier.duplicates.doubts.recorded_copies import RecordedCopy
-from ledgerd.carrier.duplicates.rules.same_call import DOUBT, DOUBT_DETAILS
+from ledgerd.carrier.duplicates.recorded_copies import RecordedCopy
+from ledgerd.carrier.duplicates.same_call import DOUBT, DOUBT_DETAILS
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.reconciliation.dead_calls import calls_in
 from ledgerd.carrier.router.router import Router

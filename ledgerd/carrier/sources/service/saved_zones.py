@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.util.time_units import HOUR_MS
-from ledgerd.carrier.duplicates.rules.same_call import ZONE_SHIFTS_MS
+from ledgerd.carrier.duplicates.same_call import ZONE_SHIFTS_MS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.sources.file_log import ZoneUse, without_numbers
 from ledgerd.carrier.sources.service.import_messages import ZONE_QUESTION, Batch, ImportJob, ImportReport

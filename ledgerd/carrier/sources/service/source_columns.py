@@ -171,12 +171,6 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
     yield from export.details.notes
     if labels := export.unused_labels:
         yield f"these columns are not used: {'; '.join(map(str, labels))}"
-    if unclear := export.unclear_attempts:
-        yield (
-            f"{format_count(unclear.calls, 'unanswered row')} may be a failover or a redial, because the file has "
-            "neither Call-IDs nor a column for the last attempt. Each counts as a call, so your customers' answer "
-            "ratios may be too low. No amount depends on it"
-        )
     for is_filtered, rows, seconds in export.excluded_rows():
         reason = "excluded by the filter" if is_filtered else "internal, or to an extension, a name or a short code"
         yield f"skipped: {format_count(rows, 'call')} ({seconds / 60:,.1f} minutes), {reason}"

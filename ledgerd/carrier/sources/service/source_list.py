@@ -16,15 +16,16 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size, Worth
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.sources.file_log import ImportRun, SourceFile, WatchedFile
-from ledgerd.carrier.sources.gaps.empty_hours import DAY_HOURS, Hours
+from ledgerd.carrier.sources.kept_files import kept_directory
 from ledgerd.carrier.sources.service.import_progress import format_file_id
 from ledgerd.carrier.sources.service.source_notes import describe_notes
-from ledgerd.carrier.sources.service.source_questions import STOPPED, is_resumable
-from ledgerd.carrier.sources.source_counts import FileRows
+from ledgerd.carrier.sources.source_counts import DAY_HOURS, FileRows, Hours
 from ledgerd.rating.periods import format_day
 
 WATCHED_FILES_MAX: Final = 1_000
 FileState = Literal["importing", "interrupted", "finished", "read", "undoing", "undone"]
+
+STOPPED: Final = "It was stopped, or its file was deleted by an erasure or a restore."
 
 
 class RowTotals(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,8 +84,7 @@ class FileView(msgspec.Struct, frozen=True, kw_only=True):
 class QuestionView(msgspec.Struct, frozen=True, kw_only=True):
     """Calls that may be missing.
 
-    With the kind `misread` they may be wrong, with `parallel_sources` repeated, and with `unclear_attempts` failed
-    attempts of other calls.
+    With the kind `misread` they may be wrong, and with `parallel_sources` repeated.
     """
 
     id: str
@@ -114,6 +114,11 @@ class SourceList(msgspec.Struct, frozen=True):
     files: list[FileView]
     """All imports, and the last 1,000 watched exports with calls in the chosen span; the latest first."""
     questions: list[QuestionView]
+
+
+def is_resumable(router: Router, run: ImportRun) -> bool:
+    """Return whether an import is running, or will be once the service has started. Blocks."""
+    return not run.problem and (kept_directory(router.directory) / run.id).exists()
 
 
 def _totals_of(rows: Iterable[FileRows], files: Sequence[SourceFile], watched: Iterable[WatchedFile]) -> RowTotals:

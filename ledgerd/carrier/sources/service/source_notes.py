@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from ledgerd.carrier.sources.service.source_questions import list_names
+from ledgerd.carrier.reconciliation.findings import list_names
 from ledgerd.carrier.sources.source_counts import FileRows
 from ledgerd.file_checks.exports.stated_columns import PRESET_COLUMNS, UNCOMPARED_PRESETS
 from ledgerd.intake.agent.inputs.file_summary import NoteSubject

@@ -28,7 +28,7 @@ from ledgerd.carrier.accounts.corrections.corrections import RECORDS_MAX, Change
 from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
 from ledgerd.carrier.billing.sums.account_calls import require_calls
 from ledgerd.carrier.duplicates.delivered_calls import WithdrawnSide
-from ledgerd.carrier.duplicates.rules.same_call import DOUBT
+from ledgerd.carrier.duplicates.same_call import DOUBT
 from ledgerd.carrier.duplicates.sightings import Sighting
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.router.router import Router
@@ -142,7 +142,7 @@ class _UndoSteps:
     def __init__(self, service: CarrierService, imports: RunningImports, file: SourceFile) -> None:
         assert file.undo is not None
         self._service, self._imports, self._file, self._undo = service, imports, file, file.undo
-        self._writers, self._withdrawn_copies = set[int](), list[Sighting]()
+        self._withdrawn_copies = list[Sighting]()
 
     def _release_in(self, router: Router) -> FileRelease:
         return FileRelease(router.vault, router.earlier.delivered, router.sources, self._file.number)
@@ -223,7 +223,6 @@ class _UndoSteps:
 
         finder = RecordFinder(runners, keys)
         for sightings in release.sightings():
-            self._writers.update(sighting.cdr.writer for sighting in sightings)
             add(list(finder.find(sightings)))
         listed = list(RecordFinder(runners, keys).find(release.listed_copies()))
         withdrawn = {side.sighting for side in listed if side.is_withdrawn and not side.has_moved}
@@ -244,7 +243,7 @@ class _UndoSteps:
         file = replace(log.files()[number], is_complete=False, unreadable=0, skipped=0, undo=undo)
         runs = [run.id for run in log.runs() if is_same_file(file, run)]
         with router.vault.transaction() as db:
-            release.release(db, self._writers, self._withdrawn_copies)
+            release.release(db, self._withdrawn_copies)
             rows.forget(db, number)
             log.write(db, file, ended=runs)
         self._undo = undo

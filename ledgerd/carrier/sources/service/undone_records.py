@@ -20,7 +20,7 @@ from ledgerd.carrier.billing.terms.partner_terms import Amendment
 from ledgerd.carrier.duplicates.fingerprints import FingerprintKeys, hash_call_ids
 from ledgerd.carrier.duplicates.sightings import Sighting
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.recorded_parties import locate_records, query_calls
+from ledgerd.carrier.service.recorded_calls import locate_records, query_calls
 from ledgerd.carrier.sources.file_release import UndoneRecord
 from ledgerd.intake.cdr.call_routes import decode_routes
 

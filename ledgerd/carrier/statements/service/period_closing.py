@@ -30,13 +30,14 @@ from ledgerd.carrier.books.service.money_routes import author_of, check_partner
 from ledgerd.carrier.books.views import MoneyProblem
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.reconciliation import OpenItem
+from ledgerd.carrier.reconciliation.open_items import make_open_items
+from ledgerd.carrier.reconciliation.service.checks.topics import find_missing_messages
 from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.carrier.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
 from ledgerd.carrier.statements.booked_amounts import after_drafts, follows_open_period
 from ledgerd.carrier.statements.period_totals import find_further_periods
-from ledgerd.carrier.workers.open_items import find_missing_messages
 from ledgerd.rating.periods import EPOCH, Cycle, parse_period_days, period_of
 
 T = TypeVar("T")
@@ -203,7 +204,8 @@ async def post_closing(request: web.Request) -> ClosingReport:
     async with service.intake.workers.checking_once() as read:
         report = await _close_all(service, asked, actor)
     # A period whose calls are all unread is not in the list.
-    missing = (item for topic in read.topics for item in find_missing_messages(topic))
+    findings = [finding for topic in read.topics for finding in find_missing_messages(topic)]
+    missing = make_open_items(findings, (), service.carrier.name, {})
     report.problems.extend(MoneyProblem(service.carrier.name, f"{item.text}. {item.remedy}") for item in missing)
     return report
 

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import QUARTER_HOUR_MS
-from ledgerd.carrier.duplicates.rules.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS
+from ledgerd.carrier.duplicates.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS
 from ledgerd.carrier.routed_calls.held_calls import REPEATED, RoutedCall, name_of_held
 from ledgerd.carrier.routed_calls.open_sides import KEPT_NAME_BYTES
 from ledgerd.intake.vault.vault import Vault

@@ -18,11 +18,11 @@ from math import sqrt
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from ledgerd.carrier.duplicates.rules.clock_shifts import SHIFT_MS_MAX
-from ledgerd.carrier.duplicates.rules.same_call import (
+from ledgerd.carrier.duplicates.same_call import (
     EXPORT_DURATION_TOLERANCE_MS,
     INCREMENTS_MS,
     NEAR_MS,
+    SHIFT_MS_MAX,
     START_TOLERANCE_MS,
     ZONE_STEP_MS,
 )

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.duplicates.fingerprints import digits_of
-from ledgerd.carrier.duplicates.rules.same_call import NEAR_MS
+from ledgerd.carrier.duplicates.same_call import NEAR_MS
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT, PROBLEM_AT, Problem
 from ledgerd.carrier.routed_calls.table import KEEP_MS, RoutingTable

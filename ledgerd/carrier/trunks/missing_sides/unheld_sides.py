@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import QUARTER_HOUR_MS
-from ledgerd.carrier.duplicates.rules.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS
+from ledgerd.carrier.duplicates.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.open_sides import PROBLEM_AT, OpenSideGroup
 from ledgerd.carrier.routed_calls.table import Route, RoutingTable

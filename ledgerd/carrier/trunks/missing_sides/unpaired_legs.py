@@ -13,7 +13,7 @@ import sqlite3
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.duplicates.rules.same_call import START_TOLERANCE_MS
+from ledgerd.carrier.duplicates.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.trunks.missing_sides.leg_matching import DURATION_TOLERANCE_S, UNKNOWN, SingleLeg, find_unpaired
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.intake.vault.vault import Vault

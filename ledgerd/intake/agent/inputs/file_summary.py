@@ -14,7 +14,7 @@ import msgspec
 from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 
-DoubtSubject = Literal["short_numbers", "ringing", "charges", "failovers", "zero_durations", "talk_time", "outcomes"]
+DoubtSubject = Literal["short_numbers", "ringing", "charges", "zero_durations", "talk_time", "outcomes"]
 NoteSubject = Literal["talk_time", "uncompared", "waiting_charges"]
 """The durations were assumed to leave out ringing; some of the switch's own charges cannot be compared, or not yet."""
 

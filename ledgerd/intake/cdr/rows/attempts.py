@@ -6,14 +6,11 @@ Source: docs/connect/agent.md, "Failed attempts".
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 from typing import Final, NamedTuple
 
 FAILOVER_MS_MAX: Final = 1_000
 """How soon after a failure a switch tries its next supplier."""
 RINGING_MS_MAX: Final = 120_000
-_TIMEOUT_MS: Final = 35_000
-"""A row without an end may have waited for a response until SIP's timeout of 32 s."""
 _FINAL_CODES: Final = frozenset({486, 487, 600, 603})
 """After a busy, cancelled or declined call, a further one is the caller's own."""
 
@@ -41,19 +38,6 @@ def find_failed_attempts(rows: Sequence[Attempt], *, have_call_id: bool) -> Iter
         if have_call_id or len({rows[index].supplier for index in call}) > 1:
             outcome = max(call, key=lambda index: _outcome_rank(rows[index], index))
             yield from (index for index in call if not rows[index].is_answered and rows[index] != rows[outcome])
-
-
-def find_unclear_attempts(rows: Sequence[Attempt]) -> Iterator[Attempt]:
-    """Yield the rows without a Call-ID that count as calls, although the next row may be their failover."""
-    failed = set(find_failed_attempts(rows, have_call_id=False))
-    for before, index in pairwise(_in_order(rows)):
-        row = rows[before]
-        if before not in failed and _may_fail_over(row) and rows[index].setup_ms <= _latest_end_ms(row):
-            yield row
-
-
-def _latest_end_ms(row: Attempt) -> int:
-    return row.end_ms + (FAILOVER_MS_MAX if row.end_ms > row.setup_ms else _TIMEOUT_MS)
 
 
 def _in_order(rows: Sequence[Attempt]) -> list[int]:

@@ -26,10 +26,10 @@ from msgspec.structs import replace
 
 from ledger.errors import PeerError
 from ledgerd.carrier.installation.directory import ChainKeys
+from ledgerd.carrier.reconciliation.service.checks.topics import find_missing_messages
 from ledgerd.carrier.workers.connection import ask_service
 from ledgerd.carrier.workers.enrolment import read_service_link
 from ledgerd.carrier.workers.messages import Heartbeat, News, OffsetReport, ScheduleRequest, StoredOffsets
-from ledgerd.carrier.workers.open_items import find_missing_messages
 from ledgerd.carrier.workers.shared_topic import SharedTopic
 from ledgerd.intake.agent.building.settings_copies import deserialize_settings
 from ledgerd.intake.agent.inputs.kafka_topic import parse_topic_settings

@@ -10,8 +10,6 @@ from typing import NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms, parse_time_ms
-from ledgerd.carrier.duplicates.chain_vaults import ChainVault
-from ledgerd.carrier.duplicates.overlaps.recorded_numbers import PartyReader, RecordedParties
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.sources.service.rejected_calls import RejectedCallsAction, apply_action, list_rejected
 from ledgerd.file_checks.exports.export_file import ExportFile
@@ -97,7 +95,7 @@ class Carrier(Installation):
     def __init__(self, folder):
         assert 0 <= now_ms() - NOW_MS < HOUR_MS, "use the fixture fixed_date"
         super().__init__(folder / "router")
-        self.folder, self.records, self.parties, self.is_behind = folder, {}, [], False
+        self.folder, self.records = folder, {}
         self.tables = {name: {"address": address} for name, address in ADDRESSES.items()}
 
     def apply(self):
@@ -107,7 +105,6 @@ class Carrier(Installation):
                     call = self.router.sorter.parse(kind, document)
                     key = chain, call.call_id, call.from_tag, call.invite_cseq, decode_slip(slip).generation
                     self.records.setdefault(key, (chain, talk_seconds(call)))
-                    self.parties.append(RecordedParties(call.setup_ms, call.caller, call.callee))
 
             return add
 
@@ -155,19 +152,6 @@ class Carrier(Installation):
             assert not any(await self.router.intake.keep(self.router.adapters.by_kind[kind], found))
         await self.settle()
 
-    async def review(self):
-        """Do what precedes a signature, and return the sides that are then listed."""
-
-        def read_parties(setups_ms):
-            return [each for each in self.parties if each.setup_ms in setups_ms and not self.is_behind]
-
-        chain = ChainVault(self.folder, self.folder, parties=PartyReader(read_parties, lambda _: not self.is_behind))
-        vaults = self.router.earlier.vaults
-        vaults.by_chain = {**vaults.by_chain, "accounts": chain}
-        self.router.review.request(now_ms() + DAY_MS)
-        await self.settle()
-        return self.recorded_copies()
-
     def sides(self):
         return Counter(self.records.values())
 
@@ -175,9 +159,6 @@ class Carrier(Installation):
         """Return the sides that are recorded too often, and those that are missing."""
         differences = self.sides() - sides_of(calls), sides_of(calls) - self.sides()
         return [{side: count for side, count in own.items() if side[1] or not is_answered} for own in differences]
-
-    def recorded_copies(self):
-        return Counter((copy.partner, copy.seconds) for copy in self.router.earlier.delivered.copies.read())
 
     def doubts(self):
         with closing(DeadLetterQueue(self.router.directory)) as letters:

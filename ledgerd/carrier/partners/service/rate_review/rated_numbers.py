@@ -11,12 +11,9 @@ import msgspec
 
 from ledger.errors import StoreError
 from ledgerd.carrier.billing.legs.ported_calls import CallsInDoubt, read_calls_in_doubt
-from ledgerd.carrier.installation.reconciliation import OpenItem, Size, Worth
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.rating.decks.deck_choices import RateBy
-from ledgerd.rating.money import format_total
-from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.rating.schedule.store import Schedule
 
 
@@ -63,21 +60,3 @@ def list_rated_numbers(partner: str, schedule: Schedule, doubts: Iterable[CallsI
         if answer or tariff in calls
     ]
     return RatedNumbers(partner, rates)
-
-
-def as_open_item(doubt: CallsInDoubt) -> OpenItem:
-    """Return the task for a missing answer."""
-    partner, direction, product = doubt.tariff
-    size, way = Size(doubt.calls, doubt.seconds), "from" if direction == INCOMING else "to"
-    rates = f"the {product} rates" if product else "the rates"
-    options = f"--direction {direction}" + f" --product {product}" * bool(product)
-    return OpenItem(
-        kind="rate_by",
-        partner=partner,
-        size=size,
-        first_ms=doubt.first_ms,
-        worth=Worth(format_total(doubt.units), doubt.currency),
-        text=f"{size} {way} {partner} whose price by LRN differs from that by dialled number",
-        remedy=f"Specify whether {rates} apply to the LRN or to the dialled number",
-        command=f"ledgerctl rates rate-by {partner} lrn|number {options}",
-    )

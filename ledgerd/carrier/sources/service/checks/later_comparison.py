@@ -19,7 +19,7 @@ from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.routed_calls.quotes import QuotedCall
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls
-from ledgerd.carrier.service.recorded_parties import query_calls
+from ledgerd.carrier.service.recorded_calls import query_calls
 from ledgerd.carrier.sources.service.checks.call_tags import TAGS
 from ledgerd.carrier.sources.service.checks.charge_comparison import check_charges
 from ledgerd.carrier.sources.service.checks.source_messages import StatedCharge, StatedCharges

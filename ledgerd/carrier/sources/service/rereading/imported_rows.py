@@ -16,7 +16,7 @@ import msgspec
 
 from ledger.batch_crypto import hmac_each
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.duplicates.rules.clock_shifts import SHIFT_MS_MAX
+from ledgerd.carrier.duplicates.same_call import SHIFT_MS_MAX
 from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.sources.file_log import SkippedRows
 from ledgerd.file_checks.exports.export_file import cells_of

@@ -13,8 +13,8 @@ from typing import Final, Literal, NamedTuple
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import QUARTER_HOUR_MS
-from ledgerd.carrier.duplicates.rules.one_to_one import match_one_to_one
-from ledgerd.carrier.duplicates.rules.same_call import START_TOLERANCE_MS
+from ledgerd.carrier.duplicates.one_to_one import match_one_to_one
+from ledgerd.carrier.duplicates.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.quotes import Quote, QuotedCall, without_rates
 from ledgerd.carrier.router.route_corrections import correct_route

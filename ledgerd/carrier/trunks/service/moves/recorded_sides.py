@@ -19,7 +19,7 @@ from ledgerd.carrier.billing.legs.leg_table import PLACE
 from ledgerd.carrier.billing.legs.moved_calls import read_moved_records
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.recorded_parties import locate_records, query_calls
+from ledgerd.carrier.service.recorded_calls import locate_records, query_calls
 from ledgerd.carrier.statements.own_calls import OwnCalls
 from ledgerd.intake.agent.call_counts import DELIVERED, CallCount
 from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes

@@ -33,7 +33,7 @@ from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.router.trunk_changes import TrunkChange
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.recorded_parties import has_caught_up
+from ledgerd.carrier.service.recorded_calls import has_caught_up
 from ledgerd.carrier.trunks.service.moves.misrouted_calls import MARGIN_MS, Difference, SlotComparison, Total
 from ledgerd.carrier.trunks.service.moves.recorded_sides import read_checksums, read_slots
 from ledgerd.carrier.trunks.service.moves.retried_calls import RetriedCalls

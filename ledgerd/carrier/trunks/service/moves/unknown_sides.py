@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 
-from ledgerd.carrier.duplicates.rules.same_call import START_TOLERANCE_MS
+from ledgerd.carrier.duplicates.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.trunks.service.moves.recorded_sides import CallKey, RecordedSide
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction

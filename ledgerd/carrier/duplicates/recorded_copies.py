@@ -1,0 +1,64 @@
+"""The recorded calls that release 1.4 listed as possible duplicates, until a person has dismissed them.
+
+Source: docs/operate/release-notes.md, "From 1.4.0".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final, NamedTuple
+
+from ledgerd.intake.vault.vault import Vault
+
+_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS recorded_copy (
+    key INTEGER, content INTEGER, partner TEXT, setup_ms INTEGER, seconds INTEGER, other_setup_ms INTEGER,
+    found_ms INTEGER, is_open INTEGER,  -- one of the states below
+    PRIMARY KEY (key, content, partner)
+) WITHOUT ROWID"""
+_DISMISSED, _STOPS_CLOSING, _NOTICE = range(3)
+
+
+class RecordedCopy(NamedTuple):
+    """A side that a partner may have twice."""
+
+    key: int
+    content: int
+    partner: str
+    setup_ms: int
+    seconds: int
+    other_setup_ms: int
+    """That of the call which it may repeat."""
+    found_ms: int
+
+
+class RecordedCopies:
+    """The recorded copies in the router's vault. Methods block, and raise StoreError."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+        with vault.transaction() as db:
+            db.execute(_SCHEMA)
+
+    def read(self, *, stops_closing: bool = True) -> list[RecordedCopy]:
+        """Return those of one kind that have not been dismissed, in the order of their setup."""
+        query = """SELECT key, content, partner, setup_ms, seconds, other_setup_ms, found_ms FROM recorded_copy
+            WHERE is_open = ? ORDER BY setup_ms, partner"""
+        with self._vault.read_connection() as db:
+            return list(map(RecordedCopy._make, db.execute(query, (_state_of(stops_closing=stops_closing),))))
+
+    def dismiss(self, until_ms: int, *, stops_closing: bool = True) -> int:
+        """Stop listing those of one kind that were found up to a time; return how many calls they are."""
+        update = "UPDATE recorded_copy SET is_open = ? WHERE is_open = ? AND found_ms <= ?"
+        copies = [copy for copy in self.read(stops_closing=stops_closing) if copy.found_ms <= until_ms]
+        with self._vault.transaction() as db:
+            db.execute(update, (_DISMISSED, _state_of(stops_closing=stops_closing), until_ms))
+        return len({(copy.key, copy.content) for copy in copies})
+
+    @staticmethod
+    def prune(db: sqlite3.Connection, before_key: int) -> None:
+        """Forget old calls, in the open transaction of ``db``."""
+        db.execute("DELETE FROM recorded_copy WHERE key < ?", (before_key,))
+
+
+def _state_of(*, stops_closing: bool) -> int:
+    return _STOPS_CLOSING if stops_closing else _NOTICE

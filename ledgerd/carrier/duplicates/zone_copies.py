@@ -1,0 +1,144 @@
+"""Finds the CDRs of a source that repeats another in a different time zone.
+
+It does so if, at one shift, a fifth of its answered calls in the common time have the called number and the duration of
+a call of the other, with at least ten different numbers. The CDRs that match at that shift are held.
+
+Source: docs/operate/duplicates.md, "A source in the wrong time zone".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Collection, Sequence
+from typing import Final, NamedTuple
+
+from ledger.util.time_units import MINUTE_MS
+from ledgerd.carrier.duplicates.nearby_calls import NearbyCalls
+from ledgerd.carrier.duplicates.same_call import (
+    ZONE_MARGIN_MS,
+    ZONE_SHIFTS_MS,
+    apart_ms,
+    are_equally_long,
+)
+from ledgerd.carrier.duplicates.sightings import Sighting
+from ledgerd.carrier.routed_calls.fingerprint import KEY_SLOT_BITS, NUMBER_SLOT_BITS, UNDONE, Fingerprint, slots_around
+
+ONE_IN: Final = 5
+NUMBERS_MIN: Final = 10
+SAMPLE_CALLS: Final = 100
+"""How many calls are compared at each shift: of one step, and of the latest steps together."""
+COMMON_TIME_BITS: Final = 22
+"""A call is in the common time if the other source has any call in the same span of 70 minutes."""
+
+Comparisons = deque[int | None]
+"""For each compared call, ``NearbyCalls.number_tag`` if it has a counterpart, and otherwise None."""
+RecentComparisons = dict[tuple[int, int], Comparisons]
+"""By layout and shift. They are kept in memory, so that a source that sends a few calls at a time is judged too."""
+
+
+class ZoneCopy(NamedTuple):
+    """A CDR of the step, with an earlier call that it may repeat."""
+
+    position: int
+    earlier: Sighting
+    gap_ms: int
+    """What remains between their starts after the shift."""
+
+
+def is_repetition(comparisons: Collection[int | None]) -> bool:
+    """Return whether enough of the compared calls have a counterpart."""
+    numbers = [number for number in comparisons if number is not None]
+    return ONE_IN * len(numbers) >= len(comparisons) and len(set(numbers)) >= NUMBERS_MIN
+
+
+class ZoneCopyFinder:
+    """Compares the CDRs that one writer has in a step with those of all others. Methods block, and raise StoreError."""
+
+    def __init__(
+        self,
+        nearby: NearbyCalls,
+        cdrs: Sequence[Fingerprint],
+        writer: int,
+        have_same_partners: Callable[[int, Sighting], bool],
+    ) -> None:
+        self._nearby = nearby
+        self._cdrs = cdrs
+        self._writer = writer
+        self._have_same_partners = have_same_partners
+        self._slots = {slot for other, slots in nearby.slots_by_writer.items() if other != writer for slot in slots}
+        self._spans = {slot << NUMBER_SLOT_BITS >> COMMON_TIME_BITS for slot in self._slots}
+
+    def find_shifts(self, indexes: Sequence[int], recent: RecentComparisons) -> set[int]:
+        """Return the shifts at which the source repeats another, and add this step's comparisons to ``recent``."""
+        answered_by_span = defaultdict[int, list[int]](list)
+        for index in indexes:
+            cdr = self._cdrs[index]
+            if cdr.is_answered and cdr.called:
+                answered_by_span[cdr.setup_ms >> COMMON_TIME_BITS].append(index)
+        samples = {shift_ms: self._sample(answered_by_span, shift_ms) for shift_ms in ZONE_SHIFTS_MS}
+        self._read([(index, shift_ms) for shift_ms, sample in samples.items() for index in sample])
+        shifts = set()
+        for shift_ms, sample in samples.items():
+            if not sample:
+                continue
+            comparisons = [
+                self._nearby.number_tag(index) if self._counterparts(index, shift_ms) else None for index in sample
+            ]
+            latest = recent.setdefault((self._cdrs[sample[0]].layout, shift_ms), deque(maxlen=SAMPLE_CALLS))
+            latest.extend(comparisons)
+            if is_repetition(comparisons) or is_repetition(latest):
+                shifts.add(shift_ms)
+        return shifts
+
+    def find_copies(self, indexes: Sequence[int], shifts: Collection[int]) -> list[ZoneCopy]:
+        """Return all counterparts that some CDRs, answered or not, have at some shifts."""
+        places = [(index, shift_ms) for shift_ms in shifts for index in indexes if self._cdrs[index].called]
+        self._read(places)
+        return [copy for index, shift_ms in places for copy in self._counterparts(index, shift_ms)]
+
+    def _sample(self, indexes_by_span: dict[int, list[int]], shift_ms: int) -> list[int]:
+        """Return CDRs from all over the common time."""
+        common = []
+        for span, indexes in indexes_by_span.items():
+            # A shifted span lies in two others. Most spans can be passed over without looking at their CDRs.
+            shifted_span = span + (shift_ms >> COMMON_TIME_BITS)
+            if shifted_span in self._spans or shifted_span + 1 in self._spans:
+                common += [
+                    index
+                    for index in indexes
+                    if (self._cdrs[index].setup_ms + shift_ms) >> COMMON_TIME_BITS in self._spans
+                ]
+        return common[:: len(common) // SAMPLE_CALLS + 1]
+
+    def _slots_at(self, index: int, shift_ms: int) -> list[int]:
+        """Return the slots in which a counterpart of a CDR may be. A number has another hash in each."""
+        return [slot for slot in slots_around(self._cdrs[index].shifted(shift_ms)) if slot in self._slots]
+
+    def _read(self, places: Sequence[tuple[int, int]]) -> None:
+        """Read the calls that may be counterparts. places: each a CDR's index and a shift."""
+        wanted = []
+        key_slots = set[int]()
+        for index, shift_ms in places:
+            if slots := self._slots_at(index, shift_ms):
+                wanted += [(index, slot) for slot in slots]
+                key_slot = (self._cdrs[index].setup_ms + shift_ms) >> KEY_SLOT_BITS
+                key_slots.update(range(key_slot - 2, key_slot + 3))
+        if wanted:
+            self._nearby.read_by_called_number(key_slots, {called for called, _ in self._nearby.numbers_at(wanted)})
+
+    def _counterparts(self, index: int, shift_ms: int) -> list[ZoneCopy]:
+        slots = self._slots_at(index, shift_ms)
+        numbers = self._nearby.numbers_at([(index, slot) for slot in slots])
+        copies = []
+        for slot, (called, _) in zip(slots, numbers, strict=True):
+            for earlier in self._nearby.with_called_number(slot, called):
+                shifted = self._cdrs[index].shifted(shift_ms)
+                if self._may_repeat(shifted, earlier.cdr) and self._have_same_partners(index, earlier):
+                    copies.append(ZoneCopy(index, earlier, apart_ms(shifted, earlier.cdr)))
+        return copies
+
+    def _may_repeat(self, shifted: Fingerprint, earlier: Fingerprint) -> bool:
+        if earlier.writer == self._writer or earlier.source == UNDONE or earlier.is_answered != shifted.is_answered:
+            return False
+        rounding_ms = MINUTE_MS if shifted.has_whole_minutes or earlier.has_whole_minutes else 0
+        return are_equally_long(shifted, earlier) and apart_ms(shifted, earlier) <= ZONE_MARGIN_MS + rounding_ms

@@ -1,0 +1,1 @@
+"""The checks that stop a closing or give a notice. Each is one function, and one line in ``check_list``."""
