@@ -152,6 +152,10 @@ class Carrier(Installation):
             assert not any(await self.router.intake.keep(self.router.adapters.by_kind[kind], found))
         await self.settle()
 
+    def paired_days(self):
+        days = range(NOON_MS // DAY_MS - 1, NOW_MS // DAY_MS)
+        return list(self.router.earlier.delivered.pairs.find(days))
+
     def sides(self):
         return Counter(self.records.values())
 

@@ -5,7 +5,7 @@ import gc
 import pytest
 
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
-from tests.ledgerd.carrier.duplicates.overlaps.test_source_judge import (
+from tests.ledgerd.carrier.duplicates.test_zone_copies import (
     NO_ID,
     changed,
     draw_calls,

@@ -1,11 +1,8 @@
 """Seeded traffic of one source, as rows and answered calls by slot of five minutes."""
 
-from collections import Counter
 from datetime import date
 from math import exp
 from random import Random
-
-from ledgerd.carrier.sources.source_counts import Coverage, HourCount
 
 DAY_SLOTS = 288
 JUNE = (date(2027, 6, 7) - date(1970, 1, 1)).days
@@ -48,13 +45,3 @@ def make_traffic(seed, rows_a_day, days=30, **shape):
             first = (shape.get("first_day", JUNE) + day) * DAY_SLOTS + 12 * hour + offset
             rows |= {slot: burst * count for slot in range(first, first + 12) if (count := poisson(draw, mean))}
     return rows
-
-
-def coverage_of(rows, without=()):
-    """Return the hours and slots of some rows, of which two in three are answered."""
-    totals, slots = Counter(), Counter()
-    for slot, count in rows.items():
-        if slot not in without:
-            totals[slot // 12] += count
-            slots[slot // 12] |= 1 << slot % 12
-    return Coverage({hour: HourCount(n, (2 * n + hour % 3) // 3, 0) for hour, n in totals.items()}, dict(slots))

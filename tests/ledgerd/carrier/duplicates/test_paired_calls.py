@@ -1,0 +1,73 @@
+"""A source reports calls twice if a fifth of a partner's answered calls of a day, and at least 20, come in pairs."""
+
+from math import ceil
+
+import pytest
+
+from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.carrier.duplicates.paired_calls import PairedDay
+from tests.ledgerd.carrier.duplicates.test_zone_copies import NO_ID, changed, later, other_leg
+from tests.ledgerd.carrier.router.sources_kit import NOON_MS, Call, Carrier, sides_of
+
+pytestmark = pytest.mark.usefixtures("fixed_date")
+DAY = NOON_MS // DAY_MS
+SLOT_MS = 1 << 18
+
+
+def make_calls(count):
+    """Return answered calls, each in the middle of the time in which hashes of numbers can be compared."""
+    first_ms = NOON_MS // SLOT_MS * SLOT_MS + 2 * MINUTE_MS
+    return [
+        Call(f"{n}@example.com", first_ms + n * SLOT_MS, talk_ms=30_400 + 1_000 * n, called=f"+44207946{n:04}")
+        for n in range(count)
+    ]
+
+
+def longer(excess_ms):
+    return lambda call: call._replace(talk_ms=call.talk_ms + excess_ms)
+
+
+@pytest.mark.parametrize(("pairs", "others", "is_found"), [(10, 80, True), (10, 81, False), (9, 0, False)])
+async def test_a_fifth_of_the_calls_and_twenty_decide_and_nothing_is_held(tmp_path, pairs, others, is_found):
+    calls = make_calls(pairs + others)
+    copies = changed(calls[:pairs], other_leg, later(40))
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        assert alpha.paired_days() == []
+        await alpha.send(*copies)
+        seconds = sum(ceil(call.talk_ms / 1000) for call in copies)
+        expected = [PairedDay(DAY, partner, pairs, seconds) for partner in ("ash", "dune")]
+        assert alpha.paired_days() == (expected if is_found else [])
+        assert (alpha.sides(), alpha.doubts()) == (sides_of(calls + copies), [])
+
+
+@pytest.mark.parametrize(
+    ("change", "partners"),
+    [
+        (later(2_000), ["ash", "dune"]),
+        (later(2_001), []),
+        (longer(1_000), ["ash", "dune"]),
+        (longer(1_001), []),
+        (lambda call: call._replace(caller="+33199005678"), []),
+        (lambda call: call._replace(called="+442079461234"), []),
+        (lambda call: call._replace(supplier="elm"), ["ash"]),
+        (lambda call: call._replace(customer="dune", supplier="ash"), []),
+    ],
+)
+async def test_a_pair_has_one_partner_and_side_and_equal_numbers_and_times(tmp_path, change, partners):
+    calls = make_calls(20)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls, *changed(calls, other_leg, change))
+        assert [paired.partner for paired in alpha.paired_days()] == partners
+
+
+async def test_a_file_that_has_each_row_twice_is_found_and_one_that_is_sent_twice_is_not(tmp_path):
+    calls = make_calls(20)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls)
+        await alpha.send(*calls)
+        await alpha.load(*calls, without=NO_ID)
+        assert alpha.paired_days() == []
+        next_day = changed(calls, later(DAY_MS))
+        await alpha.load(*next_day, *next_day, without=NO_ID)
+        assert [(paired.day, paired.pairs) for paired in alpha.paired_days()] == [(DAY + 1, 20)] * 2
