@@ -43,40 +43,12 @@ from ledgerd.carrier.routed_calls.fingerprint import (
     UNDONE,
     first_key_at,
 )
-from ledgerd.carrier.routed_calls.table import KEEP_MS
+from ledgerd.carrier.routed_calls.router_tables import create_tables
 from ledgerd.carrier.routed_calls.withdrawn_calls import WithdrawnCall
 from ledgerd.intake.vault.vault import Vault
 
 _INSERT_ROWS: Final = 90
 _AROUND_MS: Final = (-2 << NUMBER_SLOT_BITS, 2 << NUMBER_SLOT_BITS)
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS delivered_call (
-        key INTEGER, offset_ms INTEGER, talk_ms INTEGER, identity INTEGER, outcome INTEGER, content INTEGER,
-        trunks INTEGER,
-        first INTEGER, second INTEGER,  -- the numbers of its deliveries in one step; 0 for none
-        PRIMARY KEY (key, content, first, second)
-    ) WITHOUT ROWID""",
-    f"CREATE INDEX IF NOT EXISTS long_call ON delivered_call (key & {CALL_ID_MASK}) WHERE talk_ms > {LONG_CALL_MS}",
-    "CREATE TABLE IF NOT EXISTS delivery (number INTEGER PRIMARY KEY, encoded TEXT NOT NULL UNIQUE)",
-    "CREATE TABLE IF NOT EXISTS platform (number INTEGER PRIMARY KEY, tag INTEGER NOT NULL UNIQUE)",
-    """CREATE TABLE IF NOT EXISTS withdrawn_side (
-        setup_ms INTEGER, seconds INTEGER, partner TEXT, PRIMARY KEY (setup_ms, seconds, partner)
-    ) WITHOUT ROWID""",
-    "CREATE TABLE IF NOT EXISTS source_slot (slot INTEGER, source INTEGER, PRIMARY KEY (slot, source)) WITHOUT ROWID",
-    """CREATE TABLE IF NOT EXISTS shared_call_ids (
-        layout INTEGER, other INTEGER, PRIMARY KEY (layout, other)
-    ) WITHOUT ROWID""",
-    """CREATE TABLE IF NOT EXISTS compared_sources (
-        layout INTEGER, other INTEGER, PRIMARY KEY (layout, other)  -- the first is the larger
-    ) WITHOUT ROWID""",
-    "CREATE TABLE IF NOT EXISTS separate_call (document BLOB PRIMARY KEY, decided_ms INTEGER) WITHOUT ROWID",
-    "CREATE TABLE IF NOT EXISTS undone_call (call_id INTEGER, key INTEGER, PRIMARY KEY (call_id, key)) WITHOUT ROWID",
-)
-_ADDED_COLUMNS: Final = (
-    ("delivered_call", "origin", "ADD COLUMN origin BLOB"),
-    ("source_slot", "source", "RENAME COLUMN is_export TO source"),
-)
-"""What the tables of release 1.3 lack."""
 _FINGERPRINT: Final = "offset_ms, talk_ms, identity, outcome, content, trunks, origin"
 _SELECTED: Final = f"call.key, {_FINGERPRINT}, encoded"
 _WITH_DELIVERIES: Final = "delivered_call AS call LEFT JOIN delivery ON number IN (first, second)"
@@ -123,12 +95,7 @@ class DeliveredCalls:
         self.zone_comparisons: dict[tuple[int, int], deque[int | None]] = {}
         """See ``zone_copies.RecentComparisons``."""
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
-            for table, column, change in _ADDED_COLUMNS:
-                if db.execute("SELECT 1 FROM pragma_table_info(?) WHERE name = ?", (table, column)).fetchone() is None:
-                    db.execute(f"ALTER TABLE {table} {change}")
+        create_tables(vault)
 
     def find(self, keys: Iterable[int], similar: Mapping[int, Wanted]) -> dict[CdrName, Sighting]:
         """Return the CDRs with one of some keys or, by slot, some hashes; and the CDRs that these are copies of."""
@@ -265,18 +232,6 @@ class DeliveredCalls:
         query = "SELECT 1 FROM withdrawn_side WHERE setup_ms BETWEEN ? AND ?"
         with self._vault.read_connection() as db:
             return db.execute(query, (first_ms, last_ms)).fetchone() is not None
-
-    def prune(self, now_ms: int) -> None:
-        """Forget the calls that are too old to be recorded."""
-        before_ms = now_ms - KEEP_MS
-        with self._vault.transaction() as db:
-            db.execute("DELETE FROM delivered_call WHERE key < ?", (first_key_at(before_ms),))
-            db.execute("DELETE FROM undone_call WHERE key < ?", (first_key_at(before_ms),))
-            db.execute("DELETE FROM source_slot WHERE slot < ?", (before_ms >> NUMBER_SLOT_BITS,))
-            db.execute("DELETE FROM withdrawn_side WHERE setup_ms < ?", (before_ms,))
-            db.execute("DELETE FROM separate_call WHERE decided_ms < ?", (before_ms,))
-            self.doubts.prune(db, first_key_at(before_ms))
-            self.copies.prune(db, first_key_at(before_ms))
 
 
 def _keys_of_slot(slot: int) -> tuple[int, int]:

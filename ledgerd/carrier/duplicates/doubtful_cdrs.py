@@ -28,15 +28,6 @@ BY_SOURCE: Final = -1
 """With BY_CALL_ID, the ranks of claims that are stronger than any that rests on similar times."""
 HASH_BYTES: Final = 8
 _LATEST_CLAIMS: Final = 1_000
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS doubtful_side (
-        key INTEGER, content INTEGER, side INTEGER, writer INTEGER,
-        earlier_key INTEGER, earlier_content INTEGER, rank INTEGER, fate INTEGER,
-        documents BLOB,  -- the beginnings of their keyed hashes
-        PRIMARY KEY (key, content, side)
-    ) WITHOUT ROWID""",
-    "CREATE INDEX IF NOT EXISTS claimed_side ON doubtful_side (writer, earlier_key)",
-)
 
 
 class Fate(IntEnum):
@@ -92,9 +83,6 @@ class DoubtfulCdrs:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
 
     def has_any(self, writer: int) -> bool:
         """Return whether a source has had doubtful CDRs."""
@@ -149,11 +137,6 @@ class DoubtfulCdrs:
     def void(db: sqlite3.Connection, sides: Iterable[DoubtfulSide]) -> None:
         """Void the claims on the CDRs of an import that was undone, in the open transaction of ``db``."""
         _set_fate(db, [side for side in sides if side.fate != Fate.DECIDED], Fate.COMPARE_AGAIN)
-
-    @staticmethod
-    def prune(db: sqlite3.Connection, before_key: int) -> None:
-        """Forget old CDRs, in the open transaction of ``db``."""
-        db.execute("DELETE FROM doubtful_side WHERE key < ?", (before_key,))
 
 
 class Claims:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Collection, Iterable
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -26,11 +26,6 @@ from ledgerd.carrier.duplicates.same_call import (
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS, Fingerprint
 from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.intake.vault.vault import Vault
-
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS erased_side (
-    setup_ms INTEGER, ring_s INTEGER, talk_ms INTEGER, partner TEXT, direction TEXT, chain TEXT,
-    PRIMARY KEY (setup_ms, ring_s, talk_ms, partner, direction, chain)
-) WITHOUT ROWID"""
 
 
 class ErasedSide(NamedTuple):
@@ -70,7 +65,6 @@ class ErasedSides:
         self._vault, self._chains_by_slot = vault, dict[int, set[str]]()
         self._counts: list[ErasedCount] | None = None
         with vault.transaction() as db:
-            db.execute(_SCHEMA)
             db.execute("DELETE FROM erased_side WHERE setup_ms < ?", (now_ms - KEEP_MS,))
             for slot, chain in db.execute("SELECT DISTINCT setup_ms >> ?, chain FROM erased_side", (NUMBER_SLOT_BITS,)):
                 self._add_slot(slot, chain)

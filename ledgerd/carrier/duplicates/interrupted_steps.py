@@ -16,12 +16,9 @@ import msgspec
 
 from ledgerd.carrier.duplicates.sightings import Passage, decode_passage, encode_passage
 from ledgerd.carrier.routed_calls.fingerprint import Fingerprint
-from ledgerd.carrier.routed_calls.table import KEEP_MS, Delivery
+from ledgerd.carrier.routed_calls.table import Delivery
 from ledgerd.intake.vault.vault import Vault
 
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS begun_step (
-    number INTEGER PRIMARY KEY AUTOINCREMENT, time_ms INTEGER, deliveries BLOB
-)"""
 _Cdr = tuple[int, int]
 """The key and the content of a fingerprint."""
 _decode: Final = msgspec.msgpack.Decoder(list[tuple[str, list[_Cdr]]]).decode
@@ -33,8 +30,6 @@ class InterruptedSteps:
     def __init__(self, vault: Vault) -> None:
         self._vault, self._last_read, self._begun = vault, 0, 0
         self._deliveries: dict[_Cdr, list[Delivery]] = {}
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
 
     def refresh(self) -> None:
         """Read the steps that were interrupted since the last call."""
@@ -67,8 +62,3 @@ class InterruptedSteps:
     def commit(self, db: sqlite3.Connection) -> None:
         """Forget the step that was begun last, in the open transaction of ``db``."""
         db.execute("DELETE FROM begun_step WHERE number = ?", (self._begun,))
-
-    def prune(self, now_ms: int) -> None:
-        """Forget the steps whose calls are too old to be recorded."""
-        with self._vault.transaction() as db:
-            db.execute("DELETE FROM begun_step WHERE time_ms < ?", (now_ms - KEEP_MS,))

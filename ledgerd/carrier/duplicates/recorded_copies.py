@@ -5,16 +5,10 @@ Source: docs/operate/release-notes.md, "From 1.4.0".
 
 from __future__ import annotations
 
-import sqlite3
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from ledgerd.intake.vault.vault import Vault
 
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS recorded_copy (
-    key INTEGER, content INTEGER, partner TEXT, setup_ms INTEGER, seconds INTEGER, other_setup_ms INTEGER,
-    found_ms INTEGER, is_open INTEGER,  -- one of the states below
-    PRIMARY KEY (key, content, partner)
-) WITHOUT ROWID"""
 _DISMISSED, _STOPS_CLOSING, _NOTICE = range(3)
 
 
@@ -36,8 +30,6 @@ class RecordedCopies:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
 
     def read(self, *, stops_closing: bool = True) -> list[RecordedCopy]:
         """Return those of one kind that have not been dismissed, in the order of their setup."""
@@ -53,11 +45,6 @@ class RecordedCopies:
         with self._vault.transaction() as db:
             db.execute(update, (_DISMISSED, _state_of(stops_closing=stops_closing), until_ms))
         return len({(copy.key, copy.content) for copy in copies})
-
-    @staticmethod
-    def prune(db: sqlite3.Connection, before_key: int) -> None:
-        """Forget old calls, in the open transaction of ``db``."""
-        db.execute("DELETE FROM recorded_copy WHERE key < ?", (before_key,))
 
 
 def _state_of(*, stops_closing: bool) -> int:

@@ -24,13 +24,13 @@ from ledgerd.carrier.routed_calls.open_sides import (
     NUMBER_FORMAT,
     OpenSide,
     OpenSideGroup,
-    create_side_tables,
     has_unknown_side,
     keep_open_sides,
     keep_times,
     save_open_sides,
     select_open_sides,
 )
+from ledgerd.carrier.routed_calls.router_tables import create_tables
 from ledgerd.carrier.routed_calls.table import HOLD_MS, Delivery, make_slip
 from ledgerd.intake.agent import call_counts
 from ledgerd.intake.agent.building.build_results import PreparedRecord
@@ -62,30 +62,7 @@ DAMAGED: Final = 0
 READ_CALLS: Final = 1_000
 SAMPLED_PER_PROBLEM: Final = 20
 
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS held_call (
-        number INTEGER PRIMARY KEY AUTOINCREMENT,
-        name BLOB NOT NULL UNIQUE,      -- keyed hash of the documents
-        taken_ms INTEGER NOT NULL,
-        end_ms INTEGER NOT NULL,
-        state TEXT NOT NULL,
-        sent TEXT NOT NULL,             -- partners, separated by spaces
-        waits_for TEXT NOT NULL,
-        body BLOB NOT NULL              -- encrypted documents
-    )""",
-    "CREATE INDEX IF NOT EXISTS held_call_waiting ON held_call (number, waits_for, end_ms) WHERE waits_for != ''",
-    f"CREATE INDEX IF NOT EXISTS held_call_unassigned ON held_call (end_ms) WHERE state = '{UNASSIGNED}'",
-    "CREATE TABLE IF NOT EXISTS routing (name TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID",
-)
 _UNDELIVERED: Final = f"state IN ('{WAITING}', '{UNASSIGNED}')"
-_SINCE_1_1: Final = (
-    "ALTER TABLE held_call ADD COLUMN setup_ms INTEGER NOT NULL DEFAULT 0",
-    "ALTER TABLE held_call ADD COLUMN seconds INTEGER NOT NULL DEFAULT 0",
-    "ALTER TABLE held_call ADD COLUMN routes TEXT NOT NULL DEFAULT ''",
-    f"CREATE INDEX held_call_undelivered ON held_call (setup_ms, waits_for, seconds, state) WHERE {_UNDELIVERED}",
-    # Examining the held calls again fills in these columns.
-    "DELETE FROM routing WHERE name = 'assignments'",
-)
 _COLUMNS: Final = "number, name, taken_ms, end_ms, state, sent, waits_for, body, setup_ms, seconds, routes"
 _INSERT: Final = """INSERT OR IGNORE INTO held_call
     (state, sent, waits_for, setup_ms, seconds, routes, name, taken_ms, end_ms, body)
@@ -270,13 +247,8 @@ class HeldCalls:
     def __init__(self, vault: Vault, carrier: str = "") -> None:
         """carrier: the name that stands for calls without a partner."""
         self._vault, self._carrier = vault, carrier
+        create_tables(vault)
         with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
-            if db.execute("SELECT 1 FROM pragma_table_info('held_call') WHERE name = 'routes'").fetchone() is None:
-                for statement in _SINCE_1_1:
-                    db.execute(statement)
-            create_side_tables(db)
             db.execute("INSERT OR IGNORE INTO routing VALUES ('counted since', ?)", (now_ms(),))
             query = "SELECT value FROM routing WHERE name = 'counted since'"
             self.counted_since_ms: int = db.execute(query).fetchone()[0]

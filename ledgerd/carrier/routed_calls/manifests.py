@@ -15,15 +15,11 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.intake.agent.building.routed_sides import BatchReceipt
 from ledgerd.intake.vault.vault import Vault
 
 RowFate = Literal["delivered", "repeated", "held", "no_partner", "incomplete", "rejected"]
 """``incomplete``: it waits for other rows of its call."""
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS manifest (
-    number INTEGER PRIMARY KEY, time_ms INTEGER NOT NULL, body BLOB NOT NULL
-)"""
 
 
 class RowSource(NamedTuple):
@@ -85,8 +81,7 @@ class ManifestLog:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
+        with vault.read_connection() as db:
             row = db.execute("SELECT body FROM manifest ORDER BY number DESC LIMIT 1").fetchone()
         last = None if row is None else self._decode(row[0])
         self.last_batch = 0 if last is None else last.chain.batch
@@ -105,14 +100,6 @@ class ManifestLog:
         with self._vault.read_connection() as db:
             rows = db.execute("SELECT body FROM manifest ORDER BY number").fetchall()
         return (self._decode(body) for (body,) in rows)
-
-    def prune(self, now_ms: int) -> None:
-        """Delete the manifests that are older than any call that is remembered, except the last one."""
-        first_kept = """coalesce(
-            (SELECT number FROM manifest WHERE time_ms >= ? ORDER BY number LIMIT 1), (SELECT max(number) FROM manifest)
-        )"""
-        with self._vault.transaction() as db:
-            db.execute(f"DELETE FROM manifest WHERE number < {first_kept}", (now_ms - KEEP_MS,))  # noqa: S608 - constants
 
     def _decode(self, body: bytes) -> Manifest:
         try:

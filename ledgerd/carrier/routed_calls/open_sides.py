@@ -20,33 +20,6 @@ PROBLEM_AT: Final[dict[str, Problem]] = {INCOMING: "no_customer", OUTGOING: "no_
 KEPT_NAME_BYTES: Final = 4
 """Enough to tell apart the expired calls of one moment, and too few to identify a number."""
 
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS open_side (
-        call INTEGER NOT NULL,          -- its number in held_call
-        setup_ms INTEGER NOT NULL,
-        seconds INTEGER NOT NULL,
-        problem TEXT NOT NULL,
-        partner TEXT NOT NULL,
-        units INTEGER NOT NULL,
-        currency TEXT NOT NULL,
-        PRIMARY KEY (call, problem, partner)
-    ) WITHOUT ROWID""",
-    """CREATE TRIGGER IF NOT EXISTS held_call_deleted AFTER DELETE ON held_call
-        BEGIN DELETE FROM open_side WHERE call = old.number; END""",
-    """CREATE TABLE IF NOT EXISTS unheld_side (
-        setup_ms INTEGER, seconds INTEGER, partner TEXT,
-        call INTEGER,                   -- the number that it had in held_call; 0 if that was lost
-        problem TEXT, units INTEGER, currency TEXT, is_one_sided INTEGER,
-        PRIMARY KEY (setup_ms, seconds, partner, call)
-    ) WITHOUT ROWID""",
-    """CREATE TABLE IF NOT EXISTS expired_call (
-        setup_ms INTEGER,
-        name BLOB,                      -- the beginning of the one that it had in held_call
-        end_ms INTEGER, seconds INTEGER,
-        PRIMARY KEY (setup_ms, name)
-    ) WITHOUT ROWID""",
-)
-
 
 class OpenSide(NamedTuple):
     """A side of a call that is in no account."""
@@ -73,16 +46,6 @@ class OpenSideGroup(NamedTuple):
     units: int
     is_one_sided: bool = False
     """As in ``Route``. Set only for held calls."""
-
-
-def create_side_tables(db: sqlite3.Connection) -> None:
-    """Create or upgrade the tables, in the open transaction of ``db``."""
-    for statement in _SCHEMA:
-        db.execute(statement)
-    if db.execute("SELECT 1 FROM pragma_table_info('open_side') WHERE name = 'is_one_sided'").fetchone() is None:
-        db.execute("ALTER TABLE open_side ADD COLUMN is_one_sided INTEGER NOT NULL DEFAULT 0")
-        # Examining the held calls again fills in this column.
-        db.execute("DELETE FROM routing WHERE name = 'assignments'")
 
 
 def save_open_sides(

@@ -49,12 +49,6 @@ STEP_RECORDS: Final = 1_000
 SPOOL_WAIT_MS: Final = 60_000
 """The longest wait for a chain to record the calls that are still in its spool."""
 _READ_IN_FULL: Final = "read in full: "
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS forgotten (
-    chain TEXT PRIMARY KEY,
-    noticed_ms INTEGER NOT NULL,
-    newest INTEGER,     -- the chain's last record before this router gave it any
-    next INTEGER        -- the records before this number are still to be read
-)"""
 
 
 class _Side(NamedTuple):
@@ -92,7 +86,6 @@ class _Progress(NamedTuple):
 
 def mark_forgotten(db: sqlite3.Connection, chains: Iterable[str], now_ms: int) -> None:
     """Note that the calls of some chains have to be remembered again, in the open transaction of ``db``."""
-    db.execute(_SCHEMA)
     db.executemany("INSERT OR REPLACE INTO forgotten VALUES (?, ?, NULL, NULL)", [(name, now_ms) for name in chains])
 
 
@@ -112,8 +105,7 @@ class ForgottenCalls:
         self._own, self._vaults, self._delivered, self._recovery = own, vaults, delivered, recovery
         self._erased_cdrs, self._source_counts = erased, counts
         self._notice_restore()
-        with own.transaction() as db:
-            db.execute(_SCHEMA)
+        with own.read_connection() as db:
             self._chains = {chain: _Progress(*row) for chain, *row in db.execute("SELECT * FROM forgotten")}
         self._publish()
 

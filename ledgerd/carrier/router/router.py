@@ -21,6 +21,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError, StoreDamaged, StoreError
+from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.batch_turns import batch_turn
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
@@ -34,6 +35,7 @@ from ledgerd.carrier.routed_calls.held_calls import HeldCalls, RoutedCall
 from ledgerd.carrier.routed_calls.manifests import Manifest, ManifestLog
 from ledgerd.carrier.routed_calls.quotes import PriceCalls, without_rates
 from ledgerd.carrier.routed_calls.recent_deliveries import RecentDeliveries
+from ledgerd.carrier.routed_calls.router_tables import create_tables, delete_old_rows
 from ledgerd.carrier.routed_calls.table import HOLD_MS, RoutingTable
 from ledgerd.carrier.router.chain_inlets import ChainInlet, Committer, groups_to_spool
 from ledgerd.carrier.router.forgotten_calls import ForgottenCalls, mark_forgotten
@@ -153,6 +155,7 @@ class Router(SpoolService):
         self._examines_all = False
         """Whether all held calls are examined, or only those that wait for a chain."""
         self._examine_due_ms = 0
+        self._pruned_day = 0
         self._examined_table: RoutingTable | None = None
         self._is_behind = self._is_waiting_for_group = self._has_added_sides = False
         self.stepping = asyncio.Lock()
@@ -161,6 +164,7 @@ class Router(SpoolService):
 
     def _open_tables(self, table: RoutingTable) -> None:
         settings = self._settings
+        create_tables(self.vault)
         self.held, self._seen = HeldCalls(self.vault, table.carrier), SeenTrunks(self.vault)
         self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
         vaults = ChainVaults(
@@ -529,12 +533,13 @@ class Router(SpoolService):
         if expired:
             self._log.info("calls without a partner expired", count=expired)
         await self._in_thread(partial(self._seen.prune, time_ms - HOLD_MS))
-        for remembered in (self.earlier.delivered, self.earlier.interrupted, self.moves, self.manifests):
-            await self._in_thread(partial(remembered.prune, time_ms))
-        await self._in_thread(partial(self.erased_cdrs.prune, time_ms))
-        await self._in_thread(partial(self.sources.prune, time_ms))
+        is_new_day = self._pruned_day != time_ms // DAY_MS
+        await self._in_thread(partial(delete_old_rows, self.vault, time_ms, is_new_day=is_new_day))
+        if is_new_day:
+            await self._in_thread(partial(self.sources.prune, time_ms))
+        self._pruned_day = time_ms // DAY_MS
         for sides in (self.single_legs, self.unheld_sides):
-            await self._in_thread(partial(sides.prune, self.table, time_ms))
+            await self._in_thread(partial(sides.prune, self.table))
         await self._in_thread(self.copies.save)
         reader = DocumentParser(self.adapters.by_kind, self._settings.sensitive.region)
         if count := await asyncio.to_thread(erase_expired_letters, self.directory, reader, self.vault, time_ms):

@@ -17,20 +17,10 @@ from ledgerd.intake.vault.vault import Vault
 
 SETTLING_CALLS_MIN: Final = 100
 """A smaller file may seem to have talk times by chance, so it decides nothing for the other files of its source."""
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS source_doubt (
-        file INTEGER, source TEXT, subject TEXT, from_ms INTEGER, until_ms INTEGER, calls INTEGER, seconds INTEGER,
-        PRIMARY KEY (file, source, subject)
-    ) WITHOUT ROWID""",
-    "CREATE TABLE IF NOT EXISTS accepted_doubt (source TEXT, subject TEXT, PRIMARY KEY (source, subject))",
-    "CREATE TABLE IF NOT EXISTS differing_charge (file INTEGER, source TEXT, figures BLOB NOT NULL)",
-)
 _ADD: Final = """INSERT INTO source_doubt SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7
     WHERE (?2, ?3) NOT IN (SELECT source, subject FROM accepted_doubt)
     ON CONFLICT DO UPDATE SET from_ms = min(from_ms, excluded.from_ms), until_ms = max(until_ms, excluded.until_ms),
         calls = calls + excluded.calls, seconds = seconds + excluded.seconds"""
-_READ: Final = "SELECT * FROM source_doubt WHERE subject != 'failovers'"
-"""Release 1.4 also asked about unanswered rows that may be failovers, on which no amount depends."""
 
 
 class DoubtLog:
@@ -38,9 +28,6 @@ class DoubtLog:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
 
     @staticmethod
     def add(db: sqlite3.Connection, file: int, source: str, doubts: Sequence[CallDoubt]) -> None:
@@ -60,7 +47,7 @@ class DoubtLog:
         """Return the open doubts by source and subject, and then by file."""
         doubts = defaultdict[tuple[str, DoubtSubject], dict[int, CallDoubt]](dict)
         with self._vault.read_connection() as db:
-            for file, source, subject, from_ms, until_ms, calls, seconds in db.execute(_READ):
+            for file, source, subject, from_ms, until_ms, calls, seconds in db.execute("SELECT * FROM source_doubt"):
                 doubt = CallDoubt(subject=subject, calls=calls, seconds=seconds, from_ms=from_ms, until_ms=until_ms)
                 doubts[source, subject][file] = doubt
         return doubts

@@ -21,15 +21,6 @@ from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.intake.vault.vault import Vault
 
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS dropped_copy (
-        file INTEGER, original_key INTEGER, original_content INTEGER, direction TEXT,
-        key INTEGER, content INTEGER, source INTEGER,
-        setup_ms INTEGER, answer_ms INTEGER, tolerance_ms INTEGER, talk_ms INTEGER, called INTEGER,
-        PRIMARY KEY (original_key, original_content, direction, key, content)
-    ) WITHOUT ROWID""",
-    "CREATE INDEX IF NOT EXISTS dropped_copy_setup ON dropped_copy (setup_ms)",
-)
 _SPAN: Final = "SELECT (SELECT min(setup_ms) FROM dropped_copy), (SELECT max(setup_ms) FROM dropped_copy)"
 _NEARBY: Final = f"""SELECT original_key, original_content, direction FROM dropped_copy
     WHERE setup_ms BETWEEN :setup_ms - {NEAR_MS} AND :setup_ms + {NEAR_MS}"""  # noqa: S608 - a constant
@@ -85,9 +76,6 @@ class DroppedCopies:
 
     def __init__(self, vault: Vault, keys: FingerprintKeys) -> None:
         self._vault, self._keys = vault, keys
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
 
     @staticmethod
     def add(db: sqlite3.Connection, file: int, copies: Iterable[DroppedCopy]) -> None:

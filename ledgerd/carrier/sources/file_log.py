@@ -21,23 +21,6 @@ NAME_DATE: Final = re.compile(
     r"((?<![0-9+])20[0-9]{2}(?:[-_.]?(?:0[1-9]|1[0-2])[-_.]?[0-3][0-9](?:[-_T]?[0-2][0-9](?:[0-5][0-9]){0,2})?"
     r"|[-_.](?:0[1-9]|1[0-2]))(?![0-9]))"
 )
-_SCHEMA: Final = (
-    "CREATE TABLE IF NOT EXISTS import_run (id TEXT PRIMARY KEY, body BLOB NOT NULL)",
-    "CREATE TABLE IF NOT EXISTS source_file (number INTEGER PRIMARY KEY, changed_ms INTEGER, body BLOB NOT NULL)",
-    """CREATE TABLE IF NOT EXISTS skipped_rows (
-        file INTEGER, reason TEXT, source TEXT, from_ms INTEGER, until_ms INTEGER, calls INTEGER, seconds INTEGER,
-        PRIMARY KEY (file, reason, source)
-    ) WITHOUT ROWID""",
-    "CREATE TABLE IF NOT EXISTS quiet_hours (source TEXT, first INTEGER, end INTEGER, PRIMARY KEY (source, first))",
-    "CREATE TABLE IF NOT EXISTS ignored_input (name BLOB PRIMARY KEY) WITHOUT ROWID",
-    "CREATE TABLE IF NOT EXISTS failed_file (key BLOB PRIMARY KEY, body BLOB NOT NULL)",
-    """CREATE TABLE IF NOT EXISTS file_without_calls (
-        name TEXT PRIMARY KEY, is_empty INTEGER, read_ms INTEGER
-    ) WITHOUT ROWID""",
-    """CREATE TABLE IF NOT EXISTS watched_file (
-        number INTEGER, source TEXT, name TEXT, skipped INTEGER, read_ms INTEGER, PRIMARY KEY (number, source)
-    ) WITHOUT ROWID""",
-)
 _ADD_WATCHED: Final = """INSERT INTO watched_file VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
     skipped = skipped + excluded.skipped, read_ms = excluded.read_ms"""
 _ADD_SKIPPED: Final = """INSERT INTO skipped_rows VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
@@ -188,9 +171,6 @@ class FileLog:
 
     def __init__(self, vault: Vault) -> None:
         self._vault, self.delays = vault, dict[str | int, str]()
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
 
     def runs(self) -> list[ImportRun]:
         """Return the imports that have not finished, the earliest first."""
@@ -320,5 +300,3 @@ class FileLog:
         old = [file for file in self.files().values() if file.changed_ms < before_ms and not file.is_undoing]
         with self._vault.transaction() as db:
             db.executemany("DELETE FROM source_file WHERE number = ?", [(file.number,) for file in old])
-            db.execute("DELETE FROM watched_file WHERE number AND read_ms < ?", (before_ms,))
-            db.execute("DELETE FROM file_without_calls WHERE read_ms < ?", (before_ms,))

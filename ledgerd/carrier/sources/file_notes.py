@@ -8,14 +8,9 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Final
 
 from ledgerd.intake.agent.inputs.file_summary import NoteSubject
 from ledgerd.intake.vault.vault import Vault
-
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS file_note (
-    file INTEGER, subject TEXT, source TEXT, read_ms INTEGER, PRIMARY KEY (file, subject)
-) WITHOUT ROWID"""
 
 
 class FileNotes:
@@ -23,8 +18,6 @@ class FileNotes:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
 
     @classmethod
     def save(
@@ -46,8 +39,3 @@ class FileNotes:
             for file, subject, source, _ in db.execute("SELECT * FROM file_note"):
                 files[source, subject].append(file)
         return files
-
-    @staticmethod
-    def prune(db: sqlite3.Connection, before_ms: int) -> None:
-        """Forget the notes on old files."""
-        db.execute("DELETE FROM file_note WHERE read_ms < ?", (before_ms,))

@@ -47,14 +47,6 @@ from ledgerd.intake.vault.vault import Vault
 PIECE_CDRS: Final = 10_000
 _KEY_SLOT_MS: Final = 1 << KEY_SLOT_BITS
 _DIRECTIONS: Final = (INCOMING, OUTGOING)
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS released_cdr (
-        key INTEGER, content INTEGER, setup_ms INTEGER, talk_ms INTEGER, is_marked INTEGER, PRIMARY KEY (key, content)
-    ) WITHOUT ROWID""",
-    """CREATE TABLE IF NOT EXISTS undone_record (
-        file INTEGER, chain TEXT, partner TEXT, place TEXT, setup_ms INTEGER, PRIMARY KEY (file, chain, partner, place)
-    ) WITHOUT ROWID""",
-)
 _COLLECT: Final = f"""INSERT OR IGNORE INTO released_cdr
     SELECT key, content, (key >> {CALL_ID_BITS} << {KEY_SLOT_BITS}) + offset_ms % {_KEY_SLOT_MS}, talk_ms, :is_marked
     FROM delivered_call WHERE"""  # noqa: S608 - constants
@@ -86,9 +78,6 @@ class FileRelease:
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls, sources: SourceLog, file: int) -> None:
         self._vault, self._delivered, self._sources, self._file = vault, delivered, sources, file
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
 
     def has_document(self, kind: int, document: bytes) -> bool:
         """Return whether a document is from the file."""
@@ -216,7 +205,6 @@ class FileRelease:
         db.execute(f"INSERT OR IGNORE INTO undone_call {unmarked}")
         db.execute(_UNDO, (pack_source(UNDONE),))
         db.execute("DELETE FROM released_cdr")
-        db.execute("DELETE FROM source_slot WHERE source = ?", (file,))
         delivered.pairs.forget()
         delivered.zone_comparisons.clear()
         self._sources.forget(db, file)

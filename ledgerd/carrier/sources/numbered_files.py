@@ -16,12 +16,6 @@ from ledgerd.intake.vault.vault import Vault
 
 SUBJECT: Final = "record_numbers"
 """Under which a person accepts that a source's numbers are not consecutive."""
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS numbered_file (
-        file INTEGER PRIMARY KEY, source TEXT, from_ms INTEGER, first INTEGER, body BLOB NOT NULL
-    )""",
-    "CREATE INDEX IF NOT EXISTS numbered_file_time ON numbered_file (from_ms)",
-)
 _decode: Final = msgspec.msgpack.Decoder(RecordNumbers).decode
 
 
@@ -30,9 +24,6 @@ class NumberedFiles:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
 
     @staticmethod
     def save(
@@ -56,13 +47,3 @@ class NumberedFiles:
             for source, body in db.execute(query, (from_ms, until_ms, SUBJECT)):
                 files[source].append(_decode(body))
         return files
-
-    @staticmethod
-    def forget(db: sqlite3.Connection, file: int) -> None:
-        """Forget a file whose import was undone."""
-        db.execute("DELETE FROM numbered_file WHERE file = ?", (file,))
-
-    @staticmethod
-    def prune(db: sqlite3.Connection, before_ms: int) -> None:
-        """Forget old files."""
-        db.execute("DELETE FROM numbered_file WHERE from_ms < ?", (before_ms,))

@@ -27,24 +27,6 @@ from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
 from ledgerd.intake.vault.vault import Vault
 
 DAY_HOURS: Final = 24
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS source_rows (
-        file INTEGER, source TEXT, fate TEXT, rows INTEGER, read_ms INTEGER,
-        PRIMARY KEY (file, source, fate)
-    ) WITHOUT ROWID""",
-    """CREATE TABLE IF NOT EXISTS switch_hour (
-        source TEXT, hour INTEGER, file INTEGER,
-        switch TEXT,    -- its sender, if known. Release 1.4 stored "NAME via SENDER"
-        rows INTEGER, calls INTEGER, seconds INTEGER,
-        slots INTEGER,  -- unused
-        PRIMARY KEY (source, hour, file, switch)
-    ) WITHOUT ROWID""",
-    """CREATE TABLE IF NOT EXISTS source_partner (
-        source TEXT, partner TEXT,
-        trunks BLOB,    -- a digest of all assignments at its latest call
-        PRIMARY KEY (source, partner)
-    ) WITHOUT ROWID""",
-)
 _ADD_ROWS: Final = """INSERT INTO source_rows VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
     SET rows = rows + excluded.rows, read_ms = max(read_ms, excluded.read_ms)"""
 _ADD_HOUR: Final = """INSERT INTO switch_hour VALUES (?, ?, ?, ?, ?, ?, ?, 0) ON CONFLICT DO UPDATE SET
@@ -104,9 +86,7 @@ class SourceCounts:
         self._vault = vault
         self._cached: tuple[int, dict[str, dict[int, HourCount]]] = 0, {}
         """The last result of ``read_hours`` with its hour, because a closing asks once for each partner."""
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
+        with vault.read_connection() as db:
             since = db.execute("SELECT value FROM routing WHERE name = 'hours since'").fetchone()
         self.hours_since_ms: int = since[0] if since else now_ms * bool(read_received_by_day(vault))
         if since is None:
@@ -232,15 +212,6 @@ class SourceCounts:
         with self._vault.read_connection() as db:
             return HourCount(*map(int, db.execute(query, (file,)).fetchone()))
 
-    def forget(self, db: sqlite3.Connection, file: int) -> None:
-        """Forget a file whose import was undone."""
+    def forget_hours(self) -> None:
+        """Note that hours are being deleted. The vault's transaction must be open."""
         self._cached = 0, {}
-        for table in ("source_rows", "switch_hour"):
-            db.execute(f"DELETE FROM {table} WHERE file = ?", (file,))  # noqa: S608 - constants
-
-    @staticmethod
-    def prune(db: sqlite3.Connection, before_ms: int) -> None:
-        """Forget old hours and files."""
-        db.execute("DELETE FROM switch_hour WHERE hour < ?", (before_ms // HOUR_MS,))
-        old_files = "SELECT file FROM source_rows WHERE file GROUP BY file HAVING max(read_ms) < ?"
-        db.execute(f"DELETE FROM source_rows WHERE file IN ({old_files})", (before_ms,))  # noqa: S608 - a constant

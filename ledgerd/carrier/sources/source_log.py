@@ -17,6 +17,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.routed_calls.held_calls import UNASSIGNED, WAITING, RoutedCall
 from ledgerd.carrier.routed_calls.manifests import ManifestLog, RowCount, RowFate, RowSource
+from ledgerd.carrier.routed_calls.router_tables import forget_file
 from ledgerd.carrier.routed_calls.table import KEEP_MS, RoutingTable
 from ledgerd.carrier.sources.doubts import DoubtLog
 from ledgerd.carrier.sources.dropped_copies import DroppedCopies
@@ -37,11 +38,6 @@ _MAPPING: Final = re.compile(rb'\s*\[\s*"([a-z0-9-]{1,32})["@]')
 _EXPORT_MARK: Final = EXPORT_ID_FIELD.encode()
 _MAPPED: Final = int(DocumentKind.MAPPED)
 _row_source: Final = lru_cache(maxsize=256)(RowSource)
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS file_leg (
-    file INTEGER, day INTEGER, direction TEXT, partner TEXT, calls INTEGER, seconds INTEGER,
-    PRIMARY KEY (file, day, direction, partner)
-) WITHOUT ROWID"""
-"""What each file has added to the table ``single_leg``."""
 _ADD_LEGS: Final = """INSERT INTO file_leg SELECT :file, day, direction, partner, :sign * calls, :sign * seconds
     FROM single_leg WHERE day BETWEEN :first AND :last
     ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, seconds = seconds + excluded.seconds"""
@@ -92,9 +88,6 @@ class SourceLog:
         self.numbers = NumberedFiles(vault)
         self.timed_out = TimedOutCalls(vault)
         self.senders = Senders()
-        self._pruned_day = 0
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
 
     def read_titles(self) -> Callable[[str], str]:
         """Return a function that names a source for a person: exports by their first file or its watch."""
@@ -198,33 +191,17 @@ class SourceLog:
 
     def forget(self, db: sqlite3.Connection, file: int) -> None:
         """Forget all that was counted of a file whose import is undone."""
-        self.counts.forget(db, file)
-        self.unmarked.forget(db, file)
-        self.files.forget_skipped(db, file)
-        self.files.reset_watched(db, file)
-        self.doubts.forget(db, file)
-        self.notes.forget(db, file)
-        self.numbers.forget(db, file)
-        self.charges.forget(db, file)
-        self.timed_out.forget(db, file)
         db.execute(_REMOVE_LEGS, {"file": file})
         db.execute("DELETE FROM single_leg WHERE calls <= 0")
-        db.execute("DELETE FROM file_leg WHERE file = ?", (file,))
+        self.files.reset_watched(db, file)
+        self.counts.forget_hours()
+        forget_file(db, file)
 
     def prune(self, now_ms: int) -> None:
-        """Once a day, forget what is older than any call that is remembered."""
-        if self._pruned_day == now_ms // DAY_MS:
-            return
+        """Forget old imports."""
         self.files.prune(now_ms - KEEP_MS)
         with self._vault.transaction() as db:
-            self.counts.prune(db, now_ms - KEEP_MS)
-            self.notes.prune(db, now_ms - KEEP_MS)
-            self.charges.prune(db, now_ms - KEEP_MS)
-            self.numbers.prune(db, now_ms - KEEP_MS)
-            self.timed_out.prune(db, now_ms - KEEP_MS)
-            self.unmarked.prune(db, now_ms)
-            db.execute("DELETE FROM file_leg WHERE day < ?", ((now_ms - KEEP_MS) // DAY_MS,))
-        self._pruned_day = now_ms // DAY_MS
+            self.unmarked.stop_awaiting(db, now_ms)
 
 
 def _later_fates(source: RowSource, calls: Sequence[RoutedCall], carrier: str, held_rows: int) -> list[RowCount]:

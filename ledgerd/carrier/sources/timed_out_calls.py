@@ -7,15 +7,11 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.intake.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.intake.vault.vault import Vault
-
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS timed_out_call (
-    setup_ms INTEGER, seconds INTEGER, partner TEXT, file INTEGER, PRIMARY KEY (setup_ms, seconds, partner)
-) WITHOUT ROWID"""
 
 
 class TimedOutCall(NamedTuple):
@@ -31,8 +27,6 @@ class TimedOutCalls:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
 
     @staticmethod
     def save(db: sqlite3.Connection, file: int, calls: Iterable[RoutedCall]) -> None:
@@ -51,13 +45,3 @@ class TimedOutCalls:
             WHERE setup_ms >= ? AND setup_ms < ? AND partner = ? ORDER BY setup_ms"""
         with self._vault.read_connection() as db:
             return list(map(TimedOutCall._make, db.execute(query, (from_ms, until_ms, partner))))
-
-    @staticmethod
-    def forget(db: sqlite3.Connection, file: int) -> None:
-        """Forget the calls of a file whose import is undone."""
-        db.execute("DELETE FROM timed_out_call WHERE file = ?", (file,))
-
-    @staticmethod
-    def prune(db: sqlite3.Connection, before_ms: int) -> None:
-        """Forget old calls."""
-        db.execute("DELETE FROM timed_out_call WHERE setup_ms < ?", (before_ms,))

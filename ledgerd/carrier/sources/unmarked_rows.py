@@ -18,20 +18,10 @@ from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.fingerprints import make_fingerprints
 from ledgerd.carrier.duplicates.sightings import CdrName, name_of
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
-from ledgerd.carrier.routed_calls.table import HOLD_MS, KEEP_MS
+from ledgerd.carrier.routed_calls.table import HOLD_MS
 from ledgerd.intake.vault.vault import Vault
 
 NO_FILE: Final = 0
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS file_row (
-        digest BLOB, file INTEGER, kind INTEGER, import_day INTEGER,
-        awaited INTEGER,                -- how often it was stored, and has not become part of a call yet
-        key INTEGER, content INTEGER,   -- the name of that call's CDR
-        PRIMARY KEY (digest, file)
-    ) WITHOUT ROWID""",
-    "CREATE INDEX IF NOT EXISTS file_row_awaited ON file_row (kind) WHERE awaited > 0",
-    "CREATE INDEX IF NOT EXISTS file_row_cdr ON file_row (key, content) WHERE key IS NOT NULL",
-)
 ONLY_IN_FILE: Final = """file_row AS own WHERE own.file = :file
     AND NOT EXISTS (SELECT 1 FROM file_row WHERE digest = own.digest AND file != :file)
     AND NOT EXISTS (SELECT 1 FROM file_row WHERE key = own.key AND content = own.content AND file != :file)"""
@@ -43,9 +33,6 @@ class UnmarkedRows:
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls) -> None:
         self._vault, self._keys, self._hash_of = vault, delivered.keys, delivered.doubts.hash_of
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
 
     def add(self, file: int, kind: int, documents: Iterable[tuple[bytes, bool]], now_ms: int) -> None:
         """Remember the documents that an import is about to store, each with whether it is readable."""
@@ -99,17 +86,11 @@ class UnmarkedRows:
                 db.executemany("DELETE FROM file_row WHERE digest = ? AND file = ? AND kind = ?", documents)
 
     @staticmethod
-    def forget(db: sqlite3.Connection, file: int) -> None:
-        """Forget a file whose import was undone."""
-        db.execute("DELETE FROM file_row WHERE file = ?", (file,))
-
-    @staticmethod
-    def prune(db: sqlite3.Connection, now_ms: int) -> None:
-        """Stop waiting for the rows that were rejected long ago, and forget those whose calls are too old."""
+    def stop_awaiting(db: sqlite3.Connection, now_ms: int) -> None:
+        """Stop waiting for the rows of old imports."""
         db.execute(
             "UPDATE file_row SET awaited = 0 WHERE awaited > 0 AND import_day < ?", ((now_ms - HOLD_MS) // DAY_MS,)
         )
-        db.execute("DELETE FROM file_row WHERE import_day < ?", ((now_ms - KEEP_MS) // DAY_MS,))
 
 
 def _is_known(db: sqlite3.Connection, routed: RoutedCall, name: CdrName) -> bool:

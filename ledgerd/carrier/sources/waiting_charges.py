@@ -17,13 +17,6 @@ from ledgerd.intake.vault.vault import Vault
 
 HOUR_CHARGES_MAX: Final = 100
 """Once other files of a source have so many for an hour, a file adds none. A watch may read thousands of files."""
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS waiting_charge (
-        id INTEGER PRIMARY KEY, source TEXT, setup_ms INTEGER, file INTEGER, body BLOB NOT NULL,
-        UNIQUE (source, setup_ms, body)
-    )""",
-    "CREATE INDEX IF NOT EXISTS waiting_charge_file ON waiting_charge (file, source)",
-)
 
 
 class WaitingCharge(NamedTuple):
@@ -51,9 +44,6 @@ class WaitingCharges:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            for statement in _SCHEMA:
-                db.execute(statement)
 
     @classmethod
     def save(cls, db: sqlite3.Connection, file: int, source: str, charges: Sequence[WaitingCharge]) -> None:
@@ -92,8 +82,3 @@ class WaitingCharges:
     def forget(db: sqlite3.Connection, file: int) -> None:
         """Forget those of a file."""
         db.execute("DELETE FROM waiting_charge WHERE file = ?", (file,))
-
-    @staticmethod
-    def prune(db: sqlite3.Connection, before_ms: int) -> None:
-        """Forget those of calls that are too old to be recorded."""
-        db.execute("DELETE FROM waiting_charge WHERE setup_ms < ?", (before_ms,))

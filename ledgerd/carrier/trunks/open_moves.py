@@ -11,18 +11,10 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import QUARTER_HOUR_MS
-from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.routed_calls.withdrawn_calls import WithdrawnCall
 from ledgerd.intake.vault.vault import Vault
 
 READ_MOVES: Final = 10_000
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS open_move (
-    setup_ms INTEGER, side BLOB,
-    seconds INTEGER, began_ms INTEGER,
-    leaves TEXT, joins TEXT,    -- the partners whose accounts have yet to change; empty for none
-    is_watched INTEGER, encoded BLOB,
-    PRIMARY KEY (setup_ms, side)
-) WITHOUT ROWID"""
 
 MoveKey = tuple[int, bytes]
 
@@ -104,8 +96,6 @@ class OpenMoves:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
 
     def save(self, moves: Sequence[OpenMove], finished: Sequence[MoveKey] = ()) -> None:
         """Add or replace some moves, and delete others."""
@@ -161,8 +151,3 @@ class OpenMoves:
                     slot_ms = move.call.setup_ms // QUARTER_HOUR_MS * QUARTER_HOUR_MS
                     holders[slot_ms, holder] = holders[slot_ms, move.new_partner] = holder
         return [group._replace(holder=holders.get((group.slot_ms, group.partner), "")) for group in groups]
-
-    def prune(self, now_ms: int) -> None:
-        """Forget the calls that are too old to be recorded."""
-        with self._vault.transaction() as db:
-            db.execute("DELETE FROM open_move WHERE setup_ms < ?", (now_ms - KEEP_MS,))

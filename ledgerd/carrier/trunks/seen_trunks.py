@@ -17,7 +17,7 @@ import msgspec
 
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.routed_calls.table import HOLD_MS
+from ledgerd.carrier.routed_calls.router_tables import create_tables
 from ledgerd.intake.cdr.call_routes import CallRoute
 from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.cdr.trunks.assigned import Trunk
@@ -28,30 +28,6 @@ from ledgerd.intake.vault.vault import Vault
 FORMER_TRUNKS_MAX: Final = 10_000
 """The most networks and fields of deleted trunks that are kept. Any further calls may have had any trunk."""
 
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS seen_trunk (
-    name BLOB PRIMARY KEY,      -- keyed hash of the trunk
-    trunk BLOB NOT NULL,        -- encrypted
-    calls INTEGER NOT NULL,
-    first_ms INTEGER NOT NULL,
-    last_ms INTEGER NOT NULL
-) WITHOUT ROWID"""
-_MATCHED_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS matched_trunk (
-    partner TEXT NOT NULL,
-    trunk TEXT NOT NULL,        -- as it is assigned
-    day INTEGER NOT NULL,       -- on which a call last matched it
-    PRIMARY KEY (partner, trunk)
-) WITHOUT ROWID"""
-_CHANGES_SCHEMA: Final = "CREATE TABLE IF NOT EXISTS trunk_change (state BLOB NOT NULL)"
-"""The service writes its one encrypted row. It has to exist before the router puts back the copies of its tables."""
-_FORMER_SCHEMA: Final = """CREATE TABLE former_trunk (
-    name BLOB PRIMARY KEY,      -- keyed hash of the trunk; empty if that is unknown
-    trunk BLOB NOT NULL,        -- encrypted
-    calls INTEGER NOT NULL,
-    last_ms INTEGER NOT NULL
-) WITHOUT ROWID"""
-_ADD_DELETED_EARLIER: Final = f"""INSERT INTO former_trunk SELECT x'', x'', {ANY_NUMBER}, last_ms FROM (
-    SELECT min(first_ms) AS first_ms, max(last_ms) - {HOLD_MS} AS last_ms FROM seen_trunk
-) WHERE first_ms < last_ms"""  # noqa: S608 - constants
 _ADD_FORMER: Final = """INSERT INTO former_trunk VALUES (?, ?, ?, ?)
     ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, last_ms = max(last_ms, excluded.last_ms)"""
 _MATCH: Final = (
@@ -68,13 +44,7 @@ class SeenTrunks:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
-            db.execute(_MATCHED_SCHEMA)
-            db.execute(_CHANGES_SCHEMA)
-            if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'former_trunk'").fetchone() is None:
-                db.execute(_FORMER_SCHEMA)
-                db.execute(_ADD_DELETED_EARLIER)
+        create_tables(vault)
 
     @staticmethod
     def exist_in(vault: Vault) -> bool:

@@ -16,13 +16,8 @@ from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.erased_sides import ErasedSide
 from ledgerd.carrier.duplicates.sightings import Sighting
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS
-from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.intake.vault.vault import Vault
 
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS erased_cdr (
-    setup_ms INTEGER, talk_ms INTEGER, key INTEGER, content INTEGER, sighting BLOB,
-    PRIMARY KEY (setup_ms, talk_ms, key, content)
-) WITHOUT ROWID"""
 _decode: Final = msgspec.msgpack.Decoder(Sighting).decode
 
 
@@ -40,8 +35,6 @@ class ErasedCdrs:
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls) -> None:
         self._vault, self._delivered = vault, delivered
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
 
     def keep(self, times: Collection[tuple[int, int]]) -> None:
         """Set aside the fingerprints of the recorded calls with some pairs of setup time and duration."""
@@ -66,8 +59,3 @@ class ErasedCdrs:
                 if own:
                     by_side[side] = own
         return by_side
-
-    def prune(self, now_ms: int) -> None:
-        """Forget the calls that are too old to be recorded."""
-        with self._vault.transaction() as db:
-            db.execute("DELETE FROM erased_cdr WHERE setup_ms < ?", (now_ms - KEEP_MS,))

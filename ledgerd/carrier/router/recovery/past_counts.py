@@ -15,10 +15,6 @@ from ledgerd.intake.vault.vault import Vault
 
 _BEGINNING: Final = "beginning"
 """The outcome of the row whose ``changed_ms`` says since when the counts are complete."""
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS past_count (
-    day INTEGER, outcome TEXT, partner TEXT, chain TEXT, calls INTEGER, seconds INTEGER, changed_ms INTEGER,
-    UNIQUE (day, outcome, partner, chain)
-)"""
 _INSERT: Final = "INSERT OR IGNORE INTO past_count VALUES (?, ?, ?, ?, ?, ?, ?)"
 _ADD: Final = """INSERT INTO past_count VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE
     SET calls = calls + excluded.calls, seconds = seconds + excluded.seconds, changed_ms = excluded.changed_ms"""
@@ -34,8 +30,6 @@ class PastCounts:
     def __init__(self, vault: Vault, own_chain: str) -> None:
         """Create the table, so that its copy can be put back. ``begin`` follows that."""
         self._vault, self._own_chain, self.complete_since_ms = vault, own_chain, 0
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
 
     def begin(self, now_ms: int, *, has_seen_all: bool) -> None:
         """Fill a new table from the router's counts. has_seen_all: no chain had run before the vault was created."""

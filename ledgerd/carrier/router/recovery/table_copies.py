@@ -19,20 +19,16 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import replace_file
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.carrier.routed_calls.table_list import TABLES, Copy
 from ledgerd.intake.vault.vault import Vault
 
-COPIED_TABLES: Final = (
-    *("recorded_copy", "separate_call", "doubtful_side"),
-    *("open_move", "withdrawn_side", "unheld_side", "single_leg", "unpaired_leg", "erased_cdr", "expired_call"),
-    *("trunk_change", "past_count"),
-)
+COPIED_TABLES: Final = [table.name for table in TABLES if table.copy]
+BUSY_TABLES: Final = [table.name for table in TABLES if table.copy is Copy.IN_PARTS]
+"""Their parts are named ``TABLE.NUMBER``."""
 ROWS_MAX: Final = 1_000_000
 """A larger table is not copied, because each change writes all of it."""
-BUSY_TABLES: Final = ("unpaired_leg", "past_count")
-"""These may be large and change with every batch, so they are copied in parts, named ``TABLE.NUMBER``."""
 PART_ROWS: Final = 4_096
 MANIFEST_FILE: Final = "last-manifest"
-_SCHEMA: Final = "CREATE TABLE IF NOT EXISTS table_version (name TEXT PRIMARY KEY, version INTEGER) WITHOUT ROWID"
 
 
 class _Copy(msgspec.Struct, frozen=True):
@@ -64,13 +60,12 @@ class TableCopies:
     """The copies of one vault. Any thread can use it. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault, directory: Path) -> None:
-        """Put back the tables whose copies are newer. Those that the vault does not have yet are left out."""
+        """Put back the tables whose copies are newer."""
         self._vault, self._directory, self._lock = vault, directory, Lock()
         self._copied_versions: dict[str, int] = {}
         self._noted_manifest = 0
         with vault.transaction() as db:
-            db.execute(_SCHEMA)
-            for table in (table for table in COPIED_TABLES if db.execute(f"PRAGMA table_info({table})").fetchall()):
+            for table in COPIED_TABLES:
                 _count_changes(db, table)
                 for name in self._names_of(table):
                     _restore_if_newer(db, name, copy := self._read(name))

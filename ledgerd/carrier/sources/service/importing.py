@@ -124,7 +124,6 @@ async def import_file(
                     await asyncio.to_thread(save_source_profile, service.carrier, job, report)
     report.reread, report.repeated = reread, repeated
     if stored:
-        await service.read_router(lambda router: ImportedRows(router.vault).prune(now_ms()))
         text = f"Imported {format_count(stored, 'CDR')} from a file"
         await asyncio.to_thread(record_activity, service.carrier, "books", text, job.request.partner or "")
         if report.refusal:

@@ -38,7 +38,6 @@ from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.sources.file_log import SourceFile, Undo
 from ledgerd.carrier.sources.file_release import FileRelease, UndoneRecord, forget_joined_parts
 from ledgerd.carrier.sources.service.import_progress import format_file_id, is_same_file
-from ledgerd.carrier.sources.service.rereading.imported_rows import ImportedRows
 from ledgerd.carrier.sources.service.running_imports import RunningImports, describe_failure
 from ledgerd.carrier.sources.service.undone_records import FoundSide, RecordFinder, follower_of
 from ledgerd.carrier.statements.account_log import open_account
@@ -239,12 +238,11 @@ class _UndoSteps:
         if parts := [rows.read_ms for rows in router.sources.counts.read_rows(number) if rows.fate == "incomplete"]:
             for vault in (router.vault, *(agent.vault for runner in runners if (agent := runner.agent))):
                 forget_joined_parts(vault, max(parts) + ARRIVAL_MS_MAX)
-        undo, rows = replace(self._undo, step="released"), ImportedRows(router.vault)
+        undo = replace(self._undo, step="released")
         file = replace(log.files()[number], is_complete=False, unreadable=0, skipped=0, undo=undo)
         runs = [run.id for run in log.runs() if is_same_file(file, run)]
         with router.vault.transaction() as db:
             release.release(db, self._withdrawn_copies)
-            rows.forget(db, number)
             log.write(db, file, ended=runs)
         self._undo = undo
         router.copies.save()

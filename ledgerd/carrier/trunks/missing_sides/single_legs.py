@@ -19,7 +19,7 @@ from ledgerd.carrier.duplicates.fingerprints import digits_of
 from ledgerd.carrier.duplicates.same_call import NEAR_MS
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT, PROBLEM_AT, Problem
-from ledgerd.carrier.routed_calls.table import KEEP_MS, RoutingTable
+from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.trunks.missing_sides import unpaired_legs
 from ledgerd.carrier.trunks.missing_sides.leg_matching import UNKNOWN, SingleLeg
 from ledgerd.carrier.trunks.missing_sides.unpaired_legs import OPPOSITE, LegCount
@@ -39,17 +39,6 @@ BEFORE_MIDNIGHT: Final = ">"
 _OFFERED: Final = (ANYONE, AFTER_MIDNIGHT, BEFORE_MIDNIGHT)
 _OFFERS, _NEEDS = range(2)
 _NAME_BYTES: Final = 4
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS single_leg (
-    day INTEGER,  -- on which the calls ended, because both legs end together
-    direction TEXT, partner TEXT, calls INTEGER, seconds INTEGER, first_setup_ms INTEGER, last_setup_ms INTEGER,
-    PRIMARY KEY (day, direction, partner)
-) WITHOUT ROWID"""
-_PARTNERLESS_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS partnerless_leg (
-    end_ms INTEGER,
-    name BLOB,  -- the beginning of a keyed hash of the Call-ID and the direction
-    role INTEGER,
-    PRIMARY KEY (end_ms, name, role)
-) WITHOUT ROWID"""
 _ADD: Final = """INSERT INTO single_leg VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
     calls = calls + excluded.calls, seconds = seconds + excluded.seconds,
     first_setup_ms = min(first_setup_ms, excluded.first_setup_ms),
@@ -83,10 +72,6 @@ class SingleLegs:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
-            db.execute(_PARTNERLESS_SCHEMA)
-            unpaired_legs.create_table(db)
 
     def save(self, db: sqlite3.Connection, calls: Iterable[RoutedCall], table: RoutingTable) -> None:
         """Count the calls of a step, in the open transaction of ``db``."""
@@ -228,11 +213,9 @@ class SingleLegs:
                 lone.append(legs)
         return lone
 
-    def prune(self, table: RoutingTable, now_ms: int) -> None:
+    def prune(self, table: RoutingTable) -> None:
         """Forget the calls that were declared to be the carrier's own. Age alone ends no task."""
         with self._vault.transaction() as db:
-            db.execute("DELETE FROM partnerless_leg WHERE end_ms < ?", (now_ms - KEEP_MS,))
-            db.execute("DELETE FROM unpaired_leg WHERE end_ms < ?", (now_ms - KEEP_MS,))
             if not table.holds_one_sided:
                 db.execute("DELETE FROM single_leg WHERE partner NOT IN (?, ?, ?)", _OFFERED)
                 db.execute("DELETE FROM unpaired_leg")

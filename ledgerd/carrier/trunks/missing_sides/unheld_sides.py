@@ -90,7 +90,7 @@ class UnheldSides:
             elif side.has_other_record and side.is_other_cdr:
                 db.execute("DELETE FROM unheld_side WHERE (setup_ms, seconds, call) = (:setup_ms, :seconds, 0)", values)
 
-    def prune(self, table: RoutingTable, _now_ms: int) -> None:
+    def prune(self, table: RoutingTable) -> None:
         """Forget the calls that were declared to be the carrier's own. Age alone ends no task."""
         with self._vault.transaction() as db:
             if not table.holds_one_sided:

@@ -21,12 +21,6 @@ from ledgerd.intake.vault.vault import Vault
 LEGS_MAX: Final = 200_000
 """How many legs are compared at a time."""
 OPPOSITE: Final = {INCOMING: OUTGOING, OUTGOING: INCOMING}
-_SCHEMA: Final = (
-    """CREATE TABLE IF NOT EXISTS unpaired_leg (
-        end_ms INTEGER, direction TEXT, setup_ms INTEGER, seconds INTEGER, partner TEXT, called INTEGER, caller INTEGER
-    )""",
-    "CREATE INDEX IF NOT EXISTS unpaired_leg_end ON unpaired_leg (end_ms)",
-)
 _PAIR: Final = f"""DELETE FROM unpaired_leg WHERE rowid = (
     SELECT rowid FROM unpaired_leg
     WHERE end_ms BETWEEN :end_ms - {START_TOLERANCE_MS} AND :end_ms + {START_TOLERANCE_MS}
@@ -55,14 +49,6 @@ class LegCount(NamedTuple):
     seconds: int
     first_setup_ms: int
     last_setup_ms: int
-
-
-def create_table(db: sqlite3.Connection) -> None:
-    """Create or upgrade the table, in the open transaction of ``db``."""
-    for statement in _SCHEMA:
-        db.execute(statement)
-    if db.execute("SELECT 1 FROM pragma_table_info('unpaired_leg') WHERE name = 'bridge'").fetchone() is None:
-        db.execute(f"ALTER TABLE unpaired_leg ADD COLUMN bridge INTEGER NOT NULL DEFAULT {UNKNOWN}")
 
 
 def add_leg(db: sqlite3.Connection, leg: SingleLeg) -> None:

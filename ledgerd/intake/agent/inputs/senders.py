@@ -1,8 +1,8 @@
-"""Remembers who sent each document on its way through the spool, so that the loss of one of several switches shows.
+"""Remembers who sent each document on its way through the spool, so that a source can be named after its watch.
 
 This is only in memory. After a restart, or in a long backlog, documents have no sender.
 
-Source: docs/connect/import.md, "Hours without calls".
+Source: docs/connect/import.md, "Sources".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A fact or a gross fault stops a closing, and a suspicion is a notice. What the data cannot show is a limit in
 docs/settle/wrong-bills.md, and no reason for a further check. Each check must pass the months in
-tests/integration/service/test_honest_months.py.
+tests/integration/carrier/reconciliation/service/checks/test_honest_months.py.
 
 Source: docs/settle/checks.md.
 """

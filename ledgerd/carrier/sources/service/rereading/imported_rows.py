@@ -5,19 +5,17 @@ Source: docs/connect/import.md, "Import a file again".
 
 from __future__ import annotations
 
-import sqlite3
 import struct
 from collections import defaultdict
 from collections.abc import Sequence
 from hashlib import sha256
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from ledger.batch_crypto import hmac_each
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.duplicates.same_call import SHIFT_MS_MAX
-from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.sources.file_log import SkippedRows
 from ledgerd.file_checks.exports.export_file import cells_of
 from ledgerd.intake.cdr.call_routes import talk_seconds
@@ -25,10 +23,6 @@ from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.vault.vault import Vault
-
-_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS imported_row (
-    cells INTEGER, reading INTEGER, import_day INTEGER, PRIMARY KEY (cells, reading)
-) WITHOUT ROWID"""
 
 
 class RowDigest(NamedTuple):
@@ -69,10 +63,6 @@ class ImportedRows:
 
     def __init__(self, vault: Vault) -> None:
         self._vault, self._key = vault, vault.content_hash(b"imported rows")
-        with vault.transaction() as db:
-            db.execute(_SCHEMA)
-            if db.execute("SELECT 1 FROM pragma_table_info('imported_row') WHERE name = 'file'").fetchone() is None:
-                db.execute("ALTER TABLE imported_row ADD COLUMN file INTEGER")
 
     def find_reread(self, rows: Sequence[RowDigest]) -> set[RowDigest]:
         """Return the rows that were imported before, but never as the same call."""
@@ -101,16 +91,6 @@ class ImportedRows:
         keys = msgspec.json.encode(sorted(self._keys(rows))).decode()
         with self._vault.transaction() as db:
             db.execute(query, (now_ms // DAY_MS, file, keys))
-
-    @staticmethod
-    def forget(db: sqlite3.Connection, file: int) -> None:
-        """Let the rows of a file that was undone be read with other settings, in the open transaction of ``db``."""
-        db.execute("DELETE FROM imported_row WHERE file = ?", (file,))
-
-    def prune(self, now_ms: int) -> None:
-        """Forget the rows whose calls are too old to be imported."""
-        with self._vault.transaction() as db:
-            db.execute("DELETE FROM imported_row WHERE import_day < ?", ((now_ms - KEEP_MS) // DAY_MS,))
 
     def _keys(self, rows: Sequence[RowDigest]) -> list[tuple[int, int]]:
         hashes = hmac_each(self._key, b"", [digest for row in rows for digest in row], 8)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.routed_calls.manifests import RowSource
@@ -26,7 +25,8 @@ class RereadRowFilter:
     """The intake's ``RowFilter``. It shares its memory with the Import page."""
 
     def __init__(self, router: Router) -> None:
-        self._router, self._checking, self._pruned_day = router, asyncio.Lock(), 0
+        self._router = router
+        self._checking = asyncio.Lock()
 
     async def __call__(self, adapter: Adapter, rows: Sequence[FoundDocument]) -> list[bool]:
         """Return whether to store each row. The reconciliation counts the others as duplicates."""
@@ -49,9 +49,6 @@ class RereadRowFilter:
         stored.save([digest for digest in digests.values() if digest not in reread], time_ms, source.export)
         if reread:
             self._count_skipped(source, [call for index, call in calls.items() if digests[index] in reread], time_ms)
-        if self._pruned_day != time_ms // DAY_MS:
-            stored.prune(time_ms)
-            self._pruned_day = time_ms // DAY_MS
         return [digests.get(index) not in reread for index in range(len(rows))]
 
     def _billed_call(self, adapter: Adapter, row: FoundDocument) -> SourceCall | None:

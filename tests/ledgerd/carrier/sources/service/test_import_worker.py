@@ -206,7 +206,7 @@ def talk_time(draw):
 @pytest.mark.parametrize(
     ("columns", "duration", "finding"),
     [
-        pytest.param("Start,Duration", lambda draw: talk_time(draw) + draw.randint(4, 25), "doubt", id="ringing"),
+        pytest.param("Start,Duration", lambda draw: talk_time(draw) + draw.randint(4, 25), "note", id="ringing"),
         pytest.param("Setup Time,End,Duration", talk_time, "doubt", id="from a setup"),
         pytest.param("Start,Duration", talk_time, "note", id="plain"),
         pytest.param("Start,End,Duration", talk_time, "note", id="from a start"),

@@ -10,6 +10,7 @@ import pytest
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
+from ledgerd.carrier.routed_calls.router_tables import create_tables
 from ledgerd.carrier.routed_calls.table import ALWAYS, Destination, RoutingTable
 from ledgerd.carrier.router.recovery.table_copies import TableCopies
 from ledgerd.carrier.trunks.missing_sides.single_legs import SingleLegs
@@ -73,6 +74,7 @@ def leg(origin, owner, end_ms=NOON_MS, seconds=60, called="", caller="", cdr=Non
 )
 def test_a_day_lacks_the_legs_that_its_partners_calls_need(tmp_path, legs, expected):
     with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        create_tables(vault)
         counts = SingleLegs(vault)
         for each in legs:
             with vault.transaction() as db:
@@ -88,6 +90,7 @@ def test_calls_around_several_midnights_lack_exactly_the_legs_that_were_lost(tmp
     legs = [leg("answer", owners[0], end_ms) for owners, end_ms in calls]
     legs += [leg("originate", owners[1], end_ms + dice.choice([-900, 900])) for owners, end_ms in calls[lost:]]
     with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        create_tables(vault)
         counts = SingleLegs(vault)
         with vault.transaction() as db:
             counts.save(db, legs, TABLE)
@@ -106,6 +109,7 @@ def test_lost_legs_of_both_directions_are_all_found(tmp_path, seed):
     legs = [leg("answer", "beta", end_ms, seconds + longer_s) for end_ms, seconds in whole + broken[lost_in:]]
     legs += [leg("originate", "gamma", end_ms + late_ms, seconds) for end_ms, seconds in whole + broken[:lost_in]]
     with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        create_tables(vault)
         counts = SingleLegs(vault)
         with vault.transaction() as db:
             counts.save(db, dice.sample(legs, len(legs)), TABLE)
@@ -120,6 +124,7 @@ def numbers(serial):
 
 def find_lone(tmp_path, legs):
     with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        create_tables(vault)
         counts = SingleLegs(vault)
         with vault.transaction() as db:
             counts.save(db, legs, TABLE)
@@ -265,6 +270,7 @@ def test_legs_that_are_too_many_to_compare_are_all_reported(tmp_path, monkeypatc
 def test_unpaired_legs_outlast_the_routers_vault(tmp_path):
     for name, legs in (("lost", two_lost("equally long")), ("new", [])):
         with closing(Vault(tmp_path / name, bytes(32))) as vault:
+            create_tables(vault)
             counts, copies = SingleLegs(vault), TableCopies(vault, tmp_path / "copies")
             with vault.transaction() as db:
                 counts.save(db, legs, TABLE)
@@ -278,6 +284,7 @@ def test_any_number_of_unpaired_legs_is_put_back_into_an_older_or_new_vault(tmp_
 
     def add(name, legs):
         with closing(Vault(tmp_path / name, bytes(32))) as vault:
+            create_tables(vault)
             counts, copies = SingleLegs(vault), TableCopies(vault, tmp_path / "copies")
             with vault.transaction() as db:
                 counts.save(db, legs, TABLE)

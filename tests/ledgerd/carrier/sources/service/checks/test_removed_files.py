@@ -4,6 +4,7 @@ from contextlib import closing
 
 import pytest
 
+from ledgerd.carrier.routed_calls.router_tables import create_tables
 from ledgerd.carrier.sources.file_log import FileLog
 from ledgerd.carrier.sources.service.checks.removed_files import find_removed_files, note_moved_files
 from ledgerd.carrier.sources.service.checks.unread_files import find_unread_files, name_of_input
@@ -17,6 +18,7 @@ NAME = "442079460123.csv"
 @pytest.fixture
 def log(tmp_path):
     with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        create_tables(vault)
         yield FileLog(vault)
 
 
