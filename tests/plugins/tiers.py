@@ -54,6 +54,7 @@ CI_TESTS = (
     "tests/integration/sip/test_wholesale.py",
     # Money.
     "tests/integration/service/test_billed_once.py",
+    "tests/integration/carrier/reconciliation/service/checks/test_honest_months.py",
     "tests/integration/service/test_whole_way.py::test_every_call_of_a_history_is_signed_for_once",
     "tests/integration/carrier/statements/test_every_amount.py",
     "tests/integration/carrier/books/service/test_books.py",
@@ -69,6 +70,7 @@ CI_TESTS = (
     UPGRADE,
     "tests/integration/carrier/test_upgrade_in_turn.py",
     "tests/integration/carrier/settlement/test_upgrade_from_1_0_0.py",
+    "tests/integration/upgrades/from_1_4/test_held_and_listed_calls.py",
     "tests/integration/upgrades/test_upgrades.py::test_a_backup_is_restored",
 )
 """The system tests of continuous integration, as files or tests. Keep them within 25 minutes of CPU time in all."""

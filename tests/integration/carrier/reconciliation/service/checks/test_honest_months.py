@@ -5,7 +5,7 @@ Every check must pass these. When a check stops an honest month, add that month 
 
 import pytest
 
-from tests.integration.service.month_kit import (
+from tests.integration.carrier.reconciliation.service.checks.month_kit import (
     DAYS,
     WORKDAYS,
     Traffic,

@@ -4,9 +4,15 @@ from math import ceil
 
 import pytest
 
+from tests.integration.carrier.reconciliation.service.checks.month_kit import (
+    Traffic,
+    at,
+    billing_report,
+    month_carrier,
+    switch_export,
+)
 from tests.integration.carrier.sources.service.sources_kit import list_sources, undo
 from tests.integration.legs.kit import amounts_of
-from tests.integration.service.month_kit import Traffic, at, billing_report, month_carrier, switch_export
 from tests.integration.service.whole_way_kit import until
 
 
