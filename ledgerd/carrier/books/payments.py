@@ -25,12 +25,20 @@ from ledgerd.rating.money import AMOUNT
 from ledgerd.rating.periods import PERIOD, Days, format_day, format_period, parse_period_days
 
 
-def make_payment(books: CarrierBooks, request: PaymentRequest, author: Author, currencies: Collection[str]) -> Entry:
+def make_payment(
+    books: CarrierBooks,
+    request: PaymentRequest,
+    author: Author,
+    currencies: Collection[str],
+    open_periods: Mapping[str, Sequence[Days]] = {},
+) -> Entry:
     """Return the entry for a payment: a new one, or the one that it repeats. Raises ConfigError.
 
     currencies: those of the account.
+    open_periods: as for ``compute_balances``, so that a payment without an amount settles what its periods show.
     """
-    balances, periods = compute_balances(books, author.today), _parse_periods(request.period)
+    balances = compute_balances(books, author.today, open_periods)
+    periods = _parse_periods(request.period)
     if periods:
         currency = choose_currency(request.currency, _shared_currencies(balances, request.partner, periods), "period")
     else:

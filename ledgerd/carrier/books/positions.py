@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Final
 
-from ledgerd.carrier.books.balances import AccountKey, Balances, Debt
+from ledgerd.carrier.books.balances import AccountKey, Balances, Debt, PeriodKey
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.facts import AccountFacts, OpenAmount
 from ledgerd.carrier.books.movements import format_periods
@@ -183,19 +183,34 @@ def _direction_of(amount: int) -> Direction:
     return "payable" if amount < 0 else "receivable"
 
 
-def describe_debt(debt: Debt) -> PeriodBalance:
-    """Return a period as users see it."""
+def describe_periods(debts: Iterable[Debt]) -> list[PeriodBalance]:
+    """Return one row for each period and currency. It includes the fees and notes that await a statement."""
+    parts = defaultdict[PeriodKey, list[Debt]](list)
+    for debt in debts:
+        parts[AccountKey(debt.partner, debt.currency), debt.days].append(debt)
+    return [_describe_period(period_parts) for period_parts in parts.values()]
+
+
+def _describe_period(parts: Sequence[Debt]) -> PeriodBalance:
+    period = parts[0]
+    billed = sum(part.billed for part in parts)
+    outstanding = sum(part.outstanding for part in parts)
+    awaiting = sum(part.billed for part in parts if part.awaits_statement)
+    direction = _direction_of(outstanding or billed)
+    # A note that awaits its statement may cancel what is overdue, or exceed it.
+    is_overdue = any(part.is_overdue and part.outstanding * outstanding > 0 for part in parts)
     return PeriodBalance(
-        partner=debt.partner,
-        period=format_period(debt.days),
-        currency=debt.currency,
-        direction=_direction_of(debt.outstanding or debt.billed),
-        amount=format_money(abs(debt.billed), debt.currency),
-        paid=format_money(abs(debt.billed - debt.outstanding), debt.currency),
-        outstanding=format_money(abs(debt.outstanding), debt.currency),
-        due_date=format_day(debt.due_day),
-        state="overdue" if debt.is_overdue else "unpaid" if debt.outstanding else "paid",
-        awaits_statement=debt.awaits_statement,
+        partner=period.partner,
+        period=format_period(period.days),
+        currency=period.currency,
+        direction=direction,
+        amount=format_money(abs(billed), period.currency),
+        paid=format_money(abs(billed - outstanding), period.currency),
+        outstanding=format_money(abs(outstanding), period.currency),
+        due_date=format_day(period.due_day),
+        state="overdue" if is_overdue else "unpaid" if outstanding else "paid",
+        awaiting_amount=format_money(awaiting if direction == "receivable" else -awaiting, period.currency),
+        awaits_statement=all(part.awaits_statement for part in parts),
     )
 
 

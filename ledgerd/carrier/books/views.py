@@ -119,6 +119,8 @@ class PeriodBalance(msgspec.Struct, frozen=True):
     outstanding: str
     due_date: str
     state: Literal["paid", "unpaid", "overdue"]
+    awaiting_amount: str
+    """The part of ``amount`` that is fees and notes which no statement lists yet. Negative if they reduce it."""
     awaits_statement: bool = False
     """It has only fees and notes, which will be due with the statement that lists them."""
 

@@ -43,11 +43,15 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
   await draw();
 }
 
+const awaitingNote = (row) => (row.awaits_statement || !Number(row.awaiting_amount) ? null
+  : h("span", { class: "second" }, "including ", headlineMoney(row.awaiting_amount, row.currency), " on the next statement"));
+
 function periodsPanel(periods, onRecord) {
   const unpaidFirst = [...periods.filter((row) => row.state !== "paid").reverse(), ...periods.filter((row) => row.state === "paid")];
   return section("Agreed periods", null, longListing("Agreed and closed periods", [["Partner"], ["Period", "long"], ["Due"], ["Amount", "n"], ["Paid", "n"], ["Outstanding", "long"], [""]],
     unpaidFirst.map((row) => [h("a", { href: viewUrl("payments", { partner: row.partner }) }, row.partner), periodName(row.period),
-      [row.awaits_statement ? "With the next statement" : row.due_date, " ", tag(row.state, STATES[row.state])], headlineMoney(row.amount, row.currency), headlineMoney(row.paid, row.currency),
+      [row.awaits_statement ? "With the next statement" : row.due_date, " ", tag(row.state, STATES[row.state])],
+      [headlineMoney(row.amount, row.currency), awaitingNote(row)], headlineMoney(row.paid, row.currency),
       row.state === "paid" ? emptyCell() : h("strong", null, owingText(row.direction, row.partner, row.outstanding, row.currency)),
       row.state !== "paid" && onRecord ? rowButton("Record a payment", () => onRecord(row)) : emptyCell()]), "No period has been agreed or closed yet."));
 }

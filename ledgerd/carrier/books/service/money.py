@@ -32,7 +32,7 @@ from ledgerd.carrier.installation.invoice_checks import CheckSummary, StoredChec
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.statements.period_totals import with_due_adjustments, with_due_totals
 from ledgerd.rating.money import to_call_units
-from ledgerd.rating.periods import EPOCH, format_day
+from ledgerd.rating.periods import EPOCH, Days, format_day
 
 PAGE_WAIT_S: Final = 0.2
 """How long the overview waits for changed chains, before it answers with their previous amounts."""
@@ -71,8 +71,11 @@ class MoneyKeeper:
 
     def balances(self, books: CarrierBooks, today: int) -> Balances:
         """Return what is due by some books."""
-        periods = {each.partner: each.list_periods("running", "due") for each in self._list_own_accounts()}
-        return compute_balances(books, today, periods)
+        return compute_balances(books, today, self.open_periods())
+
+    def open_periods(self) -> dict[str, list[Days]]:
+        """Return the open periods with calls, for each partner whose statements list fees and notes."""
+        return {account.partner: account.list_periods("running", "due") for account in self._list_own_accounts()}
 
     def _list_own_accounts(self) -> list[AccountFacts]:
         """Return the accounts whose statements list fees and notes. Those that have not been read yet are empty."""

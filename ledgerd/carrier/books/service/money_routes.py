@@ -19,7 +19,7 @@ from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.books.adjustments import make_reversal
 from ledgerd.carrier.books.books import TERM_DAYS_MAX, CarrierBooks
 from ledgerd.carrier.books.payments import make_payment
-from ledgerd.carrier.books.positions import describe_debt, describe_payment, list_on_account
+from ledgerd.carrier.books.positions import describe_payment, describe_periods, list_on_account
 from ledgerd.carrier.books.records import Entry, PaymentTerm
 from ledgerd.carrier.books.requests import Author, PaymentRequest, ShortText
 from ledgerd.carrier.books.service.money import MoneyKeeper
@@ -93,7 +93,7 @@ async def get_payments(request: web.Request) -> PaymentList:
     payments = sorted((each for each in books.entries.values() if each.kind == "payment"), key=lambda each: each.day)
     balances = keeper.balances(books, today)
     return PaymentList(
-        periods=[describe_debt(debt) for debt in reversed(balances.debts) if partner in {"", debt.partner}],
+        periods=describe_periods(debt for debt in reversed(balances.debts) if partner in {"", debt.partner}),
         payments=[
             describe_payment(books, payment) for payment in reversed(payments) if partner in {"", payment.partner}
         ],
@@ -117,8 +117,9 @@ async def post_payment(request: web.Request) -> RecordedPayment:
     if not asked.period:
         check_partner(request, asked.partner)
     author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
+    open_periods = keeper.open_periods()
     with as_invalid_input():
-        payment, is_new = keeper.books.enter(lambda books: make_payment(books, asked, author, currencies))
+        payment, is_new = keeper.books.enter(lambda books: make_payment(books, asked, author, currencies, open_periods))
     return RecordedPayment(describe_payment(keeper.books.read(), payment), is_new)
 
 

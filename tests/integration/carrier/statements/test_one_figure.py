@@ -248,10 +248,12 @@ def test_the_payments_page_follows_the_statements_through_a_late_fee_and_credit_
     alpha.deliver(calls, "live")
     alpha.close(DAY)
     alpha.enter("fee", "beta", 100, "Porting", creditor="us")
-    assert rows() == {(str(DAY), first, first, "overdue"), (str(DAY), 100, 100, "unpaid")}
+    assert rows() == {(str(DAY), first + 100, first + 100, "overdue")}
+    (position,) = (row for row in alpha.request("GET", "/v1/money")["partners"] if row["partner"] == "beta")
+    assert Decimal(position["overdue"]["receivable"]) == first
     payment = {"partner": "beta", "period": str(DAY), "date": str(NEXT_DAY), "reference": "Bank", "amount": str(first)}
     alpha.request("POST", "/v1/payments", payment)
-    assert rows() == {(str(DAY), first, 0, "paid"), (str(DAY), 100, 100, "unpaid")}
+    assert rows() == {(str(DAY), first + 100, 100, "unpaid")}
     alpha.enter("credit_note", "beta", credit, "Outage", creditor="us")
     alpha.close(NEXT_DAY)
     assert rows() == {
@@ -267,6 +269,21 @@ def test_the_payments_page_follows_the_statements_through_a_late_fee_and_credit_
     alpha.request("PUT", "/v1/contacts/alpha", {"postal_address": "Alpha Carrier GmbH"})
     with ZipFile(io.BytesIO(alpha.download("beta", f"statements/beta/{NEXT_DAY}/proof"))) as archive:
         assert "Alpha Carrier GmbH" in text_of(archive.read("statement.pdf"))
+
+
+def test_a_payment_without_an_amount_settles_a_period_with_its_late_fee(alpha):
+    calls = make_calls(4)
+    total = amounts_of(calls)["beta"] + 4
+    alpha.deliver(calls, "live")
+    alpha.close(DAY)
+    alpha.enter("fee", "beta", 4, "Porting", creditor="us")
+    (row,) = alpha.request("GET", "/v1/payments?partner=beta")["periods"]
+    assert (Decimal(row["outstanding"]), row["awaiting_amount"], row["awaits_statement"]) == (total, "4.00", False)
+
+    payment = {"partner": "beta", "period": str(DAY), "date": str(NEXT_DAY), "reference": "Bank"}
+    assert Decimal(alpha.request("POST", "/v1/payments", payment)["payment"]["amount"]) == total
+    (row,) = alpha.request("GET", "/v1/payments?partner=beta")["periods"]
+    assert (row["outstanding"], row["state"]) == ("0.00", "paid")
 
 
 def test_a_weekly_statement_has_the_due_date_of_its_monthly_fee_and_deducts_a_prepayment(alpha):

@@ -12,7 +12,7 @@ from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.books.facts import BilledPeriod
 from ledgerd.carrier.books.monthly_fees import due_fees, start_fee
 from ledgerd.carrier.books.payments import make_payment
-from ledgerd.carrier.books.positions import describe_debt, sum_positions
+from ledgerd.carrier.books.positions import describe_periods, sum_positions
 from ledgerd.carrier.books.records import PaymentTerm
 from ledgerd.carrier.books.requests import Author, EntryRequest, MonthlyFeeRequest, PaymentRequest
 from ledgerd.rating.periods import EPOCH, parse_period_days
@@ -68,7 +68,7 @@ class Books(BooksFile):
 
     def outstanding(self):
         """Return what is left to pay by period; negative if we owe it."""
-        rows = (describe_debt(debt) for debt in self.balances().debts if debt.outstanding)
+        rows = describe_periods(debt for debt in self.balances().debts if debt.outstanding)
         return {row.period: "-" * (row.direction == "payable") + row.outstanding for row in rows}
 
     def column(self, name, partner="beta", currency="EUR"):

@@ -4,10 +4,13 @@ from datetime import date
 
 import pytest
 
+from ledgerd.carrier.books.balances import compute_balances
 from ledgerd.carrier.books.double_entry import list_postings
 from ledgerd.carrier.books.facts import AccountFacts, DayCharges, OpenAmount
 from ledgerd.carrier.books.journal import list_journal
-from ledgerd.carrier.books.positions import describe_debt, describe_payment, find_tasks, sum_days, sum_positions
+from ledgerd.carrier.books.payments import make_payment
+from ledgerd.carrier.books.positions import describe_payment, describe_periods, find_tasks, sum_days, sum_positions
+from ledgerd.carrier.books.requests import PaymentRequest
 from ledgerd.carrier.books.views import Owed
 from tests.ledgerd.carrier.books.kit import Books, day_of
 
@@ -62,7 +65,7 @@ def test_the_smallest_amounts_keep_their_direction(books):
     books.reverse(books.add("write_off", period="2027-01").id)
     shown = [describe_payment(books.read(), books.pay(period)) for period in ("2027-01", "2027-02")]
     assert [(each.direction, each.amount) for each in shown] == [("received", "0.0001"), ("sent", "0.0001")]
-    assert [describe_debt(debt).direction for debt in books.balances().debts] == ["receivable", "payable"]
+    assert [row.direction for row in describe_periods(books.balances().debts)] == ["receivable", "payable"]
     rows = list_journal(books.read(), date.min, date.max)
     assert [(row.debit * 10_000, row.credit * 10_000) for row in rows] == [(1, 0), (0, 1), *[(0, 1), (1, 0)] * 2]
     assert (books.read().currencies("beta"), books.read().currencies("gamma")) == ({"CLF"}, set())
@@ -80,7 +83,7 @@ def test_periods_become_tasks_a_week_before_we_must_pay_or_once_they_are_overdue
         ("payment-due", "payable", "16.00", "2027-04-17"),
         ("overdue", "receivable", "4.50", "2027-04-07"),
     ]
-    assert [(row.amount, row.paid, row.outstanding, row.state) for row in map(describe_debt, debts[1:4])] == [
+    assert [(row.amount, row.paid, row.outstanding, row.state) for row in describe_periods(debts[1:4])] == [
         ("2.00", "2.00", "0.00", "paid"),
         ("4.00", "0.50", "3.50", "overdue"),
         ("8.00", "0.00", "8.00", "unpaid"),
@@ -88,6 +91,31 @@ def test_periods_become_tasks_a_week_before_we_must_pay_or_once_they_are_overdue
     (total,), _ = sum_positions(books.balances(), {})
     assert (total.overdue, total.unpaid) == (Owed("4.50", "0.00"), Owed("8.00", "48.00"))
     assert (total.partner, total.balance) == ("", Owed("0.00", "35.50"))
+
+
+@pytest.mark.parametrize(
+    ("revenue", "creditor", "amount", "expected"),
+    [
+        (72, "us", "4", ("receivable", "76.00", "4.00", "overdue", False)),
+        (72, "partner", "4", ("receivable", "68.00", "-4.00", "overdue", False)),
+        (72, "partner", "80", ("payable", "8.00", "80.00", "unpaid", False)),
+        (0, "us", "4", ("receivable", "4.00", "4.00", "unpaid", True)),
+    ],
+)
+def test_a_period_has_one_row_with_the_entries_that_await_a_statement(books, revenue, creditor, amount, expected):
+    open_periods = {"beta": [(day_of(date(2027, 1, 25)), day_of(date(2027, 1, 31)))]}
+
+    def rows():
+        return describe_periods(compute_balances(books.read(), TODAY, open_periods).debts)
+
+    books.close("2027-01", revenue)
+    books.add("fee", amount, "2027-01", creditor=creditor)
+    (row,) = rows()
+    assert (row.direction, row.amount, row.awaiting_amount, row.state, row.awaits_statement) == expected
+
+    request = PaymentRequest(partner="beta", period="2027-01", date=books.today, reference="Bank")
+    books.enter(lambda entries: make_payment(entries, request, books.author, books.currencies, open_periods))
+    assert [(settled.paid, settled.outstanding, settled.state) for settled in rows()] == [(row.amount, "0.00", "paid")]
 
 
 def test_open_amounts_have_a_column_and_a_task(books):
