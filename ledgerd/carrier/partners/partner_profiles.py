@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import Final
 
 import msgspec
 
@@ -23,6 +24,11 @@ from ledgerd.file_checks.verdict.profiles import (
     read_profile,
 )
 from ledgerd.intake.vault.reference_secrets import replace_private_file
+from ledgerd.rating.decks.deck_guesses import INCREMENT
+from ledgerd.rating.decks.workbook.origin_conditions import INVALID_CALLER_RATE
+
+UNDECLARED_TERMS: Final = frozenset({INCREMENT, INVALID_CALLER_RATE})
+"""The subjects of the questions about what a deck does not say. They neither refuse it nor stop a closing."""
 
 
 class PartnerProfile:
@@ -37,7 +43,10 @@ class PartnerProfile:
 
     def read(self) -> Profile:
         """Return the profile, which is empty until something is saved."""
-        return read_profile(self._path) if self._path.exists() else Profile()
+        if not self._path.exists():
+            return Profile()
+        profile = read_profile(self._path)
+        return profile._replace(decks={key: _with_notices(deck) for key, deck in profile.decks.items()})
 
     def update(self, change: Callable[[Profile], Profile]) -> None:
         """Change the profile atomically, unless the result could not be read back."""
@@ -109,6 +118,15 @@ class PartnerProfile:
 def deck_key(direction: str, product: str) -> str:
     """Return a key of ``Profile.decks``."""
     return f"{direction}-{product}" if product else direction
+
+
+def _with_notices(deck: DeckProfile) -> DeckProfile:
+    """Return a deck's profile in which undeclared terms stop no closing. Release 1.4.0 stored that they do."""
+    questions = tuple(
+        msgspec.structs.replace(question, stops_closing=False) if question.subject in UNDECLARED_TERMS else question
+        for question in deck.questions
+    )
+    return msgspec.structs.replace(deck, questions=questions)
 
 
 def _as_question(guess: Guess, upload: str) -> DeckQuestion:

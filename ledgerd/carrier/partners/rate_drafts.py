@@ -28,10 +28,10 @@ from ledgerd.carrier.billing.formats.file_errors import errors_about
 from ledgerd.carrier.billing.terms.deck_terms import describe_rounding
 from ledgerd.carrier.billing.terms.entered_terms import parse_day
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.partners.partner_profiles import PartnerProfile
+from ledgerd.carrier.partners.partner_profiles import UNDECLARED_TERMS, PartnerProfile
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices, RateBy
-from ledgerd.rating.decks.deck_guesses import INCREMENT, LAYOUT_UNIT
+from ledgerd.rating.decks.deck_guesses import LAYOUT_UNIT
 from ledgerd.rating.decks.deck_questions import refuse_open_questions
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_conditions
@@ -189,7 +189,7 @@ def can_stay_open(question: Guess) -> bool:
     Unless that reading is the default, the question then stops the closing of the deck's calls.
     """
     is_literal_unit = question.confirm == {"rate_unit": "minute"} and question.subject != LAYOUT_UNIT
-    return question.subject in {INCREMENT, INVALID_CALLER_RATE} or is_literal_unit
+    return question.subject in UNDECLARED_TERMS or is_literal_unit
 
 
 def check_answered(drafts: Sequence[DraftRates]) -> None:

@@ -147,6 +147,7 @@ def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int
             f"{file} specifies no billing increments{which}, so calls are rated per second",
             (Alternative("they are billed per minute", {"increment": str(PER_MINUTE)}),),
             confirm={"increment": str(PER_SECOND)},
+            is_default=True,
         )
     elif without:
         for text in (text for text, _ in reader.stated.sentences if find_stated_increments(text) == {PER_SECOND}):

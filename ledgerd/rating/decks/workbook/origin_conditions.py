@@ -166,9 +166,9 @@ class ConditionChooser:
             reading += f', although the deck says "{notes[0][:160]}"'
         other = "they pay the highest rate of their destination"
         subject = DECK_SHEET if notes else INVALID_CALLER_RATE
-        return (
-            code.dearest if loader.prefers(other, to=reading, key=" ".join([key, *notes[:1]]), subject=subject) else ""
-        )
+        answer_key = " ".join([key, *notes[:1]])
+        pays_highest = loader.prefers(other, to=reading, key=answer_key, subject=subject, is_default=not notes)
+        return code.dearest if pays_highest else ""
 
     def _ask_about_other_callers(self, code: _PricedCode) -> None:
         reading = "some codes have no general rate, so unlisted callers pay an earlier rate or that of a shorter code"

@@ -159,7 +159,7 @@ class SheetLoader:
         self.guesses.append(question)
         self.unapplied += [question] if is_left_out else []
 
-    def prefers(self, other: str, *, to: str, key: str, subject: str = DECK_SHEET) -> bool:
+    def prefers(self, other: str, *, to: str, key: str, subject: str = DECK_SHEET, is_default: bool = False) -> bool:
         """Return whether the user has chosen another reading to the usual one, and ask if they have chosen neither."""
         usual_key, other_key = note_key(key), note_key(f"{key}: otherwise")
         # Of two answers, the later one counts.
@@ -168,7 +168,9 @@ class SheetLoader:
             alternative = Alternative(other, {"confirm_note": (other_key,)})
             advice = Text(f"if {other}, use ", Setting("confirm_note", other_key))
             confirm = {"confirm_note": (usual_key,)}
-            self.guesses.append(Guess(subject, to, (alternative,), confirm=confirm, advice=advice))
+            self.guesses.append(
+                Guess(subject, to, (alternative,), confirm=confirm, advice=advice, is_default=is_default)
+            )
         return answers[-1:] == [other_key]
 
 

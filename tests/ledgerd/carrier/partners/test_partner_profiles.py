@@ -44,3 +44,15 @@ def test_invalid_answers_leave_the_profile_unchanged(carrier, choices) -> None:
 def test_a_path_is_not_a_partner_name(carrier) -> None:
     with pytest.raises(ConfigError, match="invalid name"):
         PartnerProfile(carrier, "../carrier")
+
+
+def test_undeclared_terms_that_release_1_4_stored_stop_no_closing(carrier) -> None:
+    expected = {"increment": False, "rate for invalid callers": False, "rate unit": True}
+    tables = (
+        f'[[decks.outgoing.questions]]\nsubject = "{subject}"\nreading = "assumed"\nstops_closing = true\n'
+        for subject in expected
+    )
+    carrier.profiles_path.mkdir(parents=True)
+    (carrier.profiles_path / "beta.toml").write_text("".join(tables))
+    questions = PartnerProfile(carrier, "beta").read().decks["outgoing"].questions
+    assert {question.subject: question.stops_closing for question in questions} == expected

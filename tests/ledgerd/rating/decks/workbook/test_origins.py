@@ -105,6 +105,7 @@ def test_an_origin_may_be_countries_or_codes(tmp_path):
 def test_groups_are_found_however_they_are_listed(sheets, tmp_path):
     charges, questions = cents(tmp_path, sheets, from_callers(UK, NIGERIA, USA))
     assert (charges, [question.subject for question in questions]) == ([5, 20, 2], [INVALID_CALLER_RATE])
+    assert questions[0].is_default
 
 
 def test_a_sheet_named_non_eea_is_about_callers_only_if_it_repeats_the_codes(tmp_path):
@@ -127,6 +128,7 @@ def test_invalid_callers_pay_the_general_rate_until_the_deck_or_the_user_says_ot
     assert cents(tmp_path, stated, calls) == ([5, 20, 20], ())
     _, (question,) = cents(tmp_path, sheets | {"Terms": "Calls without CLI count as Zone 2"}, calls)
     assert question.subject != INVALID_CALLER_RATE
+    assert not question.is_default
     assert "count as Zone 2" in question.reading
 
 

@@ -1,0 +1,33 @@
+"""A deck with only prefixes and rates is stored with what was assumed, and its periods close."""
+
+from decimal import Decimal
+
+from ledgerd.carrier.partners.partner_profiles import PartnerProfile
+from tests.integration.legs.kit import DAY, Carrier, make_calls, upload
+from tests.integration.service.virtual_kit import virtual_carrier
+
+PLAIN = "prefix,rate\n44,0.06\n447,0.18\n"
+CALLS = make_calls(20)
+PER_SECOND = sum(Decimal("0.003" if "+447" in call.called else "0.001") * call.talk_s for call in CALLS)
+
+
+def test_commands_and_routes_store_a_plain_deck_and_its_period_closes(tmp_path):
+    path = tmp_path / "deck.csv"
+    path.write_text(PLAIN)
+    with virtual_carrier(tmp_path, kind=Carrier) as alpha:
+        alpha.add_partners()
+        outputs = [
+            alpha.command("partner", "add", "oak", "--trunk", "203.0.113.7", "--prices", path, "--currency", "EUR"),
+            alpha.command("rates", "change", "beta", "--from", DAY, "--prices", path),
+        ]
+        for output in (" ".join(output.split()) for output in outputs):
+            assert "specifies no billing increments, so calls are rated per second" in output
+            assert "cannot be closed" not in output
+        alpha.request("POST", "/v1/partners/gamma/rates", {"first_day": str(DAY), "their_prices": upload(PLAIN)})
+        for partner in ("oak", "beta", "gamma"):
+            (deck,) = (deck for deck in PartnerProfile(alpha.carrier, partner).read().decks.values() if deck.questions)
+            assert [(question.subject, question.stops_closing) for question in deck.questions] == [("increment", False)]
+
+        alpha.wait_until_idle()
+        alpha.deliver(CALLS, "live")
+        assert abs(alpha.close_day("beta")["beta"] - PER_SECOND) <= Decimal("0.005")
