@@ -68,6 +68,7 @@ class Finding(NamedTuple):
         "uncounted",
         "unknown_trunks",
         "unknown_side",
+        "removed_trunk",
         "half_moved",
         "comparing_trunks",
         "waiting_or_duplicate",

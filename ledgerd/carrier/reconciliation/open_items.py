@@ -139,9 +139,13 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "misrouted": (
         "{size}{with_partner} that the current trunks would bill differently",
-        "Apply the trunks to earlier calls from {first_day} on, for the partner that has or had them. If their trunk "
-        "was removed, first assign it to its partner or to {carrier} (“Not a partner”)" + _OR_KEEP,
+        "Apply the trunks to earlier calls from {first_day} on, for the partner that has or had them" + _OR_KEEP,
         "ledgerctl correction reroute {holder} {period} --reason TEXT",
+    ),
+    "removed_trunk": (
+        "{size}{with_partner} on a trunk that has since been removed",
+        "They are billed as recorded. If they are not {partner}'s, assign the trunk and apply it to earlier calls",
+        "",
     ),
     "unbilled_side": (
         "{size} on a trunk that was assigned to {partner} after they were recorded",

@@ -53,6 +53,18 @@ def misrouted(calls, *partners):
     return {("misrouted", partner): (len(calls), amounts[partner]) for partner in partners}
 
 
+def notices(alpha, partner, day=DAY):
+    return alpha.request("GET", f"/chains/{partner}-own/v1/settlement/statements/{partner}/{day}")["notices"]
+
+
+def assert_only_noticed(alpha, calls, partner, day=DAY):
+    """Assert that the removal of some calls' trunk is no task, and that its notice has their number and price."""
+    assert tasks(alpha) == {}
+    (notice,) = (text for text in notices(alpha, partner, day) if "trunk that has since been removed" in text)
+    assert notice.startswith(f"{len(calls)} call")
+    assert f"{amounts_of(calls, CENTS_A_MINUTE | OAK)[partner]:.2f} EUR" in notice
+
+
 def close(alpha, partner, day, **accepted):
     account = f"/chains/{partner}-own/v1/settlement"
     alpha.request("POST", f"{account}/balances", {"partner": partner, "period": str(day), "step": "send"} | accepted)
@@ -88,7 +100,7 @@ def test_a_backdated_transfer_stops_both_closings_until_the_trunks_are_applied(a
 
 def remove_and_assign(alpha):
     alpha.command("trunks", "remove", "beta")
-    assert tasks(alpha) == misrouted(CALLS, "beta")
+    assert_only_noticed(alpha, CALLS, "beta")
     alpha.restart()
     alpha.command("trunks", "assign", "oak", ADDRESSES["beta"])
 
@@ -142,7 +154,7 @@ def test_any_change_of_partner_stops_both_closings_until_the_trunks_are_applied(
     assert alpha.close_day("oak") == amounts_of(CALLS[kept:], OAK)
 
 
-def test_calls_that_lose_their_trunk_stop_the_closing_until_it_is_assigned_or_they_are_kept(alpha):
+def test_calls_that_lose_their_trunk_stop_the_closing_only_once_another_trunk_has_them(alpha):
     kept, mistaken = "198.51.100.8", "198.51.100.9"
     replace(alpha, address=[ADDRESSES["beta"], kept])
     alpha.command("trunks", "assign", "beta", mistaken)
@@ -152,14 +164,15 @@ def test_calls_that_lose_their_trunk_stop_the_closing_until_it_is_assigned_or_th
     replace(alpha, until=AFTER_TWO_CALLS)
     assert tasks(alpha) == {}
     replace(alpha, address=[ADDRESSES["beta"]])
-    assert tasks(alpha) == misrouted(CALLS[1:2], "beta")
+    assert_only_noticed(alpha, CALLS[1:2], "beta")
     alpha.command("trunks", "keep")
+    assert notices(alpha, "beta") == []
 
     alpha.command("trunks", "remove", "beta", mistaken)
-    assert tasks(alpha) == misrouted(CALLS[2:], "beta")
-    assert_stopped(alpha, "beta", text="If their trunk was removed, first assign it")
+    assert_only_noticed(alpha, CALLS[2:], "beta")
     alpha.command("trunks", "assign", "alpha", mistaken)
-    assert tasks(alpha) == misrouted(CALLS[2:], "beta")
+    assert (tasks(alpha), notices(alpha, "beta")) == (misrouted(CALLS[2:], "beta"), [])
+    assert_stopped(alpha, "beta")
     apply_trunks(alpha, "beta")
     assert alpha.close_day() == amounts_of(CALLS) | {"beta": amounts_of(CALLS[:2])["beta"]}
 
@@ -185,6 +198,20 @@ def test_a_new_number_format_stops_the_closings_of_both_sides(alpha):
     assert {name: count for name, (count, _) in tasks(alpha).items()} == {("misrouted", name): 4 for name in ADDRESSES}
     apply_trunks(alpha, *ADDRESSES)
     assert alpha.close_day() == amounts_of([call._replace(called=f"+44{call.called}") for call in calls])
+
+
+def test_a_new_number_format_stops_only_the_closing_whose_prices_it_changes(alpha):
+    alpha.request(
+        "POST", "/v1/partners/beta/rates", {"prices": deck({"44": 6, "447": 6, "49": 6}), "first_day": str(DAY)}
+    )
+    replace(alpha, number_format="national:DE")
+    replace(alpha, "gamma", number_format="")
+    calls = [call._replace(called=f"77009001{call.serial:02}") for call in CALLS]
+    alpha.deliver(calls, "live")
+    replace(alpha, number_format="national:GB")
+    assert sizes(alpha) == {("misrouted", "gamma"): 4}
+    british = [call._replace(called=f"+44{call.called}") for call in calls]
+    assert alpha.close_day("beta") == amounts_of(british, {"beta": {"44": 6, "447": 6}})
 
 
 def test_changes_that_route_no_call_differently_ask_nothing_and_are_forgotten(alpha, monkeypatch):
@@ -382,7 +409,7 @@ def test_dropped_calls_are_a_task_until_they_are_restored_and_compared(alpha, mo
     assert close(alpha, "beta", NEXT_DAY) == -amounts_of(CALLS)["beta"]
 
 
-def test_calls_that_are_held_when_their_trunk_is_removed_are_a_task_once_they_are_recorded(alpha):
+def test_calls_that_are_held_when_their_trunk_is_removed_are_a_notice_once_they_are_recorded(alpha):
     eve = DAY - timedelta(1)
     replace(alpha, partner="oak")
     calls = [call._replace(setup_s=call.setup_s - 86_400) for call in CALLS]
@@ -394,8 +421,8 @@ def test_calls_that_are_held_when_their_trunk_is_removed_are_a_task_once_they_ar
     assert sizes(alpha) == {("no_agreement", "oak"): 4}
     alpha.request("POST", "/v1/partners/oak/rates", {"prices": deck(OAK["oak"]), "first_day": str(eve)})
     alpha.wait_until_idle()
-    assert tasks(alpha) == misrouted(calls, "oak")
-    assert_stopped(alpha, "oak", day=eve)
+    assert_only_noticed(alpha, calls, "oak", day=eve)
+    assert close(alpha, "oak", eve) == amounts_of(calls, OAK)["oak"]
 
 
 def test_a_closing_without_held_calls_does_not_accept_the_removal_of_their_trunk(alpha):
@@ -408,8 +435,16 @@ def test_a_closing_without_held_calls_does_not_accept_the_removal_of_their_trunk
     assert close(alpha, "oak", f"{eve}..{DAY}", missing=4) == amounts_of(CALLS[:1], OAK)["oak"]
     alpha.request("POST", "/v1/partners/oak/rates", {"prices": deck(OAK["oak"]), "first_day": str(eve)})
     alpha.wait_until_idle()
-    assert tasks(alpha) == misrouted(calls[1:], "oak")
-    assert_stopped(alpha, "oak", day=NEXT_DAY)
+    assert_only_noticed(alpha, calls[1:], "oak", day=NEXT_DAY)
+
+
+def test_an_erased_call_of_a_removed_trunk_stops_the_closing_only_once_another_partner_has_the_trunk(alpha):
+    alpha.deliver(CALLS[:1], "live")
+    alpha.command("erase", CALLS[0].called, "--reason", "On request")
+    alpha.command("trunks", "remove", "beta")
+    assert (tasks(alpha), len(notices(alpha, "beta"))) == ({}, 1)
+    alpha.command("trunks", "assign", "oak", ADDRESSES["beta"])
+    assert_stopped(alpha, "beta", "oak", text="whose CDRs were erased")
 
 
 def test_an_erased_call_whose_trunk_has_moved_stops_the_closing_until_a_person_keeps_it(alpha):
@@ -501,10 +536,12 @@ def test_a_removal_is_still_noticed_after_the_routers_vault_is_lost(alpha, parts
     alpha.command("erase", CALLS[0].called, "--reason", "On request")
     alpha.command("trunks", "remove", "beta")
     lose(alpha, *parts)
-    erased = {("uncomparable", "beta"): (1, amounts_of(CALLS[:1])["beta"])}
-    items = tasks(alpha)
-    assert items.pop(("no_customer", ""))[0] == 3
-    assert items == misrouted(CALLS[1:], "beta") | erased
+    assert sizes(alpha) == {("no_customer", ""): 3}
+    removed, erased = sorted(notices(alpha, "beta"))
+    assert removed.startswith("3 calls")
+    assert f"{amounts_of(CALLS[1:])['beta']:.2f} EUR" in removed
+    assert "whose CDRs were erased" in erased
+    assert f"{amounts_of(CALLS[:1])['beta']:.2f} EUR" in erased
 
 
 def test_calls_that_arrive_right_after_a_command_use_its_trunks(alpha):

@@ -16,6 +16,7 @@ from tests.integration.legs.test_late_trunk_changes import (
     OAK,
     add_oak,
     apply_trunks,
+    assert_only_noticed,
     assert_stopped,
     close,
     lose,
@@ -177,7 +178,9 @@ def test_a_dead_letter_that_is_retried_long_after_its_trunk_has_moved_is_a_task(
     assert alpha.close_day("oak", "gamma") == amounts_of(CALLS, OAK) | {"gamma": amounts_of(CALLS)["gamma"]}
 
 
-def test_a_dead_letter_that_is_retried_after_a_closing_and_a_removal_stops_the_next_statement(alpha, monkeypatch):
+def test_a_dead_letter_that_is_retried_after_a_closing_and_a_removal_is_a_notice_on_the_next_statement(
+    alpha, monkeypatch
+):
     alpha.deliver(CALLS[:1], "live")
     reject(alpha, monkeypatch, CALLS[1:])
     alpha.command("trunks", "remove", "beta")
@@ -187,8 +190,7 @@ def test_a_dead_letter_that_is_retried_after_a_closing_and_a_removal_stops_the_n
     assert close(alpha, "beta", DAY, missing=3) == amounts_of(CALLS[:1])["beta"]
     wait_for_hours(alpha)
     retry(alpha)
-    assert tasks(alpha) == misrouted(CALLS[1:], "beta")
-    assert_stopped(alpha, "beta", day=NEXT_DAY)
+    assert_only_noticed(alpha, CALLS[1:], "beta", day=NEXT_DAY)
 
 
 @pytest.mark.parametrize(("customer", "kind"), [("alpha", "unstored"), ("beta", "unbilled_side")])

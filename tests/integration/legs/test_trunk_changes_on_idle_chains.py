@@ -86,6 +86,6 @@ def test_a_new_partner_waits_for_a_stopped_chain_and_is_asked_about_a_closed_one
         until(lambda: alpha.request("GET", "/chains/oak-own/v1/settlement/accounts"))
         until(lambda: all(each["state"] != "starting" for each in alpha.request("GET", "/v1/chains")["chains"]))
         alpha.command("trunks", "remove", "beta")
-        keep("beta")
+        keep()
         alpha.command("trunks", "assign", "oak", ADDRESSES["gamma"])
         keep("beta", "oak")

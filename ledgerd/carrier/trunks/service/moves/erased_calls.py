@@ -20,6 +20,11 @@ from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline
 from ledgerd.intake.cdr.trunks.specificity import most_specific
 
 
+def is_removal(change: TrunkChange) -> bool:
+    """Return whether a change has removed trunks, or parts of them, whose calls no other trunk can match."""
+    return bool(change.lost) and not change.trunks
+
+
 class ErasedCalls:
     """Compares records with the present trunks by the names of their trunks."""
 
@@ -42,6 +47,12 @@ class ErasedCalls:
             for other in other_sides
             for old, new in self._possible_trunks(other, change)
         )
+
+    def has_only_lost_trunk(self, side: RecordedSide, change: TrunkChange) -> bool:
+        """Return whether a record may differ only because its trunk was removed."""
+        if change.trunks is None:
+            return all(rule.name != side.trunk_name for rule in self._rules)
+        return is_removal(change)
 
     def find_gains(
         self, side: RecordedSide, other_sides: Sequence[RecordedSide], change: TrunkChange

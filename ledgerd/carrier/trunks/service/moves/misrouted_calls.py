@@ -50,6 +50,8 @@ class Difference(NamedTuple):
     """The latest one that concerns them."""
     is_unknown_side: bool = False
     """Whether the partner rightly has them, and their other side has no trunk."""
+    stops_closing: bool = True
+    """False if their trunk was removed, and no other has taken them."""
 
 
 class Total(NamedTuple):
@@ -99,6 +101,8 @@ class SlotComparison:
         self._totals = defaultdict[Difference, Total](Total)
         self._lacking: list[tuple[Difference, QuotedCall]] = []
         """The sides that partners lack, until they are priced."""
+        self._renumbered: list[tuple[RecordedSide, TrunkChange, QuotedCall]] = []
+        """The records that would only get another number, until they are priced with it."""
 
     def compare(self, changes: Sequence[TrunkChange]) -> dict[Difference, Total]:
         """Return the differences that some changes may have caused. changes: the earliest first."""
@@ -121,6 +125,7 @@ class SlotComparison:
                     needs[need] = side, _as_quoted(record, trunk, self._service.platform.region), change
         self._lacking += self._find_lacking(needs)
         self._count_lacking()
+        self._count_renumbered()
         return dict(self._totals)
 
     def _read(self, sides: Iterable[RecordedSide]) -> Iterator[_Record]:
@@ -140,8 +145,9 @@ class SlotComparison:
         total = self._totals[key := difference._replace(currency=currency)]
         self._totals[key] = Total(total.size + Size(1, seconds), total.units + units)
 
-    def _count_wrong(self, kind: _Kind, side: RecordedSide, change: TrunkChange) -> None:
-        self._count(_difference(kind, side.partner, side, change, is_lacking=False), side.seconds, _price_of(side))
+    def _count_wrong(self, kind: _Kind, side: RecordedSide, change: TrunkChange, *, stops_closing: bool) -> None:
+        difference = _difference(kind, side.partner, side, change, is_lacking=False)
+        self._count(difference._replace(stops_closing=stops_closing), side.seconds, _price_of(side))
 
     def _has_moved_out(self, side: RecordedSide) -> bool:
         """Return whether a record was withdrawn because of its trunk, and not by a user."""
@@ -153,8 +159,10 @@ class SlotComparison:
         side = record.side
         if record.cdr is None:
             others = [other for other in self._by_call[side.call] if other.direction != side.direction]
-            if concerning := [each for each in changes if self._erased.may_differ(side, others, each)]:
-                self._count_wrong("uncomparable", side, concerning[0])
+            concerning = [each for each in changes if self._erased.may_differ(side, others, each)]
+            rerouting = [change for change in concerning if not self._erased.has_only_lost_trunk(side, change)]
+            if concerning:
+                self._count_wrong("uncomparable", side, (rerouting or concerning)[0], stops_closing=bool(rerouting))
             gains = {
                 call.partner: (_difference("uncomparable", call.partner, side, each, is_lacking=True), call)
                 for each in reversed(concerning)
@@ -163,10 +171,13 @@ class SlotComparison:
             self._lacking += gains.values()
             return
         change = self._change_of(record.matched.trunks, changes)
-        if change is None or not self._is_wrong(record):
-            change = _find_removal(record, changes)
-        if change is not None:
-            self._count_wrong("misrouted", side, change)
+        if change is not None and self._is_wrong(record):
+            if (trunk := _find_trunk_with_same_rates(record)) is not None:
+                self._renumbered.append((side, change, _as_quoted(record, trunk, self._service.platform.region)))
+            else:
+                self._count_wrong("misrouted", side, change, stops_closing=True)
+        elif (removal := _find_removal(record, changes)) is not None:
+            self._count_wrong("misrouted", side, removal, stops_closing=self._is_wrong(record))
 
     def _count_unknown_side(self, record: _Record, changes: Sequence[TrunkChange]) -> None:
         """Count a record whose other side has no trunk, if the router may have no task for it."""
@@ -264,17 +275,39 @@ class SlotComparison:
             yield _difference(kind, need.partner, side, change, is_lacking=True), call
 
     def _count_lacking(self) -> None:
-        calls = [call for _, call in self._lacking]
-        quotes: Sequence[Quote | None] = without_rates(calls)
-        # An account reports its own damaged rates.
-        with suppress(LedgerError):
-            quotes = quote_calls(self._service, calls)
+        quotes = self._quote([call for _, call in self._lacking])
         for (difference, call), quote in zip(self._lacking, quotes, strict=True):
             self._count(difference, call.talk_ms // 1000, quote)
+
+    def _count_renumbered(self) -> None:
+        """Count the records whose new number has another price, or none."""
+        quotes = self._quote([call for _, _, call in self._renumbered])
+        for (side, change, _), quote in zip(self._renumbered, quotes, strict=True):
+            if quote is None or Quote(quote.units, quote.currency) != _price_of(side):
+                self._count_wrong("misrouted", side, change, stops_closing=True)
+
+    def _quote(self, calls: Sequence[QuotedCall]) -> Sequence[Quote | None]:
+        # An account reports its own damaged rates.
+        with suppress(LedgerError):
+            return quote_calls(self._service, calls)
+        return without_rates(calls)
 
 
 def _price_of(side: RecordedSide) -> Quote | None:
     return None if side.price is None else Quote(int(side.price * _UNITS), side.currency or "")
+
+
+def _find_trunk_with_same_rates(record: _Record) -> MatchedTrunk | None:
+    """Return a record's trunk if it still has its partner, direction and product, so that only its number can differ.
+
+    A ported call has none, because its price may depend on its LRN.
+    """
+    side = record.side
+    route = record.route
+    trunk = record.matched.of_partner(side.partner, side.direction)
+    if trunk is None or route is None or route.lrn_at is not None:
+        return None
+    return trunk if (trunk.side, trunk.rule.product) == (side.direction, route.product) else None
 
 
 def _find_removal(record: _Record, changes: Sequence[TrunkChange]) -> TrunkChange | None:

@@ -80,7 +80,7 @@ def _comparisons_of(service: CarrierService) -> _Comparisons:
 
 
 async def find_misrouted(service: CarrierService, known: Sequence[Finding], *, is_period: bool) -> list[Finding]:
-    """Return the calls that need a decision. Raises StoreError.
+    """Return the calls that need a decision, and notices for those whose trunk was removed. Raises StoreError.
 
     known: the other open items, which may already explain why an account lacks a call.
     is_period: the result is for a statement, which must wait until all calls are compared.
@@ -258,6 +258,9 @@ def _list_calls(
     for each, (size, units) in differences:
         span, price = (each.slot_ms, each.slot_ms + QUARTER_HOUR_MS), Quote(units, each.currency)
         calls = Finding(each.kind, each.partner, *span, size, price=price if each.currency else None)
+        calls = calls._replace(stops_closing=each.stops_closing)
+        if each.kind == "misrouted" and not each.stops_closing:
+            calls = calls._replace(wording="removed_trunk")
         if each.is_unknown_side:
             calls = calls._replace(partner="", other_partner=each.partner, wording="unknown_side")
         yield each.change, calls._replace(is_in_account=not each.is_lacking), each.is_lacking

@@ -17,6 +17,7 @@ from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.router.trunk_changes import TrunkChange
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
+from ledgerd.carrier.trunks.service.moves.erased_calls import is_removal
 from ledgerd.carrier.trunks.service.moves.recorded_sides import read_dropped
 from ledgerd.intake.agent.call_counts import DELIVERED, CallCount
 
@@ -41,15 +42,18 @@ def find_unread(
     delivered, carrier = router.past_counts.read(first_day, DELIVERED), router.table.carrier
     busy_days = {(count.partner, count.day) for count in (*delivered, *unread)}
     unread += [count for count in delivered if count.chain in stopped or count.chain in closed]
+    # A removal is only a notice, so it must not take the place of an earlier change that stops the closing.
+    removals_first = sorted(changes, key=is_removal, reverse=True)
     for count in (count for count in unread if count.calls > 0):
         is_stopped, latest = count.chain in stopped, dict[str, TrunkChange]()
-        for change in changes:
+        for change in removals_first:
             latest |= dict.fromkeys(_find_takers(change, count, carrier, is_stopped=is_stopped), change)
             if not is_stopped and _may_alter(change, count, carrier, busy_days):
                 latest[count.partner] = change
         span, size = (count.day * DAY_MS, (count.day + 1) * DAY_MS), Size(count.calls, count.seconds)
         for partner, change in latest.items():
-            yield change, Finding("waiting" if is_stopped else "uncomparable", partner, *span, size)
+            kind: ItemKind = "waiting" if is_stopped else "uncomparable"
+            yield change, Finding(kind, partner, *span, size, stops_closing=not is_removal(change))
 
 
 def find_uncounted(service: CarrierService, changes: Sequence[TrunkChange]) -> Iterator[tuple[TrunkChange, Finding]]:
@@ -66,7 +70,8 @@ def find_uncounted(service: CarrierService, changes: Sequence[TrunkChange]) -> I
         for kind, partner, from_ms in set(spans):
             # Until the change, so that the next statement waits if the earlier periods are closed.
             if (first_ms := max(from_ms, change.time_ms - KEEP_MS)) < lost_ms:
-                yield change, Finding(kind, partner, first_ms, change.time_ms, Size(1), wording="uncounted")
+                calls = Finding(kind, partner, first_ms, change.time_ms, Size(1), wording="uncounted")
+                yield change, calls._replace(stops_closing=not is_removal(change))
 
 
 def _find_takers(change: TrunkChange, count: CallCount, carrier: str, *, is_stopped: bool) -> Iterator[str]:
