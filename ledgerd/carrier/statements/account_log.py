@@ -122,7 +122,7 @@ def open_period(
 
 
 def read_notices(log: AccountLog, tables: DatabaseReader, partner: str, days: Days) -> list[str]:
-    """Return what to check about the sources of a period, even a closed one. Raises LedgerError."""
+    """Return what to check about a period. Raises LedgerError."""
     with open_account(log, tables, partner, wait_s=0) as account:
         span_ms = account.calendar.start_ms(days[0]), account.calendar.start_ms(days[1] + 1)
     reconciliation = log.read_reconciliation(partner, span_ms)

@@ -369,11 +369,22 @@ def close(
             payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in due]
             details = "; ".join(row["obstacles"] or payments)
             print_line(escape_unprintable(f"{row['partner']} {row['period']} {row['state']}: {details}"))
+        _print_notices(report["periods"])
         if not report["periods"] and not report["problems"]:
             print_line("There are no open periods to close.")
         warn_of(report["problems"])
     if report["problems"] or any(row["obstacles"] for row in report["periods"]):
         raise typer.Exit(1)
+
+
+def _print_notices(periods: list[dict[str, Any]]) -> None:
+    """Print each notice once, with the partners that it concerns."""
+    partners_by_notice: dict[str, set[str]] = {}
+    for period in periods:
+        for notice in period.get("notices", ()):
+            partners_by_notice.setdefault(notice, set()).add(period["partner"])
+    for notice, partners in partners_by_notice.items():
+        print_line(escape_unprintable(f"Notice for {', '.join(sorted(partners))}: {notice}"))
 
 
 @books_app.command()

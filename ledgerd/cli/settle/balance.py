@@ -190,11 +190,12 @@ def send(
     )
     days, settlement = parse_period_days(period), at.open()
     with open_tables(at.folder, settlement) as tables, _naming_options():
+        # The closing itself ends some notices, such as that of a removed trunk.
+        notices = read_notices(settlement, tables, partner, days)
         sent = send_statement(settlement, tables, partner, days, approval)
         found = review_statement(settlement, tables, partner, days, ours=True)
         doubts = [gap for gap in found.gaps if gap.kind in {*DOUBT_KINDS, "unknown"}]
         gaps = [*doubts, *statement_gaps(sent.details), *read_left_out(tables, days)]
-        notices = read_notices(settlement, tables, partner, days) if found.state == "agreed" else found.notices
     if settlement.allows(Step.APPROVE):
         done = "Sent to"
         next_step = f"{partner} can agree to it with:\n  ledgerctl statement agree {settlement.member_id} {period}"
@@ -244,6 +245,7 @@ def agree(
     _print_lines(statement_lines(agreed.statement, agreed.details))
     for text in (*(gap.text for gap in gaps), *(f"You {override}" for override in agreed.overrides)):
         typer.echo(f"{text}.")
+    _print_notices(agreed.notices)
 
 
 def show(

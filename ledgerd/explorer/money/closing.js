@@ -75,10 +75,19 @@ const confirmationForm = (gap, confirm) => signingForm("Confirm the restored boo
   note("After you confirm, close the missing periods again, and then record their payments."),
   buttons(h("button", { class: "primary" }, "Confirm the books")));
 
+/** Return a banner for each different notice, with the partners that it concerns. */
+function noticeBanners(rows) {
+  const notices = rows.flatMap((row) => row.notices.map((text) => ({ text, partner: row.partner })));
+  return [...Map.groupBy(notices, (notice) => notice.text)].map(([text, group]) => {
+    const partners = [...new Set(group.map((notice) => notice.partner))].toSorted();
+    return h("p", { class: "banner" }, h("strong", null, `Notice for ${partners.join(", ")}:`), " ", text);
+  });
+}
+
 function reportList(reports, own) {
   const rows = reports.flatMap((report) => report.periods).toSorted((one, other) => Number(other.state === "blocked") - Number(one.state === "blocked"));
   const problems = reports.flatMap((report) => report.problems);
-  return [missingBanners(problems),
+  return [missingBanners(problems), noticeBanners(rows),
     listing("Periods", [["Partner"], ["Period", "long"], ["Amount", "long"], ["State"], ["Obstacles", "long"]], rows.map((row) => [row.partner,
       h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(totalOf(row), own),
       tag(STATES[row.state][0], STATES[row.state][1]), row.obstacles.map((text) => `${capitalised(text)}.`).join(" ") || emptyCell()]), problems.length ? "No period can be closed yet." : "There are no open periods to close.")];

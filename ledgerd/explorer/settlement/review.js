@@ -64,6 +64,7 @@ function reviewView(review, disputes, session, onSigned) {
     state === "agreed" && serviceUrl() ? h("p", { class: "lead" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due date and payments")) : null,
     linesPanel(withEntries(review), own), doubtsPanel(review),
     related.length ? section("Disputes", null, disputesTable(related)) : null,
+    review.notices.map((text) => h("p", { class: "banner" }, h("strong", null, "Notice:"), " ", text)),
     isSignable ? (session.maySign ? approvalForm(review, own, onSigned) : readOnlyNote()) : null,
     review.signatures.length ? section("Signatures", null, signatureList(review.signatures, review.payments.map(neutralText).join(" and ") || "nothing to pay"),
       h("p", { class: "note" }, "Digest ", fullId(review.digest)),
@@ -211,7 +212,6 @@ function approvalForm(review, own, onSigned) {
         h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency, obstacle.kind)), h("span", { class: "second" }, explanation(obstacle), remedy(obstacle, partner))))
       : h("p", { class: "banner warn" }, explanation(obstacle), obstacle.code !== "order" ? null
         : [" ", h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Bill them with this period instead")]))),
-    review.notices.map((text) => h("p", { class: "banner" }, text, serviceUrl() ? [" ", h("a", { href: serviceUrl() + viewUrl("import") }, "Import calls")] : null)),
     h("p", null, effect, " Later changes will appear as adjustments on the next statement."),
     h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(totalOf(review), own)}`),
       isOurs ? null : h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Send your own statement instead")));

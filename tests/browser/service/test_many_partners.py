@@ -121,7 +121,8 @@ async def leave_during_a_closing(page, analyst):
             await has_left.wait()
             closed.append(asked["partner"])
         period = {"partner": asked["partner"], "period": str(DAY), "state": "ready", "chain": "any"}
-        await route.fulfill(json={"periods": [period | {"total": [], "payments": [], "obstacles": []}], "problems": []})
+        period |= {"total": [], "payments": [], "obstacles": [], "notices": []}
+        await route.fulfill(json={"periods": [period], "problems": []})
 
     await page.route("**/v1/books/closing", respond)
     await analyst.press("Check all partners")

@@ -50,6 +50,7 @@ class AgreedStatement(NamedTuple):
     overrides: list[str]
     remarks: Sequence[Gap | ToleratedDifference] = ()
     """The doubts and tolerated differences that needed no approval."""
+    notices: Sequence[str] = ()
 
 
 def agree_to_statement(
@@ -69,6 +70,7 @@ def agree_to_statement(
         draft = account.draft(days, sent.basis)
         overrides = apply_approval(account.find_obstacles(days, draft, sent), approval)
         remarks: list[Gap | ToleratedDifference] = [*account.find_doubts(days), *tolerated_differences(draft)]
+        notices = account.notices.get(days, [])
         store_particulars(settlement.folder, account, sent)
     (step_id,) = settlement.send_messages(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
     _check_is_first(settlement.correspondence(partner), step_id, days)
@@ -77,7 +79,14 @@ def agree_to_statement(
     if sent.digest not in agreed:
         raise StatementMismatch("the partner has since replaced its statement", partner, hint="Review the account")
     differing = sum(difference.calls for difference in draft.differences.values())
-    return AgreedStatement(sent.statement, sent.details, differing, overrides, remarks)
+    return AgreedStatement(
+        statement=sent.statement,
+        details=sent.details,
+        differing=differing,
+        overrides=overrides,
+        remarks=remarks,
+        notices=notices,
+    )
 
 
 def _check_is_first(mail: Correspondence, step_id: bytes, days: Days) -> None:

@@ -72,6 +72,8 @@ class PeriodOutcome(msgspec.Struct, frozen=True):
     obstacles: list[str]
     total: list[Payment] = []
     """``payments`` with the period's fees and notes, as on the PDF; empty if it has none."""
+    notices: list[str] = []
+    """What to check about the period, each with its value. Notices never stop a closing."""
 
 
 class ClosingReport(msgspec.Struct, frozen=True):
@@ -126,7 +128,7 @@ class _ChainCloser:
         )
         try:
             review = self._review(partner, period, is_in_order=True)
-            blocked = replace(blocked, total=review.total)
+            blocked = replace(blocked, total=review.total, notices=review.notices)
             if follows_open_period(review):
                 # If the earlier period is blocked, this one bills the adjustments.
                 review = self._review(partner, period)

@@ -1,0 +1,83 @@
+"""The review and the closing page show notices with their value, and still close the period."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+from playwright.async_api import expect
+
+from tests.browser.kit import BROWSER
+from tests.browser.month_kit import CHAIN_MS, Analyst
+from tests.integration.legs.kit import CENTS_A_MINUTE, REAL_DAY, amounts_of, deck, declare_trunk, make_calls
+from tests.integration.service.whole_way_kit import Service, speed_up, until_equal
+
+pytestmark = BROWSER
+CALLS = make_calls(4, REAL_DAY)
+REMOVED = "on a trunk that has since been removed"
+
+
+def states(service):
+    report = service.request("POST", "/v1/books/closing", {"last_day": str(REAL_DAY), "is_preview": True})
+    return [row["state"] for row in report["periods"]]
+
+
+@pytest.fixture
+def alpha(tmp_path, monkeypatch):
+    speed_up(monkeypatch)
+    service = Service(tmp_path, "alpha")
+    service.start()
+    try:
+        terms = {"first_day": str(REAL_DAY), "cycle": "day"}
+        for name, side in (("beta", "prices"), ("gamma", "their_prices")):
+            service.request("POST", "/v1/partners", {"partner": name, side: deck(CENTS_A_MINUTE[name]), "terms": terms})
+            declare_trunk(service, name)
+        service.send([call.cdr() for call in CALLS])
+        until_equal(lambda: states(service), ["ready", "ready"])
+        service.command("trunks", "remove", "beta")
+        yield service
+    finally:
+        service.stop()
+
+
+async def repeat_a_notice(route):
+    """Answer for each partner with two periods that have the same notice."""
+    period = {"partner": route.request.post_data_json["partner"], "state": "ready", "chain": "any"}
+    period |= {"total": [], "payments": [], "obstacles": [], "notices": ["One day had few calls."]}
+    periods = [period | {"period": str(day)} for day in (REAL_DAY - timedelta(1), REAL_DAY)]
+    await route.fulfill(json={"periods": periods, "problems": []})
+
+
+async def test_notices_are_shown_before_and_at_the_closing(alpha, page, faults):
+    analyst = Analyst(page)
+    url = alpha.carrier.api_url
+    value = f"{amounts_of(CALLS)['beta']:.2f} EUR"
+    notice = page.locator(".banner").filter(has_text=REMOVED)
+    await page.goto(url)
+    await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
+    await analyst.press("Sign in")
+    await expect(page.get_by_role("link", name="Partners", exact=True)).to_be_visible()
+    faults[:] = [fault for fault in faults if "401" not in fault]
+
+    await page.goto(f"{url}/chains/beta-own/#/settlement/statement/beta/{REAL_DAY}")
+    await expect(notice).to_contain_text(value, timeout=CHAIN_MS)
+    await expect(notice.get_by_role("link")).to_have_count(0)
+
+    await page.goto(f"{url}/#/closing")
+    await page.get_by_label("Periods that end").fill(str(REAL_DAY))
+    await analyst.press("Check all partners")
+    await expect(notice).to_contain_text(value, timeout=CHAIN_MS)
+    await analyst.press("Close 2 periods")
+    await expect(page.get_by_role("cell", name="closed", exact=True)).to_have_count(2, timeout=CHAIN_MS)
+    await expect(notice).to_contain_text("Notice for beta: 4 calls")
+
+    await page.route("**/v1/books/closing", repeat_a_notice)
+    await analyst.press("Check all partners")
+    repeated = page.locator(".banner").filter(has_text="few calls")
+    await expect(repeated).to_have_text("Notice for beta, gamma: One day had few calls.")
+
+    fee = {"kind": "fee", "partner": "beta", "amount": "4", "reference": "Porting", "creditor": "us"}
+    await asyncio.to_thread(
+        alpha.request, "POST", "/v1/books/entries", fee | {"period": str(REAL_DAY), "date": str(REAL_DAY)}
+    )
+    await page.goto(f"{url}/#/payments")
+    await expect(page.get_by_role("row").filter(has_text="on the next statement")).to_contain_text("including 4.00")
