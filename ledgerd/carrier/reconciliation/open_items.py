@@ -342,7 +342,7 @@ def make_notices(findings: Sequence[Finding], describe: Callable[[Sequence[Findi
     for group in group_by_question(findings).values():
         for item in describe(group):
             if (question := group[0].question) is None:
-                notices.append(f"Check {item.text}, {describe_worth(item)}. {item.remedy}.")
+                notices.append(f"{item.text[0].upper()}{item.text[1:]}, {describe_worth(item)}. {item.remedy}.")
             else:
                 notices.append(f"{question.text} This concerns {item.size}, {describe_worth(item)}.")
     return notices
