@@ -105,6 +105,11 @@ def test_routes_wait_or_give_their_true_answers_during_the_first_start(alpha):
         check_answers(alpha, answers)
 
 
+def test_the_directory_is_backed_up_and_verified_before_the_upgrade(alpha, tmp_path):
+    output = alpha.run("backup", tmp_path / "backup")
+    assert output.endswith(", verified\n"), output
+
+
 def test_a_backup_is_restored(alpha):
     shutil.rmtree(alpha.carrier.path)
     assert "installation as of" in alpha.run("restore", alpha.folder / "earlier.backup")

@@ -53,6 +53,7 @@ FILE_NAME: Final = "calls.duckdb"
 KEYS_SUFFIX: Final = ".index"
 """Of the file by which duplicates are found."""
 _DEFINITIONS_SQL: Final = "SELECT sql FROM duckdb_tables() WHERE database_name = 'book'"
+_VIEW_DEFINITIONS_SQL: Final = "SELECT sql FROM duckdb_views() WHERE database_name = 'book'"
 _LEG_COLUMNS_SQL: Final = "SELECT column_name FROM duckdb_columns() WHERE database_name = 'book' AND table_name = 'leg'"
 BLOCK_BYTES: Final = 65_536
 """Of a new file. With DuckDB's default, each table takes 256 kB. In smaller blocks, it does not pack integers."""
@@ -266,6 +267,8 @@ class LocalReader(DatabaseReader):
 
     def _create_empty_copy(self, path: Path) -> None:
         """Create the tables in a separate instance, because readers prevent a checkpoint after a schema change."""
+        import duckdb
+
         legs = leg_table.VIEWS if self.has_legs else ""
         if "shift_ms" not in self._leg_columns:
             legs = legs.replace("leg.shift_ms", "NULL::BIGINT AS shift_ms")
@@ -276,11 +279,33 @@ class LocalReader(DatabaseReader):
         with _connect(f"{path}.spill") as db:
             db.execute(f"ATTACH '{_quote(str(path))}' AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
             path.chmod(0o600)
-            db.execute(f"USE copied; BEGIN; {tables} {legs} {VIEWS}; COMMIT; CHECKPOINT")
+            try:
+                db.execute(f"USE copied; BEGIN; {tables} {legs} {VIEWS}; COMMIT")
+            except duckdb.BinderException:
+                # The tables are those of an earlier release, and fit only its own views.
+                db.execute(f"ROLLBACK; {tables}")
+                _create_views(db, [definition for (definition,) in self.fetch_rows(_VIEW_DEFINITIONS_SQL)])
+            db.execute("CHECKPOINT")
 
     def close(self) -> None:
         """Close the database."""
         self.db.close()
+
+
+def _create_views(db: DuckDBPyConnection, definitions: list[str]) -> None:
+    """Create views that are in any order, although some read others."""
+    import duckdb
+
+    while definitions:
+        postponed = []
+        for definition in definitions:
+            try:
+                db.execute(definition)
+            except duckdb.CatalogException:
+                postponed.append(definition)
+                if postponed == definitions:
+                    raise
+        definitions = postponed
 
 
 @contextmanager
