@@ -50,6 +50,17 @@ def cut_unfinished_write(db: Path) -> bool:
     return True
 
 
+def has_zeroed_page(db: Path) -> bool:
+    """Return whether the newest log has lost a page. LevelDB may open such a log, without its later writes."""
+    logs = sorted(db.glob("*.log"))
+    data = logs[-1].read_bytes() if logs else b""
+    if not _lacks_page(data, 0):
+        return False
+    # The zeros may be data, which only the checksums can tell.
+    end = _end_of_whole_writes(data)
+    return end is None or _lacks_page(data, end)
+
+
 def _end_of_whole_writes(data: bytes) -> int | None:
     """Return where the last complete write in a log ends; None if the log is damaged before this write."""
     end, is_open, is_broken = 0, False, False

@@ -23,7 +23,7 @@ from ledgerd.node.backup.backup import check_backup, restore_single_backup, writ
 from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.node.backup.files_to_copy import CLOSED_FILE, DAMAGED_STORE
-from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
+from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, SETTLEMENT_DATABASE, Installation, kind_of
 from ledgerd.node.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
 from ledgerd.setup.carrier_location import home_path, is_in_use, is_initialised, is_standby
 
@@ -91,7 +91,7 @@ def _as_lines(damage: list[StoreDamaged]) -> list[str]:
 
 def _fail_if_any(problems: list[str], backup_name: str) -> None:
     """Raise StoreDamaged after listing the problems. The backup is kept, because it has everything else."""
-    for problem in problems:
+    for problem in dict.fromkeys(problems):
         typer.echo(problem, err=True)
     if problems:
         hint = "Keep your earlier backups, and restore damaged files from them. See docs/operate/troubleshooting.md"
@@ -139,8 +139,14 @@ def _plan_backup(directories: list[Path], destination: str, *, with_chain: bool)
 def _copy_database(folder: Path) -> Path:
     # Imported late: it loads the whole settlement service.
     from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.billing.legs.damaged_database import is_damage
 
-    return folder / request_database(folder, DatabaseRequest(copy=True, allows_open_moves=True)).copy
+    try:
+        return folder / request_database(folder, DatabaseRequest(copy=True, allows_open_moves=True)).copy
+    except LedgerError as error:
+        if is_damage(error):
+            raise StoreDamaged(error.what, where=str(folder / SETTLEMENT_DATABASE)) from None
+        raise
 
 
 def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: bool) -> int:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.codec import Count, Wire, encode
-from ledger.errors import StoreError
+from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
@@ -145,7 +145,9 @@ def copy_sqlite_file(path: Path, copy: Path) -> None:
         with closing(sqlite3.connect(path)) as source, closing(sqlite3.connect(copy)) as target:
             source.backup(target)
     except sqlite3.Error as error:
-        raise StoreError(f"cannot copy the database: {error}", where=str(path)) from None
+        is_damaged = getattr(error, "sqlite_errorname", "") in {"SQLITE_CORRUPT", "SQLITE_NOTADB"}
+        kind = StoreDamaged if is_damaged else StoreError
+        raise kind(f"cannot copy the database: {error}", where=str(path)) from None
 
 
 def save_spool_path(directory: Path, spool: Path | None) -> None:

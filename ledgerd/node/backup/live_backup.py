@@ -32,6 +32,7 @@ from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError
 from ledger.storage import data_directory
 from ledger.storage.durable_files import store_error_of
 from ledger.storage.leveldb import LevelStore
+from ledger.storage.leveldb_log_repair import has_zeroed_page
 from ledgerd.base.runtime.control_socket import SOCKET_NAME, socket_address
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_limit import raise_file_limit
@@ -272,6 +273,8 @@ def _try_store_copy(stack: ExitStack, directory: Path) -> tuple[LevelStore | Non
             pass
     except StoreDamaged as error:
         return None, StoreDamaged(error.what, where=where)
+    if has_zeroed_page(directory / "db"):
+        return store, StoreDamaged("the log has a page of zeros: it is damaged, or the power failed", where=where)
     if count := store.count_unfinished_bodies():
         # LevelDB takes a damaged end of its log for an interrupted write, and opens without it.
         what = f"the log lacks {format_count(count, 'stored transaction')}: it is damaged, or a write was interrupted"

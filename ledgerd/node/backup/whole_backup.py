@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 import pwd
 import tempfile
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import groupby
 from pathlib import Path, PurePosixPath
 from typing import IO
@@ -25,7 +25,7 @@ from ledgerd.node.backup.installation import SCHEDULE_FILE, SETTLEMENT_DATABASE,
 from ledgerd.node.backup.live_backup import open_backup_source
 
 CopyDatabase = Callable[[Path], Path]
-"""Writes a copy of the database in a settlement folder, and returns its path."""
+"""Writes a copy of the database in a settlement folder, and returns its path. Raises StoreError."""
 
 
 def write_whole_backup(
@@ -41,11 +41,13 @@ def write_whole_backup(
     about = BackupInfo(WHOLE_FORMAT, "installation", now_ms, with_chain, found.describe_roots(), nodes)
     writer = BackupWriter(file, about)
     for folder in found.settlements:
-        copy = copy_database(folder)
-        try:
-            _copy_file(writer, copy, f"{found.name_of(folder)}/{SETTLEMENT_DATABASE}")
-        finally:
-            copy.unlink()
+        name = f"{found.name_of(folder)}/{SETTLEMENT_DATABASE}"
+        with _unchanged_if_damaged(writer, folder / SETTLEMENT_DATABASE, name):
+            copy = copy_database(folder)
+            try:
+                _copy_file(writer, copy, name)
+            finally:
+                copy.unlink()
     skipped = set[Path | None]()
     for directory in (*found.agents, *found.nodes):
         is_whole = with_chain or _has_no_peer(directory)
@@ -54,19 +56,35 @@ def write_whole_backup(
             # A node does not create its store among other files, and learns what these have again.
             skipped.add(directory.resolve())
     for path in found.files:
+        name = f"{found.name_of(path.parent)}/{path.name}"
         if path in found.contents:
-            writer.add(f"{found.name_of(path.parent)}/{path.name}", found.contents[path])
+            writer.add(name, found.contents[path])
         elif path.name == SCHEDULE_FILE:
             # It changes in place. Its account's journal was listed earlier, and so cannot be ahead of the copy.
-            with tempfile.NamedTemporaryFile(prefix=f".{SCHEDULE_FILE}.", dir=path.parent) as snapshot:
+            with (
+                _unchanged_if_damaged(writer, path, name),
+                tempfile.NamedTemporaryFile(prefix=f".{SCHEDULE_FILE}.", dir=path.parent) as snapshot,
+            ):
                 copy_sqlite_file(path, Path(snapshot.name))
-                _copy_file(writer, Path(snapshot.name), f"{found.name_of(path.parent)}/{path.name}")
+                _copy_file(writer, Path(snapshot.name), name)
         elif path.parent.resolve() not in skipped:
             # Files are replaced through temporary ones, which disappear.
             with suppress(FileNotFoundError):
-                _copy_file(writer, path, f"{found.name_of(path.parent)}/{path.name}")
+                _copy_file(writer, path, name)
     writer.finish()
     return writer.damage
+
+
+@contextmanager
+def _unchanged_if_damaged(writer: BackupWriter, database: Path, name: str) -> Iterator[None]:
+    """Add a database's file as it is, if the ``with`` block cannot make a consistent copy because of damage."""
+    try:
+        yield
+    except StoreDamaged as error:
+        writer.damage.append(error)
+        # A running service sets a damaged database aside.
+        with suppress(FileNotFoundError):
+            _copy_file(writer, database, name)
 
 
 def _has_no_peer(directory: Path) -> bool:

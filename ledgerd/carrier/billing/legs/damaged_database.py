@@ -15,7 +15,7 @@ from ledgerd.base.runtime.logs import get_log
 
 DAMAGED_SUFFIX: Final = ".damaged"
 _DAMAGE: Final = re.compile(
-    r"(?:cannot (?:open|read|write to) the settlement database: )?"
+    r"(?:cannot (?:open|read|write to) the settlement database: |cannot write the database copy: )?"
     r"(?:(?:IO|FATAL|Data Corruption) Error: .*)?"
     r"(?:Serialization Error|Corrupt database file|Could not read enough bytes|not a valid DuckDB|Corrupt WAL"
     r"|Trying to read a database file with (?:storage )?version number|Failure while replaying WAL)",

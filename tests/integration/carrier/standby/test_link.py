@@ -57,6 +57,11 @@ def test_doctor_shows_the_lag_on_both_machines(alpha):
         assert [finding.level.value for finding in findings] == ["ok", "warn", "bad"]
 
 
+def test_backup_of_a_standby_is_verified(alpha):
+    alpha.update_standby()
+    assert alpha.on_standby("backup", alpha.backup).endswith(", verified\n")
+
+
 def test_primary_from_a_disk_snapshot_waits_for_a_decision(alpha):
     home = alpha.carrier.path
     alpha.update_standby()

@@ -30,15 +30,15 @@ def test_a_truncated_key_file_fails_backups_and_is_not_reported_as_an_erasure(tm
     (keys,) = (tmp_path / "vault").glob("keys-*")
     whole = keys.read_bytes()
     os.truncate(keys, len(whole) // 2)
-    with pytest.raises(StoreDamaged, match=keys.name):
-        write_backup(tmp_path, io.BytesIO(), with_chain=True, now_ms=1)
+    (damage,) = write_backup(tmp_path, io.BytesIO(), with_chain=True, now_ms=1)
+    assert keys.name in str(damage)
     with closing(Vault(tmp_path / "vault", SECRET)) as vault, pytest.raises(FieldError, match="key is missing"):
         vault.private_view(record_key("call-4")).prove("callee")
     with pytest.raises(StoreDamaged, match=keys.name):
         build(tmp_path, 5)
     keys.write_bytes(whole)
     build(tmp_path, 6)
-    write_backup(tmp_path, io.BytesIO(), with_chain=True, now_ms=1)
+    assert write_backup(tmp_path, io.BytesIO(), with_chain=True, now_ms=1) == []
     with closing(Vault(tmp_path / "vault", SECRET)) as vault:
         assert all(vault.private_part(record_key(f"call-{number}")) for number in range(1, 7))
 

@@ -3,17 +3,21 @@
 import io
 import shutil
 import tarfile
+from contextlib import closing
 
 import pytest
 
 from consensus.rows import WAIT_PREFIX
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, StoreDamaged
 from ledger.storage.leveldb import LevelStore
-from ledger.storage.store import MemoryStore
+from ledger.storage.store import MemoryStore, WriteBatch
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, open_read_only
+from ledgerd.carrier.installation.creation import create_carrier
+from ledgerd.carrier.installation.directory import CarrierSettings
 from ledgerd.cli.ctl.backup import backup, resent, restore
 from ledgerd.intake.agent.spool.spool import Spool
+from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.backup.files_to_copy import save_spool_path
 from tests.ledgerd.audit.chains import Cluster, fill, make_genesis
 from tests.ledgerd.node.backup.kit import files, rows
@@ -29,8 +33,9 @@ def make_spool(path):
 def original(tmp_path_factory):
     home = tmp_path_factory.mktemp("carrier") / "home"
     chain = home / "chains" / "beta"
-    plain = ("carrier.toml", "govern.pem", "Zürich tariff (old).csv", ".hidden/x", "intake/vault/vault.sqlite")
-    of_chain = ("secret", "settlement/keys", "settlement/letters/ab", "data/vault/vault.sqlite", "data/usual-calls")
+    create_carrier(home, CarrierSettings(name="alpha"))
+    plain = ("Zürich tariff (old).csv", ".hidden/x")
+    of_chain = ("secret", "settlement/keys", "settlement/letters/ab", "data/usual-calls")
     store = LevelStore(chain / "data")
     fill(Cluster(make_genesis(), [store, *(MemoryStore() for _ in range(3))]))
     store.close()
@@ -39,6 +44,8 @@ def original(tmp_path_factory):
     for path in (*(home / name for name in plain), *(chain / name for name in of_chain)):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(f"contents of {path.name}")
+    for directory in (home / "intake", chain / "data"):
+        Vault(directory / "vault", bytes(32)).close()
     CallDatabase(chain / "settlement" / "calls.duckdb", bytes(32), "alpha", 7).close()
     return home
 
@@ -115,7 +122,7 @@ def test_nothing_is_overwritten(home, tmp_path):
     assert contents(home) == before
 
 
-@pytest.mark.parametrize("name", ["0/../outside", "1/file", "/0/file", "0//file", "0/secret"])
+@pytest.mark.parametrize("name", ["0/../outside", "1/file", "/0/file", "0//file", "0/added"])
 def test_a_backup_with_an_added_file_restores_nothing(home, tmp_path, name):
     backup(str(tmp_path / "file"), home=home)
     with tarfile.open(tmp_path / "file") as old, tarfile.open(tmp_path / "forged", "w") as new:
@@ -126,3 +133,16 @@ def test_a_backup_with_an_added_file_restores_nothing(home, tmp_path, name):
     with pytest.raises(LedgerError, match=r"unexpected entry|has been modified"):
         restore(str(tmp_path / "forged"), tmp_path / "new")
     assert list((tmp_path / "new").iterdir()) == []
+
+
+def test_a_log_that_has_lost_writes_without_a_transaction_fails_verification(tmp_path, capsys):
+    with closing(LevelStore(tmp_path / "data")) as store:
+        store.write(WriteBatch([(b"\x71zeros", bytes(10_000))], []))
+    backup(str(tmp_path / "data"), str(tmp_path / "intact"))
+    (log,) = (tmp_path / "data/db").glob("*.log")
+    log.write_bytes(bytes(4_096) + log.read_bytes()[4_096:])
+    with pytest.raises(StoreDamaged, match="written, but failed verification"):
+        backup(str(tmp_path / "data"), str(tmp_path / "damaged"))
+    assert "data/db: the log has a page of zeros" in capsys.readouterr().err
+    restore(str(tmp_path / "damaged"), tmp_path / "new")
+    assert (tmp_path / "new/archive/damaged-store/db" / log.name).read_bytes() == log.read_bytes()
