@@ -579,28 +579,15 @@ tests:
           - labels: '{alertname="LedgerAgentWatchFailing", instance="ill"}'
             value: 1
 
-  # LedgerCallsStuck: a node's call older than five minutes, for five minutes
+  # LedgerCallsStuck: a node's or a service's call older than five minutes, for five minutes
   - interval: 1m
     input_series:
       - series: 'ledgerd_oldest_call_age_seconds{job="ledgerd",instance="ill"}'
         values: "301+60x10"
+      - series: 'ledgerd_service_oldest_call_age_seconds{job="ledgerd",instance="ill-service"}'
+        values: "301+60x10"
       - series: 'ledgerd_oldest_call_age_seconds{job="ledgerd",instance="well"}'
         values: "300x10"
-    promql_expr_test:
-      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
-        eval_time: 4m
-        exp_samples: []
-      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
-        eval_time: 6m
-        exp_samples:
-          - labels: '{alertname="LedgerCallsStuck", instance="ill"}'
-            value: 1
-
-  # LedgerCallsStuck: a service's call older than five minutes, for five minutes
-  - interval: 1m
-    input_series:
-      - series: 'ledgerd_service_oldest_call_age_seconds{job="ledgerd",instance="ill"}'
-        values: "301+60x10"
       - series: 'ledgerd_service_oldest_call_age_seconds{job="ledgerd",instance="well"}'
         values: "300x10"
     promql_expr_test:
@@ -611,6 +598,8 @@ tests:
         eval_time: 6m
         exp_samples:
           - labels: '{alertname="LedgerCallsStuck", instance="ill"}'
+            value: 1
+          - labels: '{alertname="LedgerCallsStuck", instance="ill-service"}'
             value: 1
 
   # LedgerCallsUnrecordable: any such record, for five minutes

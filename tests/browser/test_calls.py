@@ -324,6 +324,9 @@ STANDING: list[tuple[dict[str, Any], str]] = [
     ({"sync": {"state": "syncing", "behind_blocks": 1200}}, "This node is catching up. It is 1,200 blocks behind"),
     ({"is_disk_full": True}, "This node's disk is full."),
     ({"is_store_damaged": True}, "This node's data is corrupted."),
+    ({"head_ahead_ms": 86_400_000}, "ahead of this node's clock"),
+    ({"has_second_node": True}, "A second node is using this node's key."),
+    ({"oldest_call_age_ms": 900_000}, "Calls are stuck."),
 ]
 
 

@@ -5,8 +5,10 @@ from contextlib import closing
 from unittest.mock import patch
 
 import pytest
+from typer.testing import CliRunner
 
 from ledger.errors import StoreError
+from ledgerd.cli import ledgerctl
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls
@@ -16,8 +18,8 @@ from tests.waiting import WAIT_S
 CALLS = make_calls(6)
 STAGES = {
     "router": "ledgerd.carrier.router.router.Router.step",
-    "chain": "ledgerd.intake.agent.delivery.delivery.Delivery.submit_next",
-    "account": "ledgerd.carrier.accounts.follower.AccountFollower.step",
+    "chain": "ledgerd.intake.agent.delivery.outbox.Outbox.load",
+    "account": "ledgerd.carrier.accounts.follower.AccountFollower.catch_up",
 }
 PAGE_BYTES = 4_096
 
@@ -94,14 +96,17 @@ def test_a_backup_of_any_damaged_store_is_written_but_fails(alpha, tmp_path):
         ("chains/*/data/segments/*", lambda path: zero_page(path, 100), "alpha-own/data"),
         ("chains/*/settlement/accounts/beta/*/calls-*", lambda path: zero_page(path, 40), "/calls-"),
         ("chains/*/settlement/accounts/beta/*/rates.sqlite", lambda path: zero_page(path, PAGE_BYTES), "/beta/"),
+        ("chains/*/settlement/accounts/beta/*/rates.sqlite", lambda path: zero_page(path, 0), "/rates.sqlite"),
+        ("chains/*/settlement/calls.duckdb", lambda path: zero_page(path, 0), "/calls.duckdb"),
+        ("chains/*/settlement/calls.duckdb", lambda path: zero_page(path, 3 * PAGE_BYTES), "/calls.duckdb"),
     ):
         path = max(alpha.carrier.path.glob(pattern))
         contents = path.read_bytes()
         damage(path)
-        output = alpha.run("backup", backup, "--force")
+        result = CliRunner().invoke(ledgerctl.app, ["backup", str(alpha.carrier.path), str(backup), "--force"])
         path.write_bytes(contents)
-        assert "failed verification" in output, (pattern, output)
-        assert named in output
+        assert "failed verification" in str(result.exception), (pattern, result.output, result.exception)
+        assert named in result.output
         assert sorted(file.name for file in backup.parent.iterdir()) == ["nightly", "nightly.unverified"]
         assert backup.read_bytes() == intact
         backup.with_suffix(".unverified").unlink()

@@ -90,6 +90,7 @@ STATUS = StatusAnswer(
     now_ms=NOW_MS,
     rule_set="cd" * 32,
     disk=DiskUsage(50 * GIB, GIB, GIB, 4 * 3_600_000),
+    oldest_call_age_ms=1_500,
 )
 PRODUCERS = answer_of(
     Producers,

@@ -32,7 +32,7 @@ from ledger.cdr import read_records
 from ledger.codec import decode
 from ledger.errors import StoreError
 from ledger.transaction import Transaction
-from ledgerd.base.runtime.clock import LedgerClock
+from ledgerd.base.runtime.clock import LedgerClock, now_ms
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.dead_letters.queue import AddDeadLetters, DeadLetter
 from ledgerd.intake.agent.delivery.node_answers import (
@@ -179,6 +179,8 @@ class Delivery:
         """A transaction that a node has accepted, with which failed nodes are tested."""
         self._grown = asyncio.Event()
         self._is_all_loaded = False
+        self._unreadable_since_ms: int | None = None
+        """Since when the outbox cannot be read. Its transactions are at least that old."""
         self._time_due_ms = 0
         self._final_age_ms = 0
         self._no_allowance_until_ms = 0
@@ -188,7 +190,8 @@ class Delivery:
     @property
     def oldest_ms(self) -> int | None:
         """Return the time of arrival of the oldest document that is signed but not final; None if there is none."""
-        return next((loaded.sent.taken_ms for loaded in self._in_hand.values()), None)
+        unloaded_ms = self._unreadable_since_ms if self._outbox.records else None
+        return next((loaded.sent.taken_ms for loaded in self._in_hand.values()), unloaded_ms)
 
     @property
     def is_stalled(self) -> bool:
@@ -285,7 +288,9 @@ class Delivery:
         except BaseException:
             # Otherwise, the outbox would not be read again before a new transaction arrives.
             self._is_all_loaded = False
+            self._unreadable_since_ms = self._unreadable_since_ms or now_ms()
             raise
+        self._unreadable_since_ms = None
         if len(found) == room:
             self._is_all_loaded = False
         for sent in found:
