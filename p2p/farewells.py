@@ -5,7 +5,7 @@ Source: docs/spec/protocol.md, "Peering".
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 
 from p2p.messages import Close, CloseCode
 
@@ -15,6 +15,10 @@ DISPLACED_MIN = 4
 DISPLACED_WITHIN_S = 120.0
 """A peer drops a duplicate once if both sides dial. If one does so DISPLACED_MIN times within this time, another
 process keeps connecting to it with the same key."""
+REPEATED_MIN = 10
+REPEATED_WITHIN_S = 60.0
+"""A member that connects this often while it is already connected has two nodes with one key. One of them may keep
+its connections, and so notice nothing."""
 FOREIGN_MAX = 64
 FOREIGN_WITHIN_S = 30.0
 """A node on another chain is reported for this long after its last attempt. Nodes dial every few seconds."""
@@ -30,6 +34,7 @@ class Farewells:
     def __init__(self) -> None:
         self.absence = ""
         self._displaced: deque[tuple[bytes, float]] = deque(maxlen=64 * DISPLACED_MIN)
+        self._repeated: deque[tuple[str, float]] = deque(maxlen=64 * REPEATED_MIN)
         self._foreign: deque[tuple[str, float]] = deque(maxlen=FOREIGN_MAX)
 
     def note_refusal(self, close: Close) -> None:
@@ -47,6 +52,15 @@ class Farewells:
         """Return whether a second node connects to the peers with this node's key."""
         peers = [peer for peer, at_s in self._displaced if now_s - at_s < DISPLACED_WITHIN_S]
         return any(peers.count(peer) >= DISPLACED_MIN for peer in set(peers))
+
+    def note_repeated(self, member: str, *, now_s: float) -> None:
+        """Note that a member's node has connected while it was already connected."""
+        self._repeated.append((member, now_s))
+
+    def copied_members(self, *, now_s: float) -> tuple[str, ...]:
+        """Return the members whose node key is used by two processes."""
+        counts = Counter(member for member, at_s in self._repeated if now_s - at_s < REPEATED_WITHIN_S)
+        return tuple(sorted(member for member, count in counts.items() if count >= REPEATED_MIN))
 
     def note_foreign(self, address: str, *, now_s: float) -> None:
         """Note that the node at an address has a different genesis."""

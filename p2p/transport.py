@@ -215,6 +215,11 @@ class Transport:
         return self.farewells.is_key_in_use_elsewhere(now_s=asyncio.get_running_loop().time())
 
     @property
+    def copied_peers(self) -> tuple[str, ...]:
+        """The members from which two nodes keep connecting with one key."""
+        return self.farewells.copied_members(now_s=asyncio.get_running_loop().time())
+
+    @property
     def foreign_peers(self) -> tuple[str, ...]:
         """The addresses of nodes that were just refused because they have a different genesis."""
         return self.farewells.foreign_addresses(now_s=asyncio.get_running_loop().time())
@@ -408,7 +413,7 @@ class Transport:
         except PeerError as error:
             if isinstance(error, RefusedError) and is_configured:
                 self.farewells.note_refusal(error.close)
-            if error.where == "hello.chain_id":
+            if error.where == "handshake.hello.chain_id":
                 self.farewells.note_foreign(address, now_s=asyncio.get_running_loop().time())
             await close(ws, CloseReason(error.sentence(), CloseCode.HANDSHAKE))
             raise
@@ -474,6 +479,9 @@ class Transport:
             return CloseReason(self._config.refusal or "this node is shutting down", CloseCode.SHUTDOWN)
         old = self._connections.get(peer.key_id)
         if old is not None:
+            # If this node dialled, the duplicate is of its own making.
+            if connection.side is Side.ACCEPTOR and old.is_relayed == connection.is_relayed:
+                self.farewells.note_repeated(peer.member_id, now_s=asyncio.get_running_loop().time())
             if self._is_better(old, connection):
                 return CloseReason("duplicate connection", CloseCode.DUPLICATE)
             # The same side dialled again because it lost the old connection, or the new connection is the one to keep.

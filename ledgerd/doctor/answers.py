@@ -91,6 +91,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     head_ahead_ms: int = 0
     sole_relay: str = ""
     has_second_node: bool = False
+    copied_peers: tuple[str, ...] = ()
     foreign_peers: tuple[str, ...] = ()
     call_impairments: tuple[str, ...] = ()
     handing_on: KafkaExportAnswer | None = None

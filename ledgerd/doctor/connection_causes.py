@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from ledgerd.doctor.answers import Answers
-from ledgerd.doctor.findings import Finding, bad
+from ledgerd.doctor.findings import Finding, bad, warn
 from ledgerd.doctor.node_findings import CONNECTION_ADVICE
 
 CONSEQUENCES: Final = frozenset({"sync", "finality", "votes", "slots", "peers"})
@@ -21,9 +21,14 @@ def with_known_causes(findings: list[Finding], answers: Answers) -> list[Finding
     if copied := [node for node in answers.nodes if node.status.has_second_node]:
         causes = [bad("peers", node.name, "a second node uses this node's key", STOP_THE_COPY) for node in copied]
         return causes + [finding for finding in findings if finding.check not in CONSEQUENCES]
+    members = sorted({member for node in answers.nodes for member in node.status.copied_peers})
+    causes = [
+        warn("peers", member, f"a second node uses the node key of {member}", f"Ask {member} to stop the copy now")
+        for member in members
+    ]
     # Anyone can connect with another genesis, so that matters only to a node that lacks a peer.
     foreign = {node.name: node.status.foreign_peers for node in answers.nodes}
-    return [_with_foreign_peers(finding, foreign.get(finding.about, ())) for finding in findings]
+    return causes + [_with_foreign_peers(finding, foreign.get(finding.about, ())) for finding in findings]
 
 
 def _with_foreign_peers(finding: Finding, addresses: tuple[str, ...]) -> Finding:

@@ -77,6 +77,7 @@ class OnePeer:
     """A transport with a single peer, which never says anything."""
 
     is_key_in_use_elsewhere = False
+    copied_peers = ()
     foreign_peers = ()
 
     def __init__(self) -> None:

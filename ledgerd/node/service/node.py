@@ -438,6 +438,7 @@ class Node:
             head_ahead_ms=self._head_ahead_ms(time_ms),
             sole_relay=transport.sole_relay(self.member_id or "") if transport is not None else "",
             has_second_node=transport is not None and transport.is_key_in_use_elsewhere,
+            copied_peers=transport.copied_peers if transport is not None else (),
             foreign_peers=transport.foreign_peers if transport is not None else (),
         )
 

@@ -1,10 +1,11 @@
 """A node has lost its key, runs twice, or has another genesis."""
 
-import json
 from contextlib import closing
 
 import pytest
+from msgspec.structs import replace
 
+from ledger.genesis import genesis_from_json, genesis_to_json
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import Level
@@ -17,13 +18,13 @@ from tests.waiting import WAIT_S, wait_until
 pytestmark = pytest.mark.xdist_group("cluster")
 
 
-def problems_of(node):
-    findings = examine(gather([node.url], genesis=None, timeout_s=WAIT_S))
+def problems_of(url):
+    findings = examine(gather([url], genesis=None, timeout_s=WAIT_S))
     return "\n".join(f"{finding.what}. {finding.todo}" for finding in findings if finding.level is not Level.OK)
 
 
-def wait_for_problem(node, text):
-    return wait_until(text, lambda: text in (problems := problems_of(node)) and problems)
+def wait_for_problem(url, text):
+    return wait_until(text, lambda: text in (problems := problems_of(url)) and problems)
 
 
 def test_the_manual_replaces_a_lost_node_key(tmp_path):
@@ -52,19 +53,22 @@ def test_the_manual_replaces_a_lost_node_key(tmp_path):
 
 def test_the_doctor_names_another_genesis_and_a_copy(tmp_path):
     with (
-        running_cluster(tmp_path / "net", asleep=1) as (cluster, (alpha, *_, delta)),
+        running_cluster(tmp_path / "net", asleep=1) as (cluster, (alpha, beta, _, delta)),
         closing(Terminal(tmp_path)) as terminal,
     ):
-        (tmp_path / "other.json").write_text(
-            json.dumps(json.loads(cluster.genesis_file.read_text()) | {"name": "other"})
-        )
-        terminal.start(f"exec ledgerd --config {delta.place.config} --genesis other.json", "ready")
+        other = replace(genesis_from_json(cluster.genesis_file.read_bytes()), name="other")
+        (tmp_path / "other.json").write_bytes(genesis_to_json(other))
+        terminal.variables = {"ALPHA": str(alpha.place.config), "DELTA": str(delta.place.config)}
+        terminal.start("exec ledgerd --config $DELTA --genesis other.json", "ready")
         for node in (alpha, delta):
-            assert "firewall" not in wait_for_problem(node, "the genesis differs")
+            assert "firewall" not in wait_for_problem(node.url, "the genesis differs")
         terminal.interrupt_last()
 
         copy = "--data copy --api 127.0.0.1:1 --listen 127.0.0.1:2"
-        terminal.start(f"exec ledgerd --config {alpha.place.config} {copy}", "ready")
-        problems = wait_for_problem(alpha, "a second node uses this node's key")
-        assert "firewall" not in problems
-        assert "Ask the member" not in problems
+        terminal.start(f"exec ledgerd --config $ALPHA {copy}", "ready")
+        assert "firewall" not in wait_for_problem(beta.url, "a second node uses the node key of alpha")
+        # The order of the keys decides whether the peers drop both of them in turn, or always the same one.
+        reports = [problems_of(url) for url in (alpha.url, terminal.here("http://127.0.0.1:1"))]
+        displaced = [report for report in reports if "a second node uses this node's key" in report]
+        assert displaced
+        assert not any("firewall" in report or "Ask the member" in report for report in displaced)

@@ -143,6 +143,7 @@ class NodeStatus:
         head_ahead_ms: how far the latest block is dated in the future; 0 if that is only a few slots.
         sole_relay: the member whose node alone accepts connections, and relays between all others; else empty.
         has_second_node: whether another process connects to the peers with the same node key.
+        copied_peers: the members from which two nodes keep connecting with one key.
         foreign_peers: the addresses of nodes that were just refused because they have a different genesis.
     """
 
@@ -179,4 +180,5 @@ class NodeStatus:
     head_ahead_ms: int = 0
     sole_relay: str = ""
     has_second_node: bool = False
+    copied_peers: tuple[str, ...] = ()
     foreign_peers: tuple[str, ...] = ()
