@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from random import Random
-from typing import Any, Final
+from typing import Final
 
 from harness.stage import held
 
@@ -43,7 +42,7 @@ class LongPartitions:
         ways = [way for other in others for way in ((node.name, other.name), (other.name, node.name))]
         self._links.pull(ways, 1)
         self._wait("the node is cut off", lambda: not node.client.get("/v1/status")["peers"])
-        urls = [self._post(node)["url"] for _ in range(CALLS)]
+        urls = [self._post(node) for _ in range(CALLS)]
         lasts_ms = self._chance.randint(*LASTS_MS)
         steps = [lambda: _crash(node), lambda: [machine.set_clock(lasts_ms, 1) for machine in self._nodes]]
         for step in self._chance.sample(steps, len(steps)):
@@ -59,7 +58,8 @@ class LongPartitions:
             )
         return f"{node.name} was cut off for {lasts_ms // HOUR_MS} hours, and its {CALLS} calls were signed again"
 
-    def _post(self, node: Machine) -> Any:
+    def _post(self, node: Machine) -> str:
+        """Return the URL of a new call's record."""
         cdr = {
             "call_id": self._chance.randbytes(8).hex(),
             "from_tag": "1",
@@ -67,7 +67,9 @@ class LongPartitions:
             "start_time": str(self._ended_s - 30),
             "end_time": str(self._ended_s),
         }
-        return node.client.post("/v1/ingest/kamailio", json.dumps(cdr).encode(), content_type="application/json")
+        (result,) = node.client.submit([cdr], path="/v1/ingest/kamailio")
+        held(f"{node.name} acknowledges a call: {result.problem}", result.is_kept)
+        return f"/v1/records/{result.tx_id}/{result.index}"
 
     def _is_final(self, node: Machine, url: str) -> bool:
         if (new_url := node.client.get(url).get("replaced_by")) is None:
