@@ -312,7 +312,7 @@ async def test_calls_in_progress_outlive_restarts(tmp_path_factory: pytest.TempP
             await proxy.restart()
             await proxy.near.bye(dialog)
             call = await proxy.cdr(dialog)
-            assert (call.released_by.name, call.q850_cause, call.callee) == ("CALLER", 0, f"sip:{ANSWERS}@lab.test")
+            assert (call.released_by.name, call.q850_cause, call.callee) == ("CALLER", 16, f"sip:{ANSWERS}@lab.test")
     assert "not stored" not in str(find_call_source(str(directory), "UTC").notes)
 
 

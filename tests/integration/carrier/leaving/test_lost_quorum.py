@@ -53,8 +53,8 @@ def members(tmp_path):
         yield parties
 
 
-def to_gamma(seconds, source):
-    end_ms = OPEN * DAY_MS + 10 * HOUR_MS + 1000 * seconds
+def to_gamma(day, seconds, source):
+    end_ms = day * DAY_MS + 10 * HOUR_MS + 1000 * seconds
     return kamailio_cdr(
         f"call-{seconds}", source, GAMMA, talk_s=seconds, end_ms=end_ms, to=f"sip:+3314268{seconds:04}@example.net"
     )
@@ -81,7 +81,8 @@ def test_a_chain_of_four_is_closed_and_carried_over_by_the_longest_archive(membe
     # Alpha's copy ends here. It takes more calls while the others are down, and closes.
     for party in (beta, gamma, delta):
         party.stop()
-    alpha.service.post_cdrs([waiting.cdr("alpha"), to_gamma(50, ADDRESSES["beta"]), to_gamma(700, SUBSCRIBERS)])
+    calls_to_gamma = [to_gamma(OPEN, 50, ADDRESSES["beta"]), to_gamma(OPEN + 1, 700, SUBSCRIBERS)]
+    alpha.service.post_cdrs([waiting.cdr("alpha"), *calls_to_gamma])
     alpha.service.until(lambda: alpha.service.get("/chains/club/v1/status")["pool_records"] == 4)
     closed = alpha.run(*CLOSE, "--yes")
     assert "alpha pays gamma 7.50 EUR" in closed

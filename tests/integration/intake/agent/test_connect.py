@@ -15,6 +15,7 @@ import pytest
 from harness.warm_start import run_program, start_speaking
 from typer.testing import CliRunner
 
+from ledger.errors import ConfigError
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.common.extensions import read_export
 from ledgerd.intake.config.options import load_agent_config, read_toml
@@ -145,4 +146,5 @@ def test_a_hep_port_in_use_is_explained(tmp_path):
         result = CliRunner().invoke(
             ledgerctl.app, ["connect", place, "--config", str(tmp_path / "agent.toml"), "--yes"]
         )
-    assert (result.exit_code, "the port is in use" in result.output) == (1, True), result.output
+    assert isinstance(result.exception, ConfigError)
+    assert "the port is in use" in str(result.exception)

@@ -106,7 +106,7 @@ def story(tmp_path, monkeypatch):
 
         def transfer(halted, successor):
             halted.carrier.tables.close()
-            account = stack.enter_context(final_account.open_final_account(halted))
+            (account,) = stack.enter_context(final_account.open_final_accounts(halted, halted.partners))
             return AccountTransfer(halted, account, successor.client, Intake(successor), "tester")
 
         yield SimpleNamespace(found=found, transfer=transfer)

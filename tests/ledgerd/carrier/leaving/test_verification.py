@@ -31,6 +31,7 @@ from ledgerd.carrier.leaving.archive_file import (
     ArchivedStatement,
     Closing,
     FrameType,
+    OpenAccount,
     OpenAmount,
     write_closing_archive,
 )
@@ -86,7 +87,7 @@ def chain():
     return cluster.peers[0]
 
 
-def archive(*, key=SUBMIT_KEYS["alfa"], statements=(AGREED,), transactions=None):
+def archive(*, key=SUBMIT_KEYS["alfa"], statements=(AGREED,), transactions=None, accounts=()):
     file, final = io.BytesIO(), chain().engine.final.chain
     waiting = [make_raw(GENESIS, calls, now_ms=GENESIS_MS + 1) for calls in ([3, 4], [4, 5])]
     write_closing_archive(
@@ -96,6 +97,7 @@ def archive(*, key=SUBMIT_KEYS["alfa"], statements=(AGREED,), transactions=None)
         transactions=waiting if transactions is None else transactions,
         closing=Closing(key.key_id, GENESIS_MS, final.height, final.block_id, [OpenAmount("calls", "EUR", -300, 2, 1)]),
         key=key,
+        accounts=accounts,
     )
     return file.getvalue()
 
@@ -137,7 +139,9 @@ def tampered(data):
 
 
 def test_every_change_is_detected():
-    for data in tampered(archive()):
+    original = archive(accounts=[OpenAccount("bravo", [OpenAmount("calls", "USD", 100, 1, 0)])])
+    assert len(verify(original).not_agreed) == 2
+    for data in tampered(original):
         with pytest.raises((InvalidProof, StoreDamaged, StoreVersion)):
             verify(data)
 
@@ -156,8 +160,9 @@ def other_items():
         (lambda: archive(key=SUBMIT_KEYS["bravo"]), "transactions from another member"),
         (lambda: archive(transactions=[other_items()]), "items_root"),
         (lambda: archive(transactions=[make_raw(GENESIS, [8], now_ms=GENESIS_MS, chain_id=bytes(32))]), "chain_id"),
+        (lambda: archive(accounts=[OpenAccount("charlie", [])]), "not with another member"),
     ],
-    ids=["only sent", "other amount", "stranger", "partner", "other records", "other chain"],
+    ids=["only sent", "other amount", "stranger", "partner", "other records", "other chain", "other account"],
 )
 def test_forged_archive_is_refused_even_if_signed_again(forge, reason):
     with pytest.raises(InvalidProof, match=reason):
