@@ -20,7 +20,7 @@ from ledger.errors import ConfigError, FieldError, LedgerError
 from ledger.readable_json import from_readable, parse_json, to_readable
 from ledger.util.time_units import DAY_MS
 
-VERSION_NEWEST = 4
+VERSION_NEWEST = 5
 """The newest version of the protocol that this program knows; ``ledger.state.protocol_versions`` says what each has."""
 VERSION_SHARED = 3
 """The version for chains with other carriers. They need no later one, so nodes of release 1.3 can join them."""

@@ -24,10 +24,12 @@ from ledger.transaction import TRANSACTION_BYTES_MAX
 from p2p import limits
 from p2p.call_messages import CallFrame, Cards, GetNotices, NoticeDigests, Notices, Reaches, Sealed
 
-VERSIONS = (1, 2, 3)
+VERSIONS = (1, 2, 3, 4)
 """Supported versions of the peering. Version 2 added ``Decisions``, snapshots and calls, version 3 relays."""
 DECISIONS_SINCE = SNAPSHOTS_SINCE = CALLS_SINCE = 2
 RELAYS_SINCE = 3
+HAS_RULES_SINCE = 4
+"""Earlier peers cannot parse a written rule with ``has``, and would ban whoever sends a decision with one."""
 
 Text = Annotated[
     str,

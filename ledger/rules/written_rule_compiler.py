@@ -30,6 +30,8 @@ NUMBER_CHARACTERS_MAX: Final = 2 * len(str(INT_MAX))
 """Longest number, with an underscore between any two digits."""
 VALUE_MAX: Final = 2**127 - 1
 """Greatest absolute value that any part of a rule may have, for any record."""
+HAS_SINCE: Final = 5
+"""The first version of the protocol with ``has``."""
 
 _TOKEN: Final = re.compile(
     r" *(?:(?P<number>0|[1-9](?:_?[0-9])*)|(?P<name>[a-z][a-z0-9_]*(?:\.[a-z][a-z0-9_]*)*)"
@@ -45,26 +47,31 @@ class RuleField:
     Attributes:
         names: for a field with an enumeration, the number of each of its names; None for other fields.
         is_text: whether the field has text, not a number.
+        optional_parts: the paths, from the outermost, at which a record can lack the field; none if it always has it.
     """
 
     names: Mapping[str, int] | None = None
     is_text: bool = False
+    optional_parts: tuple[str, ...] = ()
 
 
-def _fields(kind: Any, prefix: str = "") -> dict[str, RuleField]:
+def _fields(kind: Any, prefix: str = "", outer_parts: tuple[str, ...] = ()) -> dict[str, RuleField]:
     """Return the fields of a struct that rules may name, by dotted name: all fields except those with bytes."""
     found: dict[str, RuleField] = {}
     for name, hint in get_type_hints(kind).items():
         inner = _without_none(hint)
         path = prefix + name
+        parts = (*outer_parts, path) if inner is not hint or path == "stream" else outer_parts
         if isinstance(inner, type) and issubclass(inner, Wire):
-            found |= _fields(inner, f"{path}.")
+            found |= _fields(inner, f"{path}.", parts)
         elif isinstance(inner, type) and issubclass(inner, IntEnum):
-            found[path] = RuleField(MappingProxyType({one.name.lower(): int(one) for one in inner}))
+            found[path] = RuleField(
+                MappingProxyType({one.name.lower(): int(one) for one in inner}), optional_parts=parts
+            )
         elif inner is int:
-            found[path] = RuleField()
+            found[path] = RuleField(optional_parts=parts)
         elif inner is str:
-            found[path] = RuleField(is_text=True)
+            found[path] = RuleField(is_text=True, optional_parts=parts)
     return found
 
 
@@ -87,7 +94,7 @@ class RuleNode:
     """A node of the syntax tree of a rule.
 
     Attributes:
-        sign: ``and``, ``or``, ``not``, a comparison or an operation; else ``field``, ``number`` or ``text``.
+        sign: ``and``, ``or``, ``not``, ``has``, a comparison or an operation; else ``field``, ``number`` or ``text``.
         parts: its operands.
         value: the name of a field, or the value of a number or text.
         bound: the greatest possible absolute value of a number; None for conditions and texts.
@@ -101,7 +108,7 @@ class RuleNode:
     @property
     def is_condition(self) -> bool:
         """Return whether it is a condition, which is true or false."""
-        return self.sign in {"and", "or", "not", *_COMPARISONS}
+        return self.sign in {"and", "or", "not", "has", *_COMPARISONS}
 
 
 def parse_rule(text: str) -> RuleNode:
@@ -233,7 +240,16 @@ class _Parser:
             raise self._error("this expression can overflow")
         return RuleNode(sign, parts, bound=bound)
 
+    def _parse_has(self) -> RuleNode:
+        """Return the condition ``has(FIELD)``, whose first word has been consumed."""
+        path = self._accept("(") and self._accept(*FIELDS)
+        if not path or not self._accept(")"):
+            raise self._error("has must be followed by one record field in parentheses")
+        return RuleNode("has", (RuleNode("field", value=path),))
+
     def _parse_operand(self) -> RuleNode:
+        if self._accept_operator("has"):
+            return self._parse_has()
         if self._accept("("):
             self._nesting += 1
             if self._nesting > NESTING_MAX:
@@ -264,29 +280,40 @@ Find = Callable[[Iterable[CallRecord]], CallRecord | None]
 """Returns the first record that matches a rule; None if no record does."""
 
 
-def check_written_rules(rules: Sequence[WrittenRule]) -> None:
-    """Raise FieldError if the rules of a decision are invalid, repeated or not sorted."""
+def check_written_rules(rules: Sequence[WrittenRule], version: int) -> None:
+    """Raise FieldError if the rules of a decision are repeated, not sorted, or invalid at its protocol ``version``."""
     names = [rule.name for rule in rules]
     if names != sorted(set(names)):
         raise FieldError("written rules must be sorted and unique", where="decision.written.name")
     for index, rule in enumerate(rules):
+        where = f"decision.written[{index}].text"
         try:
-            parse_rule(rule.text)
+            root = parse_rule(rule.text)
         except FieldError as error:
-            raise FieldError.from_error(error, where=f"decision.written[{index}].text") from None
+            raise FieldError.from_error(error, where=where) from None
+        if version < HAS_SINCE and tested_fields(root):
+            raise FieldError(f"has() requires protocol version {HAS_SINCE}", where=where, actual=f"version {version}")
+
+
+def uses_has(rules: Iterable[WrittenRule]) -> bool:
+    """Return whether any of some valid rules needs protocol version HAS_SINCE."""
+    return any(tested_fields(parse_rule(rule.text)) for rule in rules)
 
 
 def compile_written_rule(rule: WrittenRule) -> Check:
     """Return a function that checks records by a written rule, and refuses those that match it."""
     root = parse_rule(rule.text)
-    find, first = _compile(root), field_names(root)[0]
+    find, first = compile_condition(root), field_names(root)[0]
     message = f'the members\' rule "{rule.name}" rejects calls that match: {rule.text}'
 
     def check(records: Iterable[CallRecord]) -> Violation | None:
         found = find(records)
         if found is None:
             return None
-        return Violation(f"written/{rule.name}", first, _value_in(found, first), "a call that does not match", message)
+        value = field_value(found, first)
+        if isinstance(value, IntEnum):
+            value = int(value)
+        return Violation(f"written/{rule.name}", first, value, "a call that does not match", message)
 
     return check
 
@@ -297,7 +324,7 @@ def compile_for_encoded_records(rules: Sequence[WrittenRule]) -> Callable[[Seque
     It decodes only the fields that the rules name. It is not for records of streaming sessions.
     """
     roots = [parse_rule(rule.text) for rule in rules]
-    finds = [_compile(root) for root in roots]
+    finds = [compile_condition(root) for root in roots]
     paths = {"version", *(path for root in roots for path in field_names(root))}
     decode = msgspec.msgpack.Decoder(_partial_type(CallRecord, paths)).decode
 
@@ -324,7 +351,7 @@ def _partial_type(kind: type[Wire], paths: AbstractSet[str]) -> Any:
 
 def compile_flagging_rules(rules: Sequence[WrittenRule]) -> Callable[[CallRecord], list[str]]:
     """Compile the rules that only flag records; return a function that gives the names of those that match a record."""
-    finds = [(rule.name, _compile(parse_rule(rule.text))) for rule in rules if rule.verdict is RuleEffect.FLAG]
+    finds = [(rule.name, compile_condition(parse_rule(rule.text))) for rule in rules if rule.verdict is RuleEffect.FLAG]
     return lambda record: [name for name, find in finds if find((record,)) is not None]
 
 
@@ -334,43 +361,63 @@ def field_names(node: RuleNode) -> list[str]:
     return list(dict.fromkeys(found + [name for part in node.parts for name in field_names(part)]))
 
 
-def _value_in(record: CallRecord, path: str) -> int | str:
+def tested_fields(node: RuleNode) -> set[str]:
+    """Return the fields that a rule names in ``has``, which a record may lack."""
+    if node.sign == "has":
+        return {str(node.parts[0].value)}
+    return {name for part in node.parts for name in tested_fields(part)}
+
+
+def field_value(record: CallRecord, path: str) -> int | str | None:
+    """Return the value of a record's field; None if the record lacks it."""
     value: Any = record
     for name in path.split("."):
-        value = getattr(value, name)
-    return value if isinstance(value, str) else int(value)
+        value = getattr(value, name, None)
+    result: int | str | None = value
+    return result
 
 
 _INDENT: Final = "        "
 
 
-def _compile(root: RuleNode) -> Find:
+def compile_condition(root: RuleNode) -> Find:
     """Compile a rule to a Python function; its source is generated from the syntax tree."""
     places: dict[str, str] = {"": "record"}
+    tested = tested_fields(root)
     lines = ["def find(records):", "    for record in records:"]
     for path in field_names(root):
         names = path.split(".")
-        for depth in range(1, len(names) + 1):
-            inner = ".".join(names[:depth])
+        for depth, name in enumerate(names):
+            outer = places[".".join(names[:depth])]
+            inner = ".".join(names[: depth + 1])
             if inner not in places:
-                if inner == "stream":
-                    lines.append(f"{_INDENT}if record.version != 3: continue")
                 places[inner] = f"v{len(places)}"
-                lines.append(f"{_INDENT}{places[inner]} = {places['.'.join(names[: depth - 1])]}.{names[depth - 1]}")
-                # What a record does not say makes no rule true.
-                lines.append(f"{_INDENT}if {places[inner]} is None: continue")
-    lines += [f"{_INDENT}if {_python_source(root, places)}: return record", "    return None"]
+                is_missing = "record.version != 3" if inner == "stream" else f"{outer} is None"
+                lines.append(f"{_INDENT}{places[inner]} = None if {is_missing} else {outer}.{name}")
+        if path not in tested:
+            # What a record does not say makes no rule true.
+            lines.append(f"{_INDENT}if {places[path]} is None: continue")
+    lines += [f"{_INDENT}if {_python_source(root, places, tested)}: return record", "    return None"]
     scope: dict[str, Any] = {}
     exec("\n".join(lines), {"__builtins__": {}}, scope)  # noqa: S102 - no word of it is the members' own
     find: Find = scope["find"]
     return find
 
 
-def _python_source(node: RuleNode, places: dict[str, str]) -> str:
-    """Return the Python source of a part of a rule; ``places``: the variable with the value of each field."""
+def _python_source(node: RuleNode, places: dict[str, str], tested: AbstractSet[str]) -> str:
+    """Return the Python source of a part of a rule.
+
+    places: the variable with the value of each field. tested: the fields whose variable may be None.
+    """
     if node.sign == "field":
         return places[str(node.value)]
     if node.sign in {"number", "text"}:
         return repr(node.value)
-    parts = [_python_source(part, places) for part in node.parts]
-    return f"({node.sign} {parts[0]})" if len(parts) == 1 else f"({parts[0]} {node.sign} {parts[1]})"
+    parts = [_python_source(part, places, tested) for part in node.parts]
+    if node.sign == "has":
+        return f"({parts[0]} is not None)"
+    if len(parts) == 1:
+        return f"({node.sign} {parts[0]})"
+    compared = field_names(node) if node.sign in _COMPARISONS else []
+    guards = "".join(f"{places[path]} is not None and " for path in compared if path in tested)
+    return f"({guards}{parts[0]} {node.sign} {parts[1]})"

@@ -84,7 +84,7 @@ def check_decision(decision: Decision) -> None:
         check_rule_set_pin(decision.rules, where="decision.rules")
     if decision.written is not None:
         # [REJECT] So are those that members wrote, and each says something
-        check_written_rules(decision.written)
+        check_written_rules(decision.written, decision.version)
 
 
 def check_signed_decision(amendment: SignedDecision) -> None:
@@ -158,7 +158,7 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
             "not enough approvals",
             where="consents",
             expected="signatures from members with two thirds of the voting weight",
-            hint=Text("Other members can approve it", Text(" with: ", Command("ledgerctl upgrade approve"))),
+            hint=Text("Other members can approve it", Text(" with: ", Command("ledgerctl approve"))),
         )
     for index, consent in enumerate(amendment.consents):
         # [IGNORE] Each of them signed it

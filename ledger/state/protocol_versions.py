@@ -6,7 +6,8 @@ Version 1 is everything that is not named in this module, and never changes. A l
 - actions that members may propose: ``ADDED_ACTIONS``;
 - kinds of entries in the state: ``ledger.state_entries.ADDED_ENTRIES``;
 - fields at the end of a call record: ``ledger.cdr.RECORD_TYPES``;
-- limits for blocks: ``ledger.state.allowance``, since version 3.
+- limits for blocks: ``ledger.state.allowance``, since version 3;
+- words of written rules: ``has``, since version 5.
 
 The version of a chain is in its state, under ``["protocol"]``.
 

@@ -257,7 +257,7 @@ async def test_genesis_encoding_chain_id_and_producers_match_the_vectors(modules
 async def test_altered_genesis_file_is_rejected_with_the_field_name(modules: Page) -> None:
     text = vectors("genesis.json")["json"]
     changes = [
-        ('"version": 1', '"version": 5', "genesis: version"),
+        ('"version": 1', '"version": 6', "genesis: version"),
         ('"version": 1', '"version": 1.0', "genesis: version"),
         ('"version": 1', '"version": 1, "version": 1', "genesis: version"),
         ('"version": 1', '"version": 1, "more": 1', "genesis: more"),

@@ -9,6 +9,7 @@ import pytest
 from consensus.engine_output import Verdict
 from ledger.errors import BadSignature
 from ledger.state.decision import Decision
+from ledger.state_entries import RuleEffect, WrittenRule
 from p2p import limits
 from p2p.decisions import DecisionExchange
 from p2p.messages import DecisionConsents, Decisions
@@ -73,3 +74,16 @@ def test_invalid_message_is_left_to_the_caller_to_penalise() -> None:
     with pytest.raises(BadSignature):
         bench.exchange.receive(Decisions([wanted(666)]), B, now_ms=1)
     assert bench.exchange.take_sends() == []
+
+
+def test_rule_with_has_is_not_sent_to_peers_that_would_ban_its_sender() -> None:
+    rule = WrittenRule("no-mos", RuleEffect.FLAG, "not has(quality.mean.mos_milli)")
+    with_has = DecisionConsents(Decision(1, 5, None, None, 0, 9, [rule]), [], [], 0)
+    bench = Bench()
+    bench.known = [with_has]
+    bench.exchange.peer_up(A, 3, now_ms=0)
+    assert bench.exchange.take_sends() == []
+    bench.known.append(wanted(1))
+    bench.exchange.peer_up(B, 3, now_ms=0)
+    bench.exchange.peer_up(C, 4, now_ms=0)
+    assert bench.exchange.take_sends() == [(B, Decisions([wanted(1)])), (C, Decisions([with_has, wanted(1)]))]

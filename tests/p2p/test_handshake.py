@@ -75,7 +75,7 @@ def test_peer_without_a_common_version_is_refused():
     """Versions are listed by both."""
     hello = encode_message(Hello(CHAIN, [7, 9], KEYS["carrier-b"].public_key, bytes(32), ""))
     error = refusal(side(Side.DIALLER), hello)
-    assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2, 3]", "[7, 9]")
+    assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2, 3, 4]", "[7, 9]")
 
 
 @pytest.mark.parametrize(("offered", "spoken"), [([1], 1), ([1, 2], 2), ([3, 4], 3), ([1, 4], 1)])

@@ -237,6 +237,8 @@ def _decisions() -> tuple[Steps, list[tuple[str, AnyPayload]]]:
     written = [WrittenRule("long-calls", RuleEffect.REFUSE, "end_ms - answer_ms > 14_400_000")]
     made.apply("bora", amendment(Decision(2, 3, None, None, 0, 0, written), *most, "dora"))
     made.apply("bora", amendment(Decision(3, 2, None, None, 0, 0), *most))  # there is no way back
+    with_has = [WrittenRule("no-mos", RuleEffect.FLAG, "not has(quality.mean.mos_milli)")]
+    made.apply("bora", amendment(Decision(3, 5, None, None, 0, 0, with_has), *most, "dora"))
     two = amendment(first, "alba", "bora")
     modules = replace(rules, modules=rules.modules[::-1])
     wrong: list[tuple[str, AnyPayload]] = [
@@ -244,6 +246,7 @@ def _decisions() -> tuple[Steps, list[tuple[str, AnyPayload]]]:
         ("modules descend", amendment(replace(first, rules=modules), *most)),
         ("tables twice", amendment(replace(first, rules=replace(rules, tables=rules.tables[:1] * 2)), *most)),
         ("no rule", amendment(replace(first, written=[replace(written[0], text="end_ms")]), *most)),
+        ("has below version 5", amendment(replace(first, version=4, written=with_has), *most)),
         ("a rule twice", amendment(replace(first, written=written * 2), *most)),
         ("consents descend", replace(two, consents=two.consents[::-1])),
         ("a consent twice", replace(two, consents=two.consents[:1] * 2)),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import operator
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from ledgerd.audit.reference.hashes import is_signature_valid, tagged_hash
@@ -33,7 +33,7 @@ def check_amendment(amendment: Any) -> None:
             )
         _check_ascending([pin.table_id for pin in decision.rules.tables], f"{place}.tables")
     if decision.written is not None:
-        check_written_rules(decision.written, "decision.written")
+        check_written_rules(decision.written, decision.version, "decision.written")
     _check_ascending([consent.key_id for consent in amendment.consents], "consents.key_id")
 
 
@@ -81,6 +81,7 @@ def _approving_keys(state: State, amendment: Any) -> list[Any]:
 WORDS = re.compile(r'"[^"]*"|[a-z][a-z0-9_.]*|[0-9][0-9_]*|[=!<>]=|//|[-+*%<>()]| +|.')
 NUMBER = re.compile(r"(0|[1-9](_?[0-9])*)\Z")
 OPERATORS_MAX, NESTING_MAX, VALUE_MAX = 50, 20, 2**127 - 1
+HAS_SINCE = 5
 COMPARISONS: dict[str, Callable[[Any, Any], bool]] = {
     "==": operator.eq,
     "!=": operator.ne,
@@ -143,6 +144,11 @@ def value_at(record: Any, path: str) -> Any:
     return record
 
 
+def has_all(record: Any, paths: Iterable[str]) -> bool:
+    """Return whether a record has all of these fields."""
+    return all(value_at(record, path) is not None for path in paths)
+
+
 class RuleParser:
     """Parses a written rule, and evaluates it for records. Raises Refused for an invalid rule."""
 
@@ -150,14 +156,16 @@ class RuleParser:
         self.tokens: list[str] = [word for word in WORDS.findall(text) if word.strip(" ")]
         self.position = self.operators = self.nesting = 0
         self.fields: list[str] = []
+        self.mentions: list[str] = []
+        self.may_be_missing: set[str] = set()
         rule = self.parse_or()
         if self.position < len(self.tokens) or rule.kind != TRUTH or not self.fields:
             raise Refused("text", "invalid rule")
         self._rule = rule
 
     def is_true(self, record: Any) -> bool:
-        """Return whether the rule is true for a record; False if the record lacks a field of the rule."""
-        return all(value_at(record, path) is not None for path in self.fields) and bool(self._rule.value(record))
+        """Return whether the rule is true for a record; False if the record lacks a field that no ``has`` names."""
+        return has_all(record, set(self.fields) - self.may_be_missing) and bool(self._rule.value(record))
 
     def accept(self, *tokens: str, counts: bool = True) -> str | None:
         """Return the next token and advance if it is one of ``tokens``, else return None.
@@ -203,22 +211,25 @@ class RuleParser:
 
     def parse_comparison(self) -> Expression:
         """Parse a comparison, or a single operand."""
+        first_mention = len(self.mentions)
         left = self.parse_operators(SUMS, lambda: self.parse_operators(PRODUCTS, self.parse_unary_minus))
         sign = self.accept(*COMPARISONS)
         if sign is None:
             return left
         right = self.parse_operators(SUMS, lambda: self.parse_operators(PRODUCTS, self.parse_unary_minus))
         compare = COMPARISONS[sign]
+        paths = self.mentions[first_mention:]
         if left.kind == NAMED and sign in {"==", "!="}:
             text = self.check_type(right, TEXT).literal
             if isinstance(left.field, Choice):
                 if text not in left.field.names:
                     raise Refused("text", "unknown name")
                 text = left.field.low + left.field.names.index(text)
-            return Expression(TRUTH, lambda record: compare(left.value(record), text))
+            return Expression(TRUTH, lambda record: has_all(record, paths) and compare(left.value(record), text))
         self.check_type(left, NUMERIC)
         self.check_type(right, NUMERIC)
-        return Expression(TRUTH, combine_expressions(compare, left.value, right.value))
+        comparison = combine_expressions(compare, left.value, right.value)
+        return Expression(TRUTH, lambda record: has_all(record, paths) and comparison(record))
 
     def parse_operators(
         self, signs: dict[str, Callable[[Any, Any], int]], part: Callable[[], Expression]
@@ -245,7 +256,9 @@ class RuleParser:
         return Expression(NUMERIC, lambda record: -part.value(record), part.largest)
 
     def parse_operand(self) -> Expression:
-        """Parse a number, text, field, or expression in parentheses."""
+        """Parse a number, text, field, ``has``, or expression in parentheses."""
+        if self.accept("has"):
+            return self.parse_has()
         if self.accept("(", counts=False):
             self.nesting += 1
             part = self.parse_or() if self.nesting <= NESTING_MAX else None
@@ -259,23 +272,41 @@ class RuleParser:
             return Expression(TEXT, lambda _record: None, literal=word[1:-1])
         if NUMBER.match(word) and int(word) <= COUNT_MAX:
             return Expression(NUMERIC, lambda _record: int(word), int(word), int(word))
+        kind = self.mention(word)
+        is_number = isinstance(kind, Number) and not isinstance(kind, Choice)
+        return Expression(NUMERIC if is_number else NAMED, lambda record: value_at(record, word), COUNT_MAX, field=kind)
+
+    def parse_has(self) -> Expression:
+        """Parse the field in parentheses that follows ``has``."""
+        following = self.tokens[self.position : self.position + 3]
+        if following[::2] != ["(", ")"]:
+            raise Refused("text", "has must be followed by a field in parentheses")
+        self.position += 3
+        path = following[1]
+        self.mention(path)
+        self.may_be_missing.add(path)
+        return Expression(TRUTH, lambda record: has_all(record, [path]))
+
+    def mention(self, word: str) -> Any:
+        """Note that the rule names a field, and return its type. Raises Refused if there is no such field."""
         kind = field_type(word) if word else None
         if kind is None:
             raise Refused("text", "the rule must refer to a record field")
         if word not in self.fields:
             self.fields.append(word)
-        is_number = isinstance(kind, Number) and not isinstance(kind, Choice)
-        return Expression(NUMERIC if is_number else NAMED, lambda record: value_at(record, word), COUNT_MAX, field=kind)
+        self.mentions.append(word)
+        return kind
 
 
-def check_written_rules(rules: list[Any], place: str) -> None:
-    """Check the syntax and limits of written rules. Raises Refused."""
+def check_written_rules(rules: list[Any], version: int, place: str) -> None:
+    """Check the syntax and limits of written rules at a protocol version. Raises Refused."""
     names = [rule.name for rule in rules]
     if names != sorted(set(names)):
         raise Refused(f"{place}.name", "must be strictly ascending")
     for index, rule in enumerate(rules):
         try:
-            RuleParser(rule.text)
+            if RuleParser(rule.text).may_be_missing and version < HAS_SINCE:
+                raise Refused("text", f"has requires version {HAS_SINCE}")
         except Refused as error:
             raise error.within(f"{place}[{index}]") from None
 

@@ -28,7 +28,7 @@ NODE, SUBMIT, GOVERN = 1, 2, 4
 REVOKED, ACTIVE, RETIRING = 0, 1, 2
 """Status of a key. A retiring key is revoked as soon as it is no longer needed for producing or voting."""
 GENESIS_BYTES_MAX = 1 << 20
-VERSION_NEWEST = 4
+VERSION_NEWEST = 5
 """The newest protocol version that this implementation knows."""
 PROPOSAL_LIFETIME_MS_MAX = 2_592_000_000
 

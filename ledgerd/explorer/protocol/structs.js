@@ -58,7 +58,7 @@ const RuleSetPin = struct("RuleSetPin", {
 });
 
 export const Genesis = struct("Genesis", {
-  version: int(1, 4),
+  version: int(1, 5),
   name,
   genesis_time_ms: timeMs,
   parameters: Parameters,

@@ -16,7 +16,7 @@ from ledger.codec import decode, encode
 from ledger.errors import FieldError
 from ledger.readable_json import from_readable
 from ledger.rules.ruleset import read_vectors
-from ledger.rules.written_rule_compiler import FIELDS, compile_written_rule
+from ledger.rules.written_rule_compiler import FIELDS, compile_for_encoded_records, compile_written_rule
 from ledger.state_entries import RuleEffect, WrittenRule
 from ledgerd.audit.reference.decisions import RuleParser
 from ledgerd.audit.reference.structs import CALL_RECORD
@@ -26,8 +26,30 @@ from tests.ledgerd.audit.reference.records import array_of, changed_record, vect
 
 VECTORS = json.loads((Path(__file__).parents[3] / "vectors" / "written_rules.json").read_text())
 RECORDS = vector_records()
+NUMBER_FIELDS = [name for name, field in FIELDS.items() if not field.names and not field.is_text]
 WORDS = (
-    *("and", "or", "not", "==", "!=", "<", "<=", ">", ">=", "+", "-", "*", "//", "%", "(", ")", " ", "  "),
+    *(
+        "has",
+        "has(",
+        "and",
+        "or",
+        "not",
+        "==",
+        "!=",
+        "<",
+        "<=",
+        ">",
+        ">=",
+        "+",
+        "-",
+        "*",
+        "//",
+        "%",
+        "(",
+        ")",
+        " ",
+        "  ",
+    ),
     *(
         "0",
         "1",
@@ -69,11 +91,14 @@ def agree(text: str, records: list[bytes]) -> bool:
     assert (here is None) == (there is None), text
     if here is None or there is None:
         return False
+    is_any_matched = compile_for_encoded_records([WrittenRule("r", RuleEffect.REFUSE, text)])
     for raw in records:
         violation = here([read_record(raw)])
         record = decode_there(raw, CALL_RECORD)
         assert (violation is not None) == there.is_true(record), (text, record)
         assert violation is None or violation.field == there.fields[0]
+        # The C module's callback, which gets no streaming sessions.
+        assert record.version == 3 or is_any_matched([raw]) == there.is_true(record), (text, record)
     return True
 
 
@@ -84,7 +109,14 @@ class Writer:
         self.rng = rng
 
     def truth(self, depth: int) -> str:
-        how = self.rng.randrange(6) if depth else 5
+        how = self.rng.randrange(8) if depth else 5
+        if how > 5:
+            # The same field is tested and compared, as in rules that people write.
+            name = self.rng.choice(NUMBER_FIELDS)
+            comparison = f"{name} {self.rng.choice(('<', '!=', '>='))} {self.number(depth - 1)}"
+            return (
+                f"({self.rng.choice(('', 'not '))}has({name}) {self.rng.choice(('and', 'or', 'or not'))} {comparison})"
+            )
         if how < 2:
             return f"{self.truth(depth - 1)} {self.rng.choice(('and', 'or'))} {self.truth(depth - 1)}"
         if how == 2:
@@ -103,7 +135,7 @@ class Writer:
         if how == 0:
             return str(self.rng.choice((0, 1, 2, 7, 200, 1_000, 60_000, 2**40, 2**63 - 1)))
         if how < 4:
-            return self.rng.choice([name for name, field in FIELDS.items() if not field.names and not field.is_text])
+            return self.rng.choice(NUMBER_FIELDS)
         if how == 4:
             return f"-{self.number(depth - 1)}"
         if how == 5:
