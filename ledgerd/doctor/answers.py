@@ -24,6 +24,7 @@ from ledgerd.base.schemas.governance import (
     CurrentVotingSet,
     Decisions,
     Key,
+    OpenVote,
     Producers,
     RankedCandidate,
 )
@@ -231,6 +232,7 @@ class NodeAnswers:
     peers: list[PeerAnswer] | None = None
     proposals: list[ProposalAnswer] | None = None
     decisions: Decisions | None = None
+    votes: list[OpenVote] | None = None
     keys: list[Key] | None = None
     members: list[MemberAnswer] | None = None
     recent: RecentBlocks | None = None

@@ -24,6 +24,7 @@ from ledgerd.doctor.time_left import (
     expiry_level,
     expiry_text,
 )
+from ledgerd.doctor.vote_findings import findings_of_votes
 from ledgerd.intake.cdr.redundant_figures import ADVICE, DISAGREE
 from ledgerd.node.core.monitoring.node_status import CALL_LATE_MS, CALL_STUCK_MS
 
@@ -59,7 +60,7 @@ def examine(answers: Answers) -> list[Finding]:
     of_agents = [finding for agent in answers.agents for finding in findings_of_agent(agent)]
     of_settlement = [finding for each in answers.settlements for finding in _findings_of_settlement(each)]
     of_nodes = with_known_causes([*findings_of_nodes(answers), *findings_of_chain(answers)], answers)
-    return sort_findings([*silent, *of_nodes, *of_agents, *of_settlement])
+    return sort_findings([*silent, *of_nodes, *findings_of_votes(answers), *of_agents, *of_settlement])
 
 
 def _findings_of_settlement(settlement: SettlementAnswers) -> Iterator[Finding]:

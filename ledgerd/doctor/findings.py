@@ -58,7 +58,7 @@ CHECKS: Final = {
     "calls": "whether the phone numbers in calls can be parsed",
     "topic": "whether final records reach their Kafka topic",
     "versions": "whether nodes run different versions or rules",
-    "governance": "expiring proposals, decisions, stalled voting set changes, ejected members, retiring keys",
+    "governance": "open votes, stalled voting set changes, ejected members, retiring keys",
     "allowance": "which members have used most of their daily allowance",
     "agent": "backlog, oldest waiting CDR, dead letters, free space, watched files",
     "mail": "whether the mail server accepts connections and messages",

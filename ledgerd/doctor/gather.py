@@ -24,6 +24,7 @@ from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.schemas.governance import (
     Decisions,
     Key,
+    OpenVote,
     Producers,
     RankedCandidate,
 )
@@ -61,6 +62,7 @@ TOTAL_TIMEOUT_FACTOR: Final = 6
 PROOF_S: Final = 60.0
 """Time limit for following a node from the genesis file on."""
 DECISIONS: Final = "/v1/decisions"
+GOVERNANCE: Final = "/v1/governance"
 START_HINT: Final = (
     "Check that the service is running, and that this is the api address shown in its log. If it is down "
     "or hung, restart it"
@@ -259,8 +261,8 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
             document = _get(client, path)
             return read_answer(document.get(name) if name else document, kind)
         except LedgerError as error:
-            # The first release has no decisions.
-            if not (path == DECISIONS and isinstance(error, ApiFault) and error.status == 404):
+            # Earlier releases lack these routes.
+            if not (path in {DECISIONS, GOVERNANCE} and isinstance(error, ApiFault) and error.status == 404):
                 unanswered[path] = error.sentence()
             return None
 
@@ -288,6 +290,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
         peers=peers,
         proposals=proposals,
         decisions=decisions,
+        votes=ask(GOVERNANCE, list[OpenVote], "votes") if proposals or (decisions and decisions.decisions) else None,
         keys=keys,
         members=members,
         recent=recent,

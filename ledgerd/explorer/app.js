@@ -7,10 +7,11 @@ import { showLedgerPages } from "./lib/navigation.js";
 import { adoptServiceHeader, knownService, showServiceMenu } from "./lib/service_menu.js";
 import { watchNodeStatus } from "./chain/node_status.js";
 import { showOverview } from "./chain/overview.js";
+import { showVoteNotice } from "./chain/vote_notice.js";
 import { restoreFirstPosition, restorePosition, startVisit } from "./lib/scroll_positions.js";
 import { authoriseApiLinks, showSignIn } from "./lib/sign_in.js";
 import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./chain/search_privacy.js";
-import { showBlock, showBlocks, showKey, showMember, showMembers, showSearch, showTransaction } from "./chain/chain_views.js";
+import { showBlock, showBlocks, showKey, showMember, showSearch, showTransaction } from "./chain/chain_views.js";
 
 const BLOCK_REFRESH_MS = 1_000;
 const OVERVIEW_REFRESH_MS = 15_000;
@@ -67,9 +68,9 @@ const ROUTES = [
   [/^block\/(?<block>\w+)(?:\/(?<from>\d+))?$/, showBlock, "blocks"],
   [/^tx\/(?<tx>[0-9a-f]{64})$/, showTransaction, "blocks"],
   [/^record\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)$/, lazyView("./calls/record.js", "showRecord"), "calls"],
-  [/^members$/, showMembers, "members"],
-  [/^member\/(?<member>.+)$/, showMember, "members"],
-  [/^key\/(?<key>[0-9a-f]{40})$/, showKey, "members"],
+  [/^(?:governance|members)$/, lazyView("./chain/governance.js", "showGovernance"), "governance"],
+  [/^member\/(?<member>.+)$/, showMember, "governance"],
+  [/^key\/(?<key>[0-9a-f]{40})$/, showKey, "governance"],
   [/^search\/(?<text>.+)$/, showSearch, ""],
   [/^verify$/, componentView("Verify a receipt", "./chain/proof.js", "mountProof"), "verify"],
   [/^call$/, componentView("My call", "./phone/my_call.js", "mountCall"), "call"],
@@ -79,6 +80,7 @@ const ROUTES = [
 
 const main = document.getElementById("main");
 const live = document.getElementById("live");
+const voteNotice = document.getElementById("votes");
 const spoken = document.getElementById("spoken");
 let overview = null;
 /** Aborts the requests of the shown view when another one is opened. */
@@ -107,6 +109,7 @@ async function show(visit) {
   const route = ROUTES.map(([pattern, view, tab]) => [path.match(pattern), view, tab]).find(([match]) => match);
   markTab(route ? route[2] : path === "" ? "overview" : "");
   main.setAttribute("aria-busy", "true");
+  setContent(voteNotice);
   let name = "Overview";
   try {
     if (path === "") {
@@ -120,6 +123,7 @@ async function show(visit) {
     }
     // The ledger may be public while the service's own routes need a token.
     if (serviceUrl() && name !== "Sign in") knownService(mine.signal).catch(() => {});
+    else if (["", "settlement"].includes(path) && name !== "Sign in") showVoteNotice(voteNotice, mine.signal).catch(() => {});
   } catch (error) {
     if (mine.signal.aborted) return;
     name = "Error";

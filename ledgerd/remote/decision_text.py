@@ -1,20 +1,35 @@
-"""Describes decisions and written rules in words, for those who sign them."""
+"""Describes proposals and decisions in words, for those who sign them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from ledger.rules.written_rule_compiler import FIELDS, RuleNode
-from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledger.rules.written_rule_compiler import HAS_SINCE
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.remote.rule_words import VERDICT_WORDS
 
-VERDICT_WORDS: Final = {"refuse": "refused", "flag": "marked"}
-"""The word for what happens to calls that match a written rule, by the rule's verdict."""
+EARLIER_RELEASES_STOP: Final = "nodes, agents and verifiers of release 1.4 or earlier will stop"
+"""The consequence of moving a chain to protocol version HAS_SINCE."""
 
 
 def rule_sentence(rule: dict[str, Any]) -> str:
     """Return a written rule as a sentence."""
     return f"rule {rule['name']}: a call is {VERDICT_WORDS[rule['verdict']]} if {rule['text']}"
+
+
+def describe_proposal(proposal: dict[str, Any]) -> str:
+    """Return a sentence on the effect of a proposal."""
+    action, member = proposal["action"], proposal["member_id"]
+    if action == "admit":
+        return f"admit {member} with weight {proposal['weight']} and {format_count(len(proposal['keys']), 'key')}"
+    if action == "reweigh":
+        return f"set the weight of {member} to {proposal['weight']}"
+    if action == "allowance":
+        return f"allow {member or 'every member'} to add {proposal['weight']:,} MB a day"
+    if action == "seats":
+        return f"set the number of seats to {proposal['seats']}"
+    return f"{action} {member}"
 
 
 def describe_changes(decision: dict[str, Any], in_force: dict[str, Any]) -> list[str]:
@@ -26,6 +41,8 @@ def _changes(decision: dict[str, Any], in_force: dict[str, Any]) -> Iterator[str
     version, parameters, rules = decision["version"], decision["parameters"], decision["rules"]
     if version != in_force["protocol"]["version"]:
         yield f"protocol version {version} instead of {in_force['protocol']['version']}"
+    if in_force["protocol"]["version"] < HAS_SINCE <= version:
+        yield EARLIER_RELEASES_STOP
     if parameters is not None:
         for name, before, after in _differences(in_force["parameters"], parameters):
             yield f"{name} {after} instead of {before}"
@@ -60,57 +77,3 @@ def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterato
     for name in dict.fromkeys([*before, *after]):
         if before.get(name) != after.get(name):
             yield name, before.get(name), after.get(name)
-
-
-_SIGNS: Final = {
-    "and": "and",
-    "or": "or",
-    "==": "is",
-    "!=": "is not",
-    "<": "is below",
-    "<=": "is at most",
-    ">": "is above",
-    ">=": "is at least",
-    "+": "plus",
-    "-": "less",
-    "*": "times",
-    "//": "divided by",
-    "%": "modulo",
-}
-_UNITS: Final = ((DAY_MS, "d"), (HOUR_MS, "h"), (60_000, "min"), (1_000, "s"))
-_PRECEDENCE: Final = {"or": 1, "and": 2, "not": 3, "*": 6, "//": 6, "%": 6, "+": 5, "-": 5}
-"""The precedence of each operator: the highest is evaluated first. Comparisons are not listed; theirs is 4."""
-
-
-def rule_text(node: RuleNode) -> str:
-    """Return the condition of a rule in words, with long times in a readable unit."""
-    if node.sign == "field":
-        return str(node.value)
-    if node.sign in {"number", "text"}:
-        return f"{node.value:,}" if isinstance(node.value, int) else f'"{node.value}"'
-    if len(node.parts) == 1:
-        return f"{'not' if node.sign == 'not' else 'minus'} {_operand_text(node, node.parts[0])}"
-    left, right = node.parts
-    named = FIELDS[str(left.value)].names if left.sign == "field" else None
-    if named is not None and isinstance(right.value, int):
-        return f"{left.value} {_SIGNS[node.sign]} {next(name for name, n in named.items() if n == right.value)}"
-    words = f"{_operand_text(node, left)} {_SIGNS[node.sign]} {_operand_text(node, right)}"
-    is_time = node.is_condition and right.sign == "number" and _is_duration(left)
-    return f"{words}{_duration(int(right.value))}" if is_time else words
-
-
-def _operand_text(whole: RuleNode, part: RuleNode) -> str:
-    is_loose = _PRECEDENCE.get(part.sign, 4 if part.parts else 9) <= _PRECEDENCE.get(whole.sign, 4)
-    return f"({rule_text(part)})" if is_loose and part.parts else rule_text(part)
-
-
-def _is_duration(node: RuleNode) -> bool:
-    """Return whether an expression is a difference of two times."""
-    return node.sign == "-" and all(str(part.value).endswith("_ms") for part in node.parts)
-
-
-def _duration(value_ms: int) -> str:
-    for size, unit in _UNITS:
-        if value_ms and value_ms % size == 0:
-            return f" ({value_ms // size} {unit})"
-    return ""

@@ -15,6 +15,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import VERSION_NEWEST, VERSION_SHARED, Parameters, RuleSetPin
 from ledger.readable_json import from_readable
 from ledger.rules.ruleset import default_rule_set_pin
+from ledger.rules.written_rule_compiler import HAS_SINCE, uses_has
 from ledger.state.decision import Decision, KeySignature, check_decision, decision_id_of, withdrawal_digest
 from ledger.state_entries import WrittenRule
 from ledger.util.time_units import DAY_MS
@@ -38,7 +39,7 @@ class RuleChangeRequest(NamedTuple):
     """The change of rules that a member requests."""
 
     version: int
-    """Version of the protocol; 0: the newest that a shared chain needs."""
+    """Version of the protocol; 0: the newest that a shared chain or the ``written`` rules need."""
     rules: str
     """``keep``: the chain keeps its rule set; ``newest``: it gets the newest one that this program knows."""
     parameters: tuple[str, ...]
@@ -70,7 +71,7 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     if changed.carbon_basis != parameters.carbon_basis and request.rules != "newest":
         what = "changing the carbon basis requires rules with matching emission factors"
         raise ConfigError(what, where="--set carbon_basis", hint="Add --rules newest")
-    version = request.version or max(VERSION_SHARED, protocol["version"])
+    version = request.version or max(HAS_SINCE if uses_has(request.written) else VERSION_SHARED, protocol["version"])
     pin = default_rule_set_pin(changed.carbon_basis, version) if request.rules == "newest" else None
     if pin == from_readable(state["rules"], RuleSetPin):
         pin = None

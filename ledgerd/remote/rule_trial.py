@@ -1,29 +1,45 @@
-"""Tests proposed rules on recent records."""
+"""Tests proposed rules on recent records, and counts a rule over final records by member and month."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from enum import IntEnum
-from operator import attrgetter
-from typing import Any, Final, Protocol
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, Protocol
 
+from ledger.block import BodyItem, is_void
 from ledger.cdr import CallRecord, read_records
 from ledger.codec import decode
+from ledger.errors import StoreDamaged
 from ledger.genesis import Parameters, RuleSetPin
 from ledger.readable_json import from_readable
 from ledger.rules.base import Violation
-from ledger.rules.written_rule_compiler import compile_written_rule, field_names, parse_rule
+from ledger.rules.written_rule_compiler import (
+    compile_condition,
+    compile_written_rule,
+    field_names,
+    field_value,
+    parse_rule,
+)
 from ledger.state.decision import Decision
 from ledger.state.rule_set_cache import RuleInputs, compile_rules
 from ledger.state_entries import WrittenRule
-from ledger.transaction import Kind, Transaction, tx_id_of
+from ledger.transaction import Kind, Transaction
+from ledger.util.time_units import DAY_MS
+from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.base.schemas.governance import MonthlyShare
 from ledgerd.remote.api_client import Client
 from ledgerd.remote.decisions import written_rules_of
 from ledgerd.remote.exported_chain import height_since, open_export
 
 LISTED_MAX: Final = 1_000
+EXAMPLES_MAX: Final = 3
+"""Number of matching calls that are named for each member and month."""
+LAST_DAY: Final = 2_932_896
+"""The last day of the year 9999, after which Python has no date. Only an invalid block has a later call."""
 
 
 @dataclass
@@ -33,12 +49,19 @@ class RuleTrial:
     Attributes:
         refused: the first LISTED_MAX of these records, each with the rule and the reason.
         by_rule: number of refused records of each rule.
+        records_by_member, refused_by_member: number of tested and of refused records of each member.
     """
 
     first_height: int
-    records: int = 0
     refused: list[dict[str, Any]] = field(default_factory=list)
     by_rule: Counter[str] = field(default_factory=Counter)
+    records_by_member: Counter[str] = field(default_factory=Counter)
+    refused_by_member: Counter[str] = field(default_factory=Counter)
+
+    @property
+    def records(self) -> int:
+        """Return the number of tested records."""
+        return self.records_by_member.total()
 
     def to_json(self) -> dict[str, Any]:
         """Return the result as JSON."""
@@ -47,16 +70,24 @@ class RuleTrial:
             "records": self.records,
             "refused": self.by_rule.total(),
             "by_rule": dict(sorted(self.by_rule.items())),
+            "by_member": {
+                member_id: {"records": records, "refused": self.refused_by_member[member_id]}
+                for member_id, records in sorted(self.records_by_member.items())
+            },
             "list": self.refused,
         }
 
     def to_lines(self, effect: str) -> list[str]:
-        """Return the result as text; ``effect``: what the rules do to matching records, ``refused`` or ``marked``."""
+        """Return the result as text; ``effect``: what the rules do to matching records, ``refused`` or ``flagged``."""
         total = self.by_rule.total()
         head = f"{self.records:,} records since height {self.first_height}; {total:,} would have been {effect}"
         rules = [f"  {count:>9,}  {rule}" for rule, count in self.by_rule.most_common()]
+        members = [
+            f"  {self.refused_by_member[member_id]:>9,}  of {records:,} from {member_id}"
+            for member_id, records in sorted(self.records_by_member.items())
+        ]
         listed = [f"{one['tx_id']}/{one['index']} {one['member_id']}: {one['message']}" for one in self.refused]
-        return [head, *rules, *listed, *(["..."] if total > len(listed) else [])]
+        return [head, *rules, *members, *listed, *(["..."] if total > len(listed) else [])]
 
 
 class RecordRules(Protocol):
@@ -93,7 +124,9 @@ class WrittenRuleCheck:
 
 def _field_value(record: CallRecord, name: str) -> object:
     """Return the value of a record's field, with names for enumerations."""
-    value = attrgetter(name)(record)
+    value = field_value(record, name)
+    if value is None:
+        return "missing"
     return value.name.lower() if isinstance(value, IntEnum) else value
 
 
@@ -113,32 +146,90 @@ def try_rules(client: Client, rules: RecordRules, age_ms: int) -> RuleTrial:
     trial = RuleTrial(height_since(client, client.get("/v1/head")["final"]["time_ms"] - age_ms))
     with open_export(client, trial.first_height) as source:
         for block in source.blocks():
-            for raw in block.transactions:
-                if raw is not None:
-                    _check_records_of(trial, rules, decode(raw, Transaction))
+            for transaction in _counted_records(block):
+                _check_records_of(trial, rules, transaction)
     return trial
 
 
-def _check_records_of(trial: RuleTrial, rules: RecordRules, transaction: Transaction) -> None:
-    if transaction.envelope.kind is not Kind.RECORDS:
+class _CountedRecords(NamedTuple):
+    """The records of a transaction that are no duplicates, by their index in it."""
+
+    tx_id: str
+    member_id: str
+    records: dict[int, CallRecord]
+
+
+def _counted_records(block: RawBlock) -> Iterator[_CountedRecords]:
+    """Yield the records of each transaction of a block. Raises EncodingError or StoreDamaged."""
+    for item, raw in zip(decode(block.body, list[BodyItem]), block.transactions, strict=False):
+        if raw is None:
+            raise StoreDamaged("the transaction is missing", where=f"height {block.height}", expected=item.tx_id)
+        transaction = decode(raw, Transaction)
+        if transaction.envelope.kind is Kind.RECORDS:
+            records = enumerate(read_records(transaction.items))
+            counted = {index: record for index, record in records if not is_void(item.void_bitmap, index)}
+            yield _CountedRecords(item.tx_id.hex(), transaction.envelope.member_id, counted)
+
+
+def _check_records_of(trial: RuleTrial, rules: RecordRules, transaction: _CountedRecords) -> None:
+    trial.records_by_member[transaction.member_id] += len(transaction.records)
+    if rules.are_all_valid([*transaction.records.values()]):
         return
-    records = read_records(transaction.items)
-    trial.records += len(records)
-    if rules.are_all_valid(records):
-        return
-    for index, record in enumerate(records):
+    for index, record in transaction.records.items():
         violation = rules.check_record(record)
         if violation is None:
             continue
         trial.by_rule[violation.rule] += 1
+        trial.refused_by_member[transaction.member_id] += 1
         if len(trial.refused) < LISTED_MAX:
             trial.refused.append(
                 {
-                    "tx_id": tx_id_of(transaction.envelope).hex(),
+                    "tx_id": transaction.tx_id,
                     "index": index,
-                    "member_id": transaction.envelope.member_id,
+                    "member_id": transaction.member_id,
                     "rule": violation.rule,
                     "field": violation.field,
                     "message": violation.message,
                 }
             )
+
+
+class ShareCounter:
+    """Counts the answered calls that match a rule, by member and by the UTC month in which they were set up.
+
+    Attributes:
+        records: number of records counted so far.
+    """
+
+    def __init__(self, text: str) -> None:
+        """text: a valid rule in the chain's grammar."""
+        self.records = 0
+        self._find = compile_condition(parse_rule(text))
+        self._shares: dict[tuple[str, str], MonthlyShare] = {}
+
+    def add(self, block: RawBlock) -> None:
+        """Count the records of a final block, without duplicates. Raises LedgerError if it cannot be read."""
+        for tx_id, member_id, records in _counted_records(block):
+            self.records += len(records)
+            for index, record in records.items():
+                key = member_id, _month_of(record.setup_ms // DAY_MS)
+                if key not in self._shares:
+                    self._shares[key] = MonthlyShare(*key)
+                share = self._shares[key]
+                is_match = self._find((record,)) is not None
+                if not record.answer_ms:
+                    share.matched_unanswered += is_match
+                    continue
+                share.answered += 1
+                share.matched += is_match
+                if is_match and len(share.examples) < EXAMPLES_MAX:
+                    share.examples.append(f"{tx_id}/{index}")
+
+    def shares(self) -> list[MonthlyShare]:
+        """Return the counts, ordered by member and month."""
+        return [self._shares[key] for key in sorted(self._shares)]
+
+
+@lru_cache(maxsize=1_024)
+def _month_of(day: int) -> str:
+    return datetime.fromtimestamp(min(day, LAST_DAY) * DAY_MS // 1_000, UTC).strftime("%Y-%m")

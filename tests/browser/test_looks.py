@@ -84,7 +84,7 @@ async def test_panels_appear_only_after_their_data_has_loaded(page: Page, node: 
 async def test_selection_causes_no_layout_shift(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     places = "(all) => all.map((one) => Math.round(10 * one.getBoundingClientRect().left))"
-    for group, chosen in ((".tabs a", "Members"), (".choice button", "Last 24 hours")):
+    for group, chosen in ((".tabs a", "Governance"), (".choice button", "Last 24 hours")):
         before = await page.locator(group).evaluate_all(places)
         await page.locator(group).get_by_text(chosen).click()
         assert await page.locator(group).evaluate_all(places) == before

@@ -31,7 +31,8 @@ from ledgerd.node.calls.message_encryption import NONCE_BYTES, MessageDecryptor,
 from ledgerd.node.calls.messages import decode_call_message, encode_call_message
 from ledgerd.node.calls.registrations import Registration
 from ledgerd.node.calls.service.direct_connections import DirectConnection, DirectConnections
-from ledgerd.remote.decision_text import rule_text
+from ledgerd.remote.rule_translation import translate_rule
+from ledgerd.remote.rule_words import rule_consequences, rule_text
 from p2p.call_messages import Sealed
 from p2p.handshake import Side
 from p2p.messages import TYPE_BYTES, Row, SnapshotPart, decode_message, encode_message
@@ -199,12 +200,17 @@ def check_payload(data: bytes) -> None:
 
 def written_rules() -> list[bytes]:
     """Return rules as members write them."""
-    return [rule["text"].encode() for rule in json.loads((VECTORS / "written_rules.json").read_text())["rules"]]
+    texts = [rule["text"] for rule in json.loads((VECTORS / "written_rules.json").read_text())["rules"]]
+    texts += ["answered and duration > 10s and (not has(mos) or mos < 3.6)", "2% < loss or energy >= 0.5 Wh"]
+    return [text.encode() for text in texts]
 
 
 def check_rule(data: bytes) -> None:
     """Read a rule that a member wrote, and say in words what it means."""
-    rule_text(parse_rule(data.decode("utf-8", "replace")))
+    text = translate_rule(data.decode("utf-8", "replace"))
+    rule_text(parse_rule(text))
+    rule_consequences(text, "flag")
+    assert translate_rule(text) == text
 
 
 def check_both_readers(kind: Any, other: wire.FieldType, data: bytes) -> None:

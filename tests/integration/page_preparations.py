@@ -170,14 +170,14 @@ def with_proposal(desk: Desk) -> None:
     """Approve what was proposed as the other member."""
     for name in ("node", "submit", "govern"):
         (desk.terminal.folder / f"{name}.pub").write_text(PrivateKey.generate().public_key.hex())
-    shown = "ledgerctl proposals | sed -n '2s/ .*//p'"
+    shown = "ledgerctl proposals | sed -n 's/^proposal //p'"
     approval = f"approve $({shown}) --governance-key {desk.beta.home}/govern.pem"
     desk.terminal.places["approve 3f21c0 --governance-key govern.pem"] = approval
 
 
 def with_decision(desk: Desk) -> None:
     """Look at the decision that was proposed, and approve it as the other member."""
-    shown = "ledgerctl upgrade status | sed -n 's/^decision //p'"
+    shown = "ledgerctl proposals | sed -n 's/^decision //p'"
     approval = f"approve $({shown}) --governance-key {desk.beta.home}/govern.pem"
     desk.terminal.places["approve 5d01c2 --governance-key govern.pem"] = approval
     desk.terminal.places["5d01c2"] = f"$({shown})"

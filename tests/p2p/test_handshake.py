@@ -43,7 +43,7 @@ def test_two_members_authenticate_each_other():
     """Each knows the other's key, member, endpoint and version."""
     a, b = pair(endpoint="ws://127.0.0.1:9090")
     run(a, b)
-    assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 3)
+    assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 4)
     assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 3)
 
 
@@ -206,7 +206,7 @@ def test_unknown_key_is_accepted_only_if_explicitly_allowed():
     )  # fmt: skip
     b = side(Side.ACCEPTOR, STRANGER)
     run(a, b)
-    assert a.peer == AuthenticatedPeer(STRANGER.key_id, "", "", 3)
+    assert a.peer == AuthenticatedPeer(STRANGER.key_id, "", "", 4)
     a = Handshake(
         Side.DIALLER, key=KEYS["carrier-a"], chain_id=CHAIN, nonce=b"\x03" * 32, node_key=known.get,
         nonces=NonceMemory(), accepts_unknown_key=lambda key_id: key_id == STRANGER.key_id,

@@ -305,10 +305,11 @@ def check_written_rules(rules: list[Any], version: int, place: str) -> None:
         raise Refused(f"{place}.name", "must be strictly ascending")
     for index, rule in enumerate(rules):
         try:
-            if RuleParser(rule.text).may_be_missing and version < HAS_SINCE:
-                raise Refused("text", f"has requires version {HAS_SINCE}")
+            parsed = RuleParser(rule.text)
         except Refused as error:
             raise error.within(f"{place}[{index}]") from None
+        if parsed.may_be_missing and version < HAS_SINCE:
+            raise Refused(f"{place}[{index}].text", f"has requires version {HAS_SINCE}")
 
 
 def make_written_rules_check(rules: list[Any]) -> Callable[[Any], None]:

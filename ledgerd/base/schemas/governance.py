@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 from ledger import genesis, state_entries
 from ledger.state.erasures import ErasureNote
@@ -135,10 +135,32 @@ class OpenProposal(Struct):
     weight_needed: Count
 
 
+class OpenDecision(Struct):
+    """A proposed change of the protocol version, parameters or rules."""
+
+    decision_id: Id
+    encoded: Hex
+    decision: JsonObject
+    """The decision as readable JSON; see docs/spec/protocol.md."""
+    wanted_by: list[MemberName]
+    """Members that have approved the decision."""
+    weight: Count
+    """Total weight of the approving members."""
+    able: list[MemberName]
+    """Voters whose software supports the decision."""
+    not_able: list[MemberName]
+    """Voters whose software is not known to support the decision."""
+    waits_for: Annotated[str, choices("consents", "programs", "its epoch", "a block")]
+    withdrawn_by: list[MemberName] = field(default_factory=list)
+    """Members that have declined the decision, or withdrawn their approval."""
+
+
 class Proposals(AtHead):
-    """The open proposals."""
+    """The open proposals and decisions."""
 
     proposals: list[OpenProposal]
+    decisions: list[OpenDecision]
+    """Proposed changes of the protocol version, parameters or rules."""
 
 
 class Producer(Struct):
@@ -214,24 +236,6 @@ class Producers(AtHead):
     struck: list[Struck]
 
 
-class OpenDecision(Struct):
-    """A proposed change of the protocol version, parameters or rules."""
-
-    decision_id: Id
-    encoded: Hex
-    decision: JsonObject
-    """The decision as readable JSON; see docs/spec/protocol.md."""
-    wanted_by: list[MemberName]
-    """Members that have approved the decision."""
-    weight: Count
-    """Total weight of the approving members."""
-    able: list[MemberName]
-    """Voters whose software supports the decision."""
-    not_able: list[MemberName]
-    """Voters whose software is not known to support the decision."""
-    waits_for: Annotated[str, choices("consents", "programs", "its epoch", "a block")]
-
-
 class Decisions(AtHead):
     """The rules in force, and the open decisions to change them."""
 
@@ -246,6 +250,93 @@ class Decisions(AtHead):
     weight: Count
     """Total weight of all members."""
     decisions: list[OpenDecision]
+
+
+class OpenVote(Struct):
+    """An open proposal or decision, in words."""
+
+    vote_id: Id
+    kind: Literal["proposal", "decision"]
+    changes: list[str]
+    explanation: list[str]
+    """Sentences on the written rules that it adds or changes."""
+    proposer: MemberName | None
+    """Null for a decision, which does not record its proposer."""
+    approved_by: list[MemberName]
+    weight: Count
+    """Total weight of the members that have approved."""
+    weight_needed: Count
+    awaits: list[MemberName]
+    """Members that have not voted. Empty if no further approval would have an effect."""
+    waiting_for: str
+    """What must happen before it takes effect."""
+    earliest_ms: Count | None
+    """When it can take effect at the earliest. Null if it does not have to wait."""
+    lapses_ms: Count
+    cancels: list[Id]
+    """The other votes that can no longer pass once this one is adopted."""
+
+
+class BuiltInModule(Struct):
+    """A module of built-in rules that is in force."""
+
+    module: str
+    version: Count
+    rules: dict[str, str]
+    """What each rule requires, by its name."""
+    parameters: dict[str, int]
+
+
+class ExplainedRule(Struct):
+    """A written rule that is in force."""
+
+    name: str
+    verdict: Annotated[str, names_of(state_entries.RuleEffect)]
+    text: str
+    """The condition in the chain's grammar."""
+    words: str
+    consequences: list[str]
+
+
+class Governance(AtHead):
+    """The rules in force and the open votes, in words."""
+
+    member_id: MemberName | None
+    """The member that runs this node."""
+    protocol: Annotated[JsonObject, Readable(state_entries.ProtocolEntry)]
+    rule_set: Id
+    built_in: list[BuiltInModule]
+    written: list[ExplainedRule]
+    votes: list[OpenVote]
+
+
+class MonthlyShare(Struct):
+    """How many of the calls that a member set up in one month match a rule."""
+
+    member_id: MemberName
+    month: str
+    """YYYY-MM, in UTC."""
+    answered: Count = 0
+    matched: Count = 0
+    """Answered calls that match."""
+    matched_unanswered: Count = 0
+    """Unanswered calls that match. They are not part of the share."""
+    examples: list[str] = field(default_factory=list)
+    """The first answered calls that match, each as TX_ID/INDEX."""
+
+
+class RuleShares(Struct):
+    """A rule counted over the records of some final blocks, without duplicates."""
+
+    rule: str
+    """The condition in the chain's grammar."""
+    words: str
+    from_height: Count
+    """The first block counted. By default, the first that this node has."""
+    to_height: Count
+    """The last block counted. If it is below `final_height`, continue with the next, and add up the counts."""
+    final_height: Count
+    shares: list[MonthlyShare]
 
 
 class DecisionsTaken(Struct):

@@ -1,4 +1,4 @@
-"""Sends the service's own alerts: offers, statements, payments, expiring calls and the daily summary.
+"""Sends the service's own alerts: offers, statements, votes, payments, expiring calls and the daily summary.
 
 A chain is read only after its messages have changed, and once a day. Disputes are reported by each chain's settlement.
 
@@ -22,6 +22,7 @@ from ledgerd.carrier.accounts.alert_texts import AlertDelivery
 from ledgerd.carrier.accounts.alerts import AlertSender
 from ledgerd.carrier.alarms.service.watch import AlarmWatch
 from ledgerd.carrier.app.status import service_status
+from ledgerd.carrier.app.votes import vote_reminders
 from ledgerd.carrier.books import reminders
 from ledgerd.carrier.books.facts import OpenOffer
 from ledgerd.carrier.books.service.money import MoneyKeeper
@@ -58,9 +59,10 @@ class Notifier:
 
     async def run(self) -> None:
         """Check at intervals until cancelled."""
+        checks = (self._check_chains, self._check_votes, self._check_payments, self._check_expiry, self._check_summary)
         while True:
             await asyncio.sleep(POLL_S)
-            for check in (self._check_chains, self._check_payments, self._check_expiry, self._check_summary):
+            for check in checks:
                 try:
                     await check(now_ms())
                 except Exception as error:  # noqa: BLE001 - otherwise all notifications would end unnoticed
@@ -87,6 +89,9 @@ class Notifier:
                 await self._send(reminders.offer_reminder(name, offer, time_ms) for offer in offers)
             except LedgerError as error:
                 _log_failure(error)
+
+    async def _check_votes(self, time_ms: int) -> None:
+        await self._send(vote_reminders(self._service, time_ms))
 
     async def _check_payments(self, time_ms: int) -> None:
         file, today = self._service.carrier.books, time_ms // DAY_MS

@@ -18,6 +18,7 @@ from ledger.genesis import chain_id_of
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.program_version import program_version
+from ledgerd.carrier.app.votes import vote_tasks
 from ledgerd.carrier.billing.journal.own_journal import Listing
 from ledgerd.carrier.books.reminders import token_reminders
 from ledgerd.carrier.installation.reconciliation import Reconciliation, Size
@@ -160,6 +161,7 @@ def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
     for chain, reason in sorted(service.former.failures.items()):
         text = f"The account on {chain} could not be moved to the carrier's chain: {reason}"
         tasks.append(ServiceTask("upgrade", text, "Its calls are still billed. The move is retried every ten minutes."))
+    tasks += vote_tasks(service)
     if service.anchor_task is not None:
         tasks.append(service.anchor_task)
     followers = (runner.settlement.follower for runner in service.chains.values())

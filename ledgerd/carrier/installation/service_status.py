@@ -62,9 +62,11 @@ class WaitingStatus(msgspec.Struct, frozen=True):
 class ServiceTask(msgspec.Struct, frozen=True):
     """Something about the service itself that a person must fix."""
 
-    kind: Literal["token", "mail", "restore", "upgrade", "anchor", "books", "stamp", "sources", "stuck"]
+    kind: Literal["token", "mail", "restore", "upgrade", "anchor", "books", "stamp", "sources", "stuck", "vote"]
     text: str
     remedy: str
+    page: str = ""
+    """The page with its details, relative to the start page."""
 
 
 class WorkerStatus(msgspec.Struct, frozen=True):

@@ -6,7 +6,7 @@ Source: docs/operate/members.md, "Sign a change".
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
@@ -25,9 +25,20 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
-from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, make_clients
+from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes, make_clients
 from ledgerd.cli.common.output import print_json, read_file
-from ledgerd.cli.ctl.signing import Change, EffectOnElection, Timeout, Wait, signing_command, wait_and_explain
+from ledgerd.cli.ctl.signing import (
+    Change,
+    EffectOnElection,
+    SigningOptions,
+    Timeout,
+    Wait,
+    open_signer,
+    sign_and_submit,
+    signing_command,
+    wait_and_explain,
+)
+from ledgerd.cli.ctl.upgrade import approve_open_decision
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error, submit_to_any
 from ledgerd.remote.quorum import member_weights, missing_approval_lines
 from ledgerd.setup.founding import member_keys, parse_public_key
@@ -188,26 +199,37 @@ def allowance(
     return _propose(ProposalAction.ALLOWANCE, days, member=member or None, weight=megabytes)
 
 
-@signing_command
-def approve(proposal: Annotated[str, typer.Argument(help="Proposal ID, or a unique prefix of it.")]) -> Change:
-    """Approve a proposal. It takes effect once members with two thirds of the weight approve."""
-    found_ids: list[bytes] = []
+@expand_option_classes
+def approve(
+    proposal: Annotated[str, typer.Argument(help="ID from ledgerctl proposals, or a unique prefix of it.")],
+    *,
+    signing: SigningOptions,
+) -> None:
+    """Approve a proposal, a rule or an upgrade. It is adopted once members with two thirds of the weight approve."""
+    signer = open_signer(signing)
+    is_offline = signing.genesis is not None and bool(signing.out or signing.is_dry_run) and len(proposal) == 64
+    decision_ids = [] if is_offline else [one["decision_id"] for one in signer.get("/v1/decisions")["decisions"]]
+    vote_id = find_proposal(signer, proposal.lower(), decision_ids)
+    if vote_id.hex() not in decision_ids:
+        sign_and_submit(signer, _approval(vote_id), signing)
+        return
+    if signing.out and not signing.is_dry_run:
+        raise ConfigError("the approval of a rule or an upgrade cannot be written to a file", where="--out")
+    approve_open_decision(signer, vote_id.hex(), as_json=signing.as_json, is_dry_run=signing.is_dry_run)
 
-    def payload(signer: TransactionSubmitter) -> Approval:
-        found_ids.append(find_proposal(signer, proposal))
-        return Approval(found_ids[-1])
 
+def _approval(proposal_id: bytes) -> Change:
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
-        return proposal_status_lines(signer, found_ids[-1].hex(), height)
+        return proposal_status_lines(signer, proposal_id.hex(), height)
 
     def at_election(signer: TransactionSubmitter) -> EffectOnElection:
         proposals = signer.get("/v1/proposals")["proposals"]
-        found = next((one["proposal"] for one in proposals if one["proposal_id"] == found_ids[-1].hex()), None)
+        found = next((one["proposal"] for one in proposals if one["proposal_id"] == proposal_id.hex()), None)
         if found is None:
             return EffectOnElection()
         return EffectOnElection([found["member_id"]] if found["action"] == "remove" else [], found["seats"])
 
-    return Change(Kind.APPROVE, payload, effect, at_election)
+    return Change(Kind.APPROVE, Approval(proposal_id), effect, at_election)
 
 
 def _propose(
@@ -243,11 +265,12 @@ def proposal_status_lines(signer: TransactionSubmitter, proposal_id: str, height
     ]
 
 
-def find_proposal(signer: TransactionSubmitter, text: str) -> bytes:
-    """Return the id of the open proposal whose id begins with ``text``. Raises ConfigError."""
+def find_proposal(signer: TransactionSubmitter, text: str, decision_ids: Sequence[str] = ()) -> bytes:
+    """Return the id of the open proposal or decision whose id begins with ``text``. Raises ConfigError."""
     if len(text) == 64 and not set(text) - set("0123456789abcdef"):
         return bytes.fromhex(text)
     ids = [p["proposal_id"] for p in signer.get("/v1/proposals")["proposals"]]
+    ids += decision_ids
     found = [one for one in ids if text and one.startswith(text)]
     if len(found) != 1:
         raise ConfigError(

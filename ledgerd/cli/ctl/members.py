@@ -10,11 +10,12 @@ from typing import Annotated, Any
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.schemas.governance import OpenVote
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import NodeQueryOptions, escape_path_part, expand_option_classes
-from ledgerd.cli.common.output import print_facts, print_rows
-from ledgerd.remote.quorum import describe_missing_approvals, member_weights
+from ledgerd.cli.common.output import print_facts, print_line, print_rows
+from ledgerd.remote.quorum import member_weights
+from ledgerd.remote.votes import open_votes
 
 SILENT_BLOCKS = 3
 """If a producer's last vote is more than this many blocks behind the newest vote of all, it is shown as silent."""
@@ -59,36 +60,32 @@ def candidates(node: NodeQueryOptions) -> None:
 
 @expand_option_classes
 def proposals(node: NodeQueryOptions) -> None:
-    """Show open proposals, who has approved them, and whose approval is missing."""
+    """Show every open vote: what it changes, whose approval is missing, and when it lapses."""
     answer = node.get("/v1/proposals")
-    weights = member_weights(node.client().get("/v1/members"))
-    rows = [
-        {
-            "proposal": one["proposal_id"][:16],
-            "what": describe_proposal(one["proposal"]),
-            "by": one["proposer"],
-            "approved by": ", ".join(one["approvals"]),
-            "weight": f"{one['weight']} of {one['weight_needed']}",
-            "waiting for": describe_missing_approvals(weights, one["approvals"]) or None,
-            "open until": format_time(one["proposal"]["expires_ms"]),
-        }
-        for one in answer["proposals"]
+    client = node.client()
+    votes = open_votes(answer, client.get("/v1/decisions"), member_weights(client.get("/v1/members")))
+    if not votes:
+        print_line("no open proposals")
+        return
+    print_line("\n\n".join("\n".join(_vote_lines(vote)) for vote in votes))
+
+
+def _vote_lines(vote: OpenVote) -> list[str]:
+    lines = [f"{vote.kind} {vote.vote_id[:16]}"]
+    lines += [f"  changes      {change}" for change in vote.changes]
+    lines += [f"  in words     {sentence}" for sentence in vote.explanation]
+    if vote.proposer:
+        lines.append(f"  proposed by  {vote.proposer}")
+    lines += [
+        f"  approved by  {', '.join(vote.approved_by)}: weight {vote.weight}, {vote.weight_needed} needed",
+        f"  waiting for  {vote.waiting_for}",
     ]
-    print_rows(rows, empty="no open proposals")
-
-
-def describe_proposal(proposal: dict[str, Any]) -> str:
-    """Return a sentence on the effect of a proposal."""
-    action, member = proposal["action"], proposal["member_id"]
-    if action == "admit":
-        return f"admit {member} with weight {proposal['weight']} and {format_count(len(proposal['keys']), 'key')}"
-    if action == "reweigh":
-        return f"set the weight of {member} to {proposal['weight']}"
-    if action == "allowance":
-        return f"allow {member or 'every member'} to add {proposal['weight']:,} MB a day"
-    if action == "seats":
-        return f"set the number of seats to {proposal['seats']}"
-    return f"{action} {member}"
+    if vote.earliest_ms is not None:
+        lines.append(f"  not before   {format_time(vote.earliest_ms)}")
+    lines.append(f"  lapses       {format_time(vote.lapses_ms)}")
+    if vote.cancels:
+        lines.append(f"  cancels      {', '.join(vote_id[:16] for vote_id in vote.cancels)}")
+    return lines
 
 
 @expand_option_classes

@@ -5,68 +5,64 @@ Source: docs/operate/members.md, "Write a rule".
 
 from __future__ import annotations
 
-import re
-from difflib import get_close_matches
+import sys
 from typing import Annotated, Final
 
 import typer
 
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError, EncodingError
-from ledger.rules.written_rule_compiler import FIELDS, RuleNode, parse_rule
+from ledger.rules.written_rule_compiler import HAS_SINCE, RuleNode, parse_rule, uses_has
 from ledger.state_entries import RuleEffect, WrittenRule
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
 from ledgerd.cli.ctl.upgrade import approve_decision, print_trial
-from ledgerd.remote.decision_text import VERDICT_WORDS, rule_text
+from ledgerd.remote.decision_text import EARLIER_RELEASES_STOP
 from ledgerd.remote.decisions import RuleChangeRequest, make_decision
+from ledgerd.remote.rule_translation import translate_rule
 from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules
+from ledgerd.remote.rule_words import VERDICT_WORDS, rule_consequences, rule_in_words
 
 rule_app = command_group("Write, test and propose rules for calls.")
 
 RuleText = Annotated[
-    str, typer.Argument(metavar="RULE", help="Condition that selects the calls to refuse, e.g. 'sip_code == 200'.")
+    str, typer.Argument(metavar="RULE", help="Condition that selects the calls to refuse or flag, e.g. 'mos < 3.6'.")
 ]
 Flag = Annotated[bool, typer.Option("--flag", help="Flag these calls instead of refusing them.")]
 RuleName = Annotated[
     str, typer.Argument(metavar="NAME", help="Rule name. Allowed characters: a-z, 0-9, dot, underscore and hyphen.")
 ]
 ARGUMENTS: Final = {"name": "NAME", "text": "RULE"}
-WORDS: Final = ("and", "or", "not")
-WRONG_OPERATORS: Final = {"=": "==", "&&": "and", "||": "or", "!": "not", "/": "//", "'": '"'}
-"""Operators of other languages, each with the operator that rules use instead."""
 
 
 def _parse_rule(name: str, text: str, *, is_flag: bool) -> WrittenRule:
-    """Return a rule, checked as every node does. Raises ConfigError with what to do about a mistake."""
+    """Return a rule in the chain's grammar. Raises ConfigError with what to do about a mistake."""
     try:
-        rule = decode(encode(WrittenRule(name, RuleEffect.FLAG if is_flag else RuleEffect.REFUSE, text)), WrittenRule)
-        root = parse_rule(rule.text)
+        rule = WrittenRule(name, RuleEffect.FLAG if is_flag else RuleEffect.REFUSE, translate_rule(text))
+        decode(encode(rule), WrittenRule)
     except EncodingError as error:
-        where = ARGUMENTS.get(error.where, error.where)
-        hint = "" if where == "NAME" else _mistake_hint(text)
-        raise ConfigError.from_error(error, where=where, hint=hint) from None
-    if _lacks_answer_check(root):
+        raise ConfigError.from_error(error, where=ARGUMENTS.get(error.where, error.where)) from None
+    if _lacks_answer_check(parse_rule(rule.text)):
         typer.echo(
-            ('note: answer_ms is 0 for unanswered calls; add "answer_ms > 0 and" to match only answered calls'),
-            err=True,
+            'note: answer_ms is 0 for unanswered calls; add "answered and" to match only answered calls', err=True
         )
     return rule
 
 
-def _mistake_hint(text: str) -> str:
-    """Return a hint on how to correct a rule with a mistake."""
-    bare = re.sub('"[^"]*"', "", text)
-    wrong_operator = re.search(r"&&|\|\||(?<![=!<>])=(?!=)|!(?!=)|(?<!/)/(?!/)|'", bare)
-    if wrong_operator is not None:
-        return f"Write {WRONG_OPERATORS[wrong_operator[0]]} instead of {wrong_operator[0]}"
-    for word in re.findall(r"[A-Za-z_][\w.]*", bare):
-        close = get_close_matches(word.lower(), (*WORDS, *FIELDS), 1)
-        if close and close[0] != word:
-            return f"Write {close[0]} instead of {word}"
-    return 'For the syntax and fields, see docs/spec/rules.md, "Written rules"'
+def _explain(rule: WrittenRule, typed: str, *, to_stderr: bool) -> None:
+    """Print a rule in words, as it was typed and as it is signed, with its consequences."""
+    verdict = rule.verdict.name.lower()
+    lines = [rule_in_words(rule.text, verdict)]
+    if typed != rule.text:
+        lines += [f"  as written:   {typed}", f"  on the chain: {rule.text}"]
+    lines += rule_consequences(rule.text, verdict)
+    if rule.verdict is RuleEffect.REFUSE:
+        lines.append("Use --flag to keep such calls, and only flag them.")
+    if uses_has([rule]):
+        lines.append(f"has() requires protocol version {HAS_SINCE}.")
+    typer.echo("\n".join(lines), err=to_stderr)
 
 
 def _lacks_answer_check(root: RuleNode) -> bool:
@@ -81,8 +77,7 @@ def _lacks_answer_check(root: RuleNode) -> bool:
 @rule_app.command("check")
 def check(rule: RuleText, is_flag: Flag = False) -> None:
     """Explain a rule in plain English. Does not require a node."""
-    found = _parse_rule("rule", rule, is_flag=is_flag)
-    typer.echo(f"A call is {VERDICT_WORDS[found.verdict.name.lower()]} if {rule_text(parse_rule(found.text))}")
+    _explain(_parse_rule("rule", rule, is_flag=is_flag), rule, to_stderr=False)
 
 
 @rule_app.command("try")
@@ -94,8 +89,10 @@ def try_out(
     *,
     at: GovernanceOptions,
 ) -> None:
-    """List recent records that a rule would have refused or flagged."""
+    """Count by member, and list, the recent records that a rule would have refused or flagged."""
     found = _parse_rule("rule", rule, is_flag=is_flag)
+    if not at.as_json:
+        _explain(found, rule, to_stderr=True)
     trial = try_rules(at.client(), WrittenRuleCheck(found), hours * HOUR_MS)
     print_trial(trial, VERDICT_WORDS[found.verdict.name.lower()], as_json=at.as_json)
 
@@ -113,13 +110,22 @@ def propose(
 ) -> None:
     """Propose a rule. It replaces any existing rule with the same name.
 
-    Example: ledgerctl rule propose long-calls "end_ms - setup_ms > 14_400_000" --flag --governance-key govern.pem
+    Example: ledgerctl rule propose long-calls "duration > 4h" --flag --governance-key govern.pem
     """
+    written = _parse_rule(name, rule, is_flag=is_flag)
+    _explain(written, rule, to_stderr=at.as_json)
     signer = at.signer(key)
-    wish = RuleChangeRequest(
-        0, "keep", (), after_days * DAY_MS, 30 * DAY_MS, (_parse_rule(name, rule, is_flag=is_flag),)
-    )
-    approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json)
+    state = signer.get("/v1/decisions")
+    decision = make_decision(state, RuleChangeRequest(0, "keep", (), after_days * DAY_MS, 30 * DAY_MS, (written,)))
+    if state["protocol"]["version"] < HAS_SINCE <= decision.version:
+        typer.echo(
+            f"Warning: this decision also raises the protocol version to {decision.version}. Once it takes effect, "
+            f"{EARLIER_RELEASES_STOP}. Have every member upgrade first",
+            err=True,
+        )
+        if sys.stdin.isatty():
+            typer.confirm("Continue?", abort=True, err=True)
+    approve_decision(signer, decision, as_json=at.as_json)
 
 
 @rule_app.command("drop")

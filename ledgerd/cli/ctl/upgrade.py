@@ -1,4 +1,4 @@
-"""``ledgerctl upgrade propose | approve | withdraw | status | try``: members change the rules of their chain.
+"""``ledgerctl upgrade propose | withdraw | status | try``: members change the rules of their chain.
 
 Source: docs/operate/members.md, "Change the rules".
 """
@@ -6,11 +6,13 @@ Source: docs/operate/members.md, "Change the rules".
 from __future__ import annotations
 
 import sys
-from typing import Annotated, Any, Final
+from typing import Annotated, Any
 
 import typer
 
-from ledger.state.decision import Decision
+from ledger.errors import ConfigError
+from ledger.readable_json import to_readable
+from ledger.state.decision import Decision, decision_id_of
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
@@ -22,11 +24,10 @@ from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_deci
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.remote.quorum import describe_missing_approvals, member_weights, missing_approval_lines
 from ledgerd.remote.rule_trial import RuleTrial, rules_after, try_rules
+from ledgerd.remote.votes import decision_period_ms
 
 upgrade_app = command_group("Change the chain's protocol version, rules and parameters by vote.")
 
-LATEST_MS: Final = 253_402_300_799_000
-"""The last second of the year 9999. It is shown instead of any later time, for which Python has no date."""
 DecisionId = Annotated[str, typer.Argument(metavar="ID", help="Decision ID, or a unique prefix of it.")]
 
 
@@ -63,14 +64,33 @@ def propose(
     approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json)
 
 
-@upgrade_app.command("approve")
+@upgrade_app.command("approve", hidden=True)
 @expand_option_classes
 def approve(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> None:
-    """Approve another member's proposal."""
-    signer = at.signer(key)
-    found = signer.get("/v1/decisions")
-    wanted = find_decision(found, decision)
-    (left_behind,) = (one["not_able"] for one in found["decisions"] if one["decision_id"].startswith(decision.lower()))
+    """Approve another member's decision, as ledgerctl approve does."""
+    approve_open_decision(at.signer(key), decision, as_json=at.as_json)
+
+
+def approve_open_decision(
+    signer: TransactionSubmitter, id_prefix: str, *, as_json: bool, is_dry_run: bool = False
+) -> None:
+    """Show what an open decision changes, and approve it. Raises ConfigError."""
+    state = signer.get("/v1/decisions")
+    wanted = find_decision(state, id_prefix)
+    decision_id = decision_id_of(signer.chain_id, wanted).hex()
+    # Otherwise a dishonest node could have any decision signed.
+    if not decision_id.startswith(id_prefix.lower()):
+        what = "the node returned a decision that does not have this ID"
+        raise ConfigError(what, where="ID", expected=id_prefix, actual=decision_id, hint="Use another node")
+    changes = describe_changes(to_readable(wanted), state)
+    if not as_json:
+        for change in changes:
+            print_line(f"changes  {change}")
+    elif is_dry_run:
+        print_json({"decision_id": decision_id, "member_id": signer.member_id, "changes": changes})
+    if is_dry_run:
+        return
+    (left_behind,) = (one["not_able"] for one in state["decisions"] if one["decision_id"].startswith(id_prefix.lower()))
     if left_behind:
         typer.echo(
             (
@@ -82,13 +102,13 @@ def approve(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> Non
         )
         if sys.stdin.isatty():
             typer.confirm("Approve anyway?", abort=True, err=True)
-    approve_decision(signer, wanted, as_json=at.as_json)
+    approve_decision(signer, wanted, as_json=as_json)
 
 
 @upgrade_app.command("withdraw")
 @expand_option_classes
 def withdraw(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> None:
-    """Withdraw an approval permanently: the same key cannot approve this decision again."""
+    """Withdraw an approval, or decline a decision, permanently: the same key cannot approve this decision again."""
     signer = at.signer(key)
     approve_decision(
         signer, find_decision(signer.get("/v1/decisions"), decision), is_withdrawal=True, as_json=at.as_json
@@ -111,7 +131,9 @@ def approve_decision(
         if entry["decision_id"] == decision_id and not is_withdrawal:
             for line in missing_approval_lines(member_weights(signer.get("/v1/members")), entry["wanted_by"]):
                 typer.echo(line)
-    typer.echo("Run ledgerctl upgrade status to see who else has approved it and whose nodes support it")
+    typer.echo(
+        f"Members can review it with ledgerctl proposals, and approve it with ledgerctl approve {decision_id[:16]}"
+    )
 
 
 @upgrade_app.command("status")
@@ -145,14 +167,9 @@ def _version_lines(state: dict[str, Any]) -> list[str]:
 
 
 def _decision_lines(entry: dict[str, Any], state: dict[str, Any], weights: dict[str, int]) -> list[str]:
-    decision, parameters, at = entry["decision"], state["parameters"], state["at"]
+    decision = entry["decision"]
     weight = f"weight {entry['weight']} of {state['weight']}, {-(-2 * state['weight'] // 3)} needed"
-    begin, end = (
-        format_time(
-            min(at["time_ms"] + (epoch * parameters["epoch_slots"] - at["slot"]) * parameters["slot_ms"], LATEST_MS)
-        )
-        for epoch in (decision["first_epoch"], decision["last_epoch"] + 1)
-    )
+    begin, end = map(format_time, decision_period_ms(decision, state))
     return [
         "",
         f"decision {entry['decision_id']}",
@@ -184,7 +201,7 @@ def try_out(
 def print_trial(trial: RuleTrial, deed: str = "refused", *, as_json: bool) -> None:
     """Print the records that the new rules would have refused; end with status 1 if there are any.
 
-    deed: what happens to these records, for the text: ``refused`` or ``marked``.
+    deed: what happens to these records, for the text: ``refused`` or ``flagged``.
     """
     if as_json:
         print_json(trial.to_json())

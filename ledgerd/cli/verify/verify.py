@@ -19,6 +19,7 @@ from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency,
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE
 from ledgerd.cli.verify.verify_audit import print_message
 from ledgerd.cli.verify.verify_carrier import carrier
+from ledgerd.cli.verify.verify_rule import rule
 from ledgerd.cli.verify.verify_statement import statement, statement_page
 
 
@@ -67,6 +68,7 @@ for _subcommand in (
     statement,
     statement_page,
     export,
+    rule,
     consistency,
     compare,
     archive,

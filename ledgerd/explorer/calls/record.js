@@ -16,6 +16,7 @@ export async function showRecord(main, { tx, index }, signal) {
     h("p", { class: "lead" }, summary(record), muted(" · reported by "), link(`member/${found.member_id}`, found.member_id)),
     h("p", { class: "pages" }, link(`compare/${tx}/${index}`, "Compare with the other carrier's record"), link(`tx/${tx}`, "All records in this transaction")),
     flagsView(found.flags),
+    found.written_flags.length ? h("p", { class: "banner" }, "Flagged by the members' rules: ", link("governance", found.written_flags.join(", "))) : null,
     recordPanels(record, codecs),
     panel("On the chain", factList(
       ["State", [stateTag(promise.state), " ", muted(PROMISES[promise.state] ?? "")]],

@@ -73,7 +73,7 @@ export async function showBlock(main, { block, from = "0" }, signal) {
           ? link(`block/${block}/${first + 50}`, `${f.count(header.tx_count - first - found.transactions.length)} more`) : null)) : null,
     panel("Header", factList(
       ["State root", fullId(header.state_root)], ["Transaction root", fullId(header.tx_root)],
-      ["History root", fullId(header.history_root)], ["Rule set", fullId(header.rule_set)],
+      ["History root", fullId(header.history_root)], ["Rule set", link(`governance?rule_set=${header.rule_set}`, fullId(header.rule_set))],
       ["Producer key", link(`key/${header.producer_key_id}`, fullId(header.producer_key_id))],
       ["Signature", fullId(found.signature)],
       ["Certificate for", found.carries
@@ -147,11 +147,14 @@ function ratingOf({ quality, stream }) {
   return rated ? [f.milli(quality ? quality.mean.mos_milli : rated.mos_milli), h("code", null, f.methodName(rated.method))] : ["–", "–"];
 }
 
-/** Show all members, and the producers among them. */
-export async function showMembers(main, _place, signal) {
-  const [members, producers] = await Promise.all([fetchJson("v1/members", { signal }), fetchJson("v1/producers", { signal })]);
+/** Return the panels of all members, and of the producers among them. */
+export async function memberPanels(signal) {
+  const [members, producers, { candidates }] = await Promise.all(
+    ["members", "producers", "candidates"].map((name) => fetchJson(`v1/${name}`, { signal })));
   const votes = votesBy(producers);
-  setContent(main, pageHeading("Members"),
+  const delegations = (name) => candidates.filter((candidate) => Object.hasOwn(candidate.delegated_by, name))
+    .map((candidate) => `${candidate.member_id} ${f.count(candidate.delegated_by[name])}`).join(", ") || "–";
+  return [
     panel("Producers and votes", factList(
       ["Quorum", `${producers.quorum} of ${producers.voting.producers.length} producers (up to ` +
         `${producers.faults_tolerated} can fail)`],
@@ -161,13 +164,13 @@ export async function showMembers(main, _place, signal) {
     ), table("Producers in this epoch", [["Rank"], ["Member", "long"], ["Sealed", "n"], ["Missed", "n"], ["Zone"], ["Address", "long"]],
       producers.producers.map((p) => [p.rank + 1, link(`member/${p.member_id}`, p.member_id), f.count(p.sealed),
         f.count(p.missed), p.grid_zone || "–", p.endpoint || "–"]))),
-    panel("All members", table("All members", [["Member", "long"], ["Weight", "n"], ["Share", "n"], ["Seat"], ["Votes"], ["Status"]],
+    panel("All members", table("All members", [["Member", "long"], ["Weight", "n"], ["Share", "n"], ["Delegates to", "long"], ["Seat"], ["Votes"], ["Status"]],
       members.members.map((m) => [link(`member/${m.member_id}`, m.member_id), f.count(m.weight),
-        f.percent(m.weight, members.weight), m.seat === null ? "–" : m.seat + 1, votes(m.member_id) ?? "–",
+        f.percent(m.weight, members.weight), delegations(m.member_id), m.seat === null ? "–" : m.seat + 1, votes(m.member_id) ?? "–",
         m.struck ? h("span", { class: "tag bad" }, "ejected") : m.candidate ? "candidate" : "member"]), { hidden: true }),
     downloadButtons("members", () => members.members.map(({ member_id: name, weight, delegated, candidate_weight: behind, seat, votes: isVoter, struck }) => (
-      { member: name, weight, delegated, candidate_weight: behind, seat: seat === null ? null : seat + 1, in_voting_set: isVoter, struck: Boolean(struck) })))));
-  return "Members";
+      { member: name, weight, delegated, candidate_weight: behind, seat: seat === null ? null : seat + 1, in_voting_set: isVoter, struck: Boolean(struck) })))),
+  ];
 }
 
 /** Return whether a member has voted recently, as text; null if it is not in the voting set. */

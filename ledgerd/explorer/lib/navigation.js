@@ -31,7 +31,7 @@ export const findTab = (section) => pagesByTab().find(([, pages]) => pages.some(
 /** In a carrier's service, the pages of the Ledger entry, as [title, path, the view's group]. */
 const LEDGER_PAGES = [
   ["Overview", "", "overview"], ["Records", "calls", "calls"], ["Quality", "quality", "quality"], ["Blocks", "blocks", "blocks"],
-  ["Members", "members", "members"], ["Verify", "verify", "verify"],
+  ["Governance", "governance", "governance"], ["Verify", "verify", "verify"],
 ];
 
 /** Return links to pages, of which the one titled `current` is marked. */

@@ -236,13 +236,14 @@ function agreementText({ agreement, offers }, { kind }) {
   return offers.some((offer) => offer.state === "open") ? "Offer pending" : "No agreement";
 }
 
-/** @param {{kind: string, text: string, remedy: string}} task */
-function serviceTask({ kind, text, remedy }) {
+/** @param {{kind: string, text: string, remedy: string, page: string}} task */
+function serviceTask({ kind, text, remedy, page }) {
   const byKind = {
     token: { kind: "Access", href: "#/team", action: "Review" }, mail: { kind: "E-mail" }, upgrade: { kind: "Upgrade", isUrgent: false },
     restore: { kind: "Restore", href: "#/closing", action: "Review", stake: Number.MAX_VALUE },
     anchor: { kind: "Upgrade", isUrgent: false }, books: { kind: "Books", stake: Number.MAX_VALUE }, stamp: { kind: "Time stamps" },
     stuck: { kind: "Calls", stake: Number.MAX_VALUE },
+    vote: { kind: "Vote", href: page, action: "Review", isUrgent: false },
     sources: { kind: "In doubt", href: "#/import", action: "Review", isUrgent: false },
   };
   return { title: text, detail: remedy, isUrgent: true, ...byKind[kind] };

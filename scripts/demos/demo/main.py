@@ -1,4 +1,4 @@
-"""Run four nodes with realistic traffic, then demonstrate a crash, an audit, a receipt and a forgery.
+"""Run four nodes with realistic traffic, then demonstrate a crash, a vote on a rule, an audit, a receipt and a forgery.
 
 Each step prints its result, and the run fails if a check does not pass.
 """
@@ -26,6 +26,7 @@ from harness.stage import STEP_SECONDS, NotHeld, Screen, final_height, held, pla
 from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # noqa: E402
 
+from demos.demo.commitment import adopt_rule, check_shares, page_shares  # noqa: E402
 from demos.demo.forgery import forge_receipt, forge_record  # noqa: E402
 from demos.demo.phone import Phones  # noqa: E402
 from demos.demo.settle import CALLS, CALLS_MAX, CALLS_MIN, Settlement  # noqa: E402
@@ -115,9 +116,12 @@ class Demo:
         self.refuse()
         if self.options.sip:
             self.call()
+        adopt_rule(self.nodes, self.screen)
+        shares = page_shares(self.nodes[-1])
         receipt = self.prove()
         self.stop()
         self.audit()
+        check_shares(self.nodes[0], self.cluster.genesis_file, shares, self.screen)
         self.check_receipt(receipt)
         self.forge(receipt)
         if self.options.keep:

@@ -48,6 +48,8 @@ def test_demo_completes_and_passes_all_checks(environment: dict[str, str]) -> No
         "300 records final on all four nodes",
         "already stored",
         "refused by rule voice-quality/mos",
+        "in force on all four nodes: answer_ms > 0 and",
+        "the Governance page of another node gives the same shares",
         "delta  OK: ",
         "receipt OK: ",
         "audit  NOT OK: ",

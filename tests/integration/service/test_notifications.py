@@ -233,3 +233,31 @@ def test_port_for_implicit_tls_needs_no_setting(tmp_path, monkeypatch):
         settings = {name: value for name, value in smtp.settings.items() if name != "security"}
         with read_mail_server(make_carrier(tmp_path, "alpha", mail=settings)).connect():
             assert smtp.logins
+
+
+def test_vote_is_a_task_a_notification_and_a_warning_until_it_is_approved(tmp_path, monkeypatch):
+    monkeypatch.setattr("ledgerd.carrier.app.notifications.POLL_S", 0.2)
+    pair, smtp = TwoServices(tmp_path, monkeypatch), SmtpServer(tmp_path)
+    alpha, beta = pair.both
+    alpha.carrier.settings = replace(alpha.carrier.settings, mail=smtp.settings, page_url=PAGE)
+
+    def votes_awaiting(service):
+        return [task for task in service.request("GET", "/v1/chains")["tasks"] if task["kind"] == "vote"]
+
+    def warnings():
+        findings = examine_service(alpha.carrier, timeout_s=WAIT_S)
+        return [each for each in findings if each.check == "governance" and each.level is Level.WARN]
+
+    smtp.start()
+    with closing(smtp), pair:
+        until(lambda: all(chain["peers"] for chain in beta.request("GET", "/v1/chains")["chains"]))
+        beta.command("rule", "propose", "no-pue", "not has(pue)", "--flag")
+        (task,) = until(lambda: votes_awaiting(alpha))
+        assert ("rule no-pue" in task["remedy"], votes_awaiting(beta)) == (True, [])
+        until(lambda: task["text"] in smtp.subjects())
+        assert f"\n{PAGE}/chains/beta/#/governance\n" in smtp.body("A vote")
+        (warning,) = warnings()
+        assert "rule no-pue" in warning.what
+        alpha.command("approve", alpha.command("proposals").split()[1])
+        assert (votes_awaiting(alpha), warnings()) == ([], [])
+        assert smtp.subjects().count(task["text"]) == 1

@@ -90,8 +90,12 @@ async def get_candidates(request: web.Request) -> schemas.Candidates:
 
 
 async def get_proposals(request: web.Request) -> schemas.Proposals:
-    """Return members' open proposals: to admit or remove a member, or to change its weight or the number of seats."""
-    node = request.app[CONTEXT].node
+    """Return the open proposals on members, weights, seats and allowances, and the open decisions on rules."""
+    return proposals_view(request.app[CONTEXT].node)
+
+
+def proposals_view(node: Backend) -> schemas.Proposals:
+    """Return the open proposals, of which the first expires first, and the open decisions."""
     state = node.engine.head.chain.state
     total = sum(member.weight for member in state.members.values())
     time_ms = head_time_ms(node)
@@ -108,7 +112,8 @@ async def get_proposals(request: web.Request) -> schemas.Proposals:
         if entry.proposal.expires_ms > time_ms
     ]
     proposals.sort(key=lambda view: (view.proposal["expires_ms"], view.proposal_id))
-    return schemas.Proposals(at=block_position_view(node, node.engine.head), proposals=proposals)
+    decisions = [decision_view(node, decision) for decision in node.decisions.open_decisions()]
+    return schemas.Proposals(at=block_position_view(node, node.engine.head), proposals=proposals, decisions=decisions)
 
 
 async def get_producers(request: web.Request) -> schemas.Producers:
@@ -269,7 +274,11 @@ BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 
 async def get_decisions(request: web.Request) -> schemas.Decisions:
     """Return the protocol version, parameters and rules in force, and the open decisions to change them."""
-    node = request.app[CONTEXT].node
+    return decisions_view(request.app[CONTEXT].node)
+
+
+def decisions_view(node: Backend) -> schemas.Decisions:
+    """Return what is in force, and the open decisions."""
     state = node.engine.head.chain.state
     book = node.decisions
     return schemas.Decisions(
@@ -308,6 +317,7 @@ def decision_view(node: Backend, open_decision: OpenDecision) -> schemas.OpenDec
         able=sorted(names & voters),
         not_able=sorted(voters - names),
         waits_for=waits_for,
+        withdrawn_by=sorted({key.member_id for key in map(state.keys.get, open_decision.withdrawals) if key} - members),
     )
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route, text
-from ledgerd.base.schemas.types import MemberName, matching
-from ledgerd.node.api.governance import double_signing, endpoints
+from ledgerd.base.schemas.types import Count, MemberName, matching
+from ledgerd.node.api.governance import double_signing, endpoints, rule_shares, rules_and_votes
 from ledgerd.node.api.parameters import MEMBER_FILTER
 from ledgerd.remote.state_proofs import state_key_pattern
 
@@ -55,7 +55,26 @@ ROUTES: Final = (
         "/v1/proposals",
         endpoints.get_proposals,
         "getProposals",
-        "List the open proposals",
+        "List the open proposals and decisions",
+    ),
+    Route(
+        "GET",
+        "/v1/governance",
+        rules_and_votes.get_governance,
+        "getGovernance",
+        "Get the rules in force and the open votes, in words",
+    ),
+    Route(
+        "GET",
+        "/v1/governance/shares",
+        rule_shares.get_rule_shares,
+        "getRuleShares",
+        "Count the answered calls that match a rule, by member and month",
+        parameters=[
+            Parameter("rule", str, "A condition, as in a written rule.", is_required=True, example="mos < 3.6"),
+            Parameter("from", Count, "Height of the first block to count."),
+        ],
+        errors=[404, 503],
     ),
     Route(
         "GET",

@@ -25,9 +25,9 @@ from ledger.transaction import LIFETIME_MS_MAX, Transaction
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.ctl.govern import effect_of_delegation, find_proposal, parse_key_id, proposal_status_lines
-from ledgerd.cli.ctl.members import describe_proposal
 from ledgerd.cli.ctl.signing import EffectOnElection, confirm_weaker_chain
 from ledgerd.remote import ApiFault, Client
+from ledgerd.remote.decision_text import describe_proposal
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter, not_final_error, submit_to_any
 from tests.manual import commands_of, read_page
 

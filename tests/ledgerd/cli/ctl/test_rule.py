@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 
 from ledger.rules.written_rule_compiler import parse_rule
-from ledgerd.remote.decision_text import rule_text
+from ledgerd.remote.rule_words import rule_text
 
 GUIDE = (Path(__file__).parents[4] / "docs" / "operate" / "members.md").read_text(encoding="utf-8")
 
 
 def test_rule_command_output_matches_the_guide(ctl: Any) -> None:
     (block,) = [block.split("\n\n")[0] for block in GUIDE.split("    $ ledgerctl ")[1:] if block.startswith("rule")]
-    command, said = block.splitlines()
+    command, *said = block.splitlines()
     done = ctl(*shlex.split(command))
-    assert (done.status, done.out.strip()) == (0, said.strip())
+    assert (done.status, done.out.splitlines()) == (0, [line.removeprefix("    ") for line in said])
 
 
 @pytest.mark.parametrize(
@@ -85,3 +85,19 @@ def test_check_warns_if_a_rule_overlooks_unanswered_calls(ctl: Any, rule: str, i
     done = ctl("rule", "check", rule)
     assert done.status == 0
     assert ("answer_ms is 0 for unanswered calls" in done.err) == is_noted
+
+
+@pytest.mark.parametrize(
+    ("rule", "sentence"),
+    [
+        ("mos < 3.1", "A call without quality figures is never refused, because the rule uses mos without has(mos)."),
+        ("not has(mos) or mos < 3.1", "A call without quality figures is always refused."),
+        ("has(mos) and mos < 3.1", "A call without quality figures is never refused."),
+        ("answered and not has(pue)", "A call without energy figures is refused if it was answered."),
+        ("not has(mos) or loss > 2%", "is never refused, because the rule uses loss without has(loss)."),
+        ("pue > 1.5", "The second record of a transit call has no energy figures"),
+        ("duration > 4h", "A refused call is not recorded, so it cannot be billed"),
+    ],
+)
+def test_check_states_the_consequences_of_a_rule(ctl: Any, rule: str, sentence: str) -> None:
+    assert sentence in ctl("rule", "check", rule).out

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.codec import INT_MAX, encode
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, FieldError
 from ledger.genesis import VERSION_NEWEST, VERSION_SHARED, Genesis, RuleParameter, RuleSetPin
 from ledger.readable_json import to_readable
 from ledger.rules.ruleset import default_rule_set_pin
@@ -117,6 +117,18 @@ def test_written_rules_can_be_added_replaced_and_dropped() -> None:
         make_decision(state, NOTHING._replace(written=(short,)))
 
 
+def test_only_a_rule_with_has_raises_the_version_beyond_that_of_shared_chains() -> None:
+    state = state_of(version=VERSION_SHARED)
+    plain = WrittenRule("low", RuleEffect.FLAG, "quality.mean.mos_milli < 3_600")
+    assert make_decision(state, NOTHING._replace(written=(plain,))).version == 3
+    request = NOTHING._replace(written=(replace(plain, text="not has(quality.mean.mos_milli)"),))
+    decision = make_decision(state, request)
+    assert decision.version == 5
+    assert "release 1.4 or earlier will stop" in describe_changes(to_readable(decision), state)[1]
+    with pytest.raises(FieldError, match="requires protocol version 5"):
+        make_decision(state, request._replace(version=4))
+
+
 def shown(decision: Decision, name: str) -> dict[str, Any]:
     return {"decision_id": name, "encoded": encode(decision).hex()}
 
@@ -190,7 +202,7 @@ def test_status_shows_the_protocol_version_and_rules_in_force() -> None:
     assert _version_lines(state) == [
         "protocol version 2; decisions applied: 3",
         "rule long: a call is refused if end_ms > 9",
-        "rule short: a call is marked if end_ms < 9",
+        "rule short: a call is flagged if end_ms < 9",
     ]
 
 
@@ -232,7 +244,7 @@ def test_signer_sees_the_change_to_each_rule() -> None:
     longer = replace(old, text="end_ms < 99")
     added = WrittenRule("added", RuleEffect.REFUSE, "end_ms < 8")
     assert changes(written=[added, longer, same]) == [
-        "rule old: a call is marked if end_ms < 99",
+        "rule old: a call is flagged if end_ms < 99",
         "rule added: a call is refused if end_ms < 8",
     ]
     assert changes(written=[old]) == ["rule same: removed"]

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from ledger.codec import encode
@@ -15,6 +16,7 @@ from ledger.readable_json import to_readable
 from ledger.state.decision import Decision, KeySignature
 from ledgerd.base.runtime.keyfile import write_key
 from ledgerd.cli.ledgerctl import app as ledgerctl
+from ledgerd.node.api.governance import endpoints, rule_shares
 from p2p.messages import DecisionConsents, Decisions
 from tests.integration.api_node import KEY, MEMBER
 from tests.integration.node.api.api_kit import AUTH, Api, serving
@@ -115,6 +117,7 @@ async def test_a_written_rule_tried_and_proposed(api: Api, tmp_path: Path) -> No
         assert (status, json.loads(said)["refused"]) == (int(refused > 0), refused), said
     said = (await member.run("rule", "try", 'service == "voice" and end_ms > setup_ms'))[1]
     assert "2 would have been refused" in said
+    assert f"2  of 2 from {MEMBER}" in said
     assert f"/0 {MEMBER}: service voice, end_ms " in said
     status, said = await member.run("rule", "propose", "any-call", "end_ms > setup_ms", "--flag", is_signing=True)
     assert status == 0, said
@@ -122,3 +125,50 @@ async def test_a_written_rule_tried_and_proposed(api: Api, tmp_path: Path) -> No
     assert "any-call" in said
     assert "end_ms > setup_ms" in said
     assert (await member.run("rule", "drop", "any-call", is_signing=True))[0] == 1
+
+
+async def test_proposals_lists_decisions_and_approve_takes_their_ids(api: Api, tmp_path: Path) -> None:
+    member = Member(api, tmp_path)
+    status, said = await member.run("rule", "propose", "no-mos", "not has(mos)", "--flag", is_signing=True)
+    assert status == 0, said
+    assert "on the chain: not has(quality.mean.mos_milli)" in said
+    assert "raises the protocol version to 5" in said
+    (entry,) = (await api.get("/v1/proposals"))[1]["decisions"]
+    prefix = entry["decision_id"][:8]
+    (vote,) = (await api.get("/v1/governance"))[1]["votes"]
+    assert (vote["vote_id"], vote["approved_by"]) == (entry["decision_id"], [MEMBER])
+    listed = await asyncio.to_thread(CliRunner().invoke, ledgerctl, ["proposals", "--url", member.url])
+    assert f"decision {prefix}" in listed.output
+    assert "A call is flagged if its MOS is missing." in listed.output
+    status, said = await member.run("approve", prefix, "--dry-run", is_signing=True)
+    assert (status, "rule no-mos" in said, "approves" in said) == (0, True, False)
+    assert (await member.run("approve", prefix, "--out", str(tmp_path / "tx"), is_signing=True))[0] == 1
+    for typed in (prefix.upper(), entry["decision_id"]):
+        assert f"{MEMBER} approves decision {prefix}" in (await member.run("approve", typed, is_signing=True))[1]
+
+
+async def test_approve_signs_no_other_decision_than_the_one_with_the_id(
+    api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member = Member(api, tmp_path)
+    said = await member.run("upgrade", "propose", "--set", "heartbeat_slots=60", "--json", is_signing=True)
+    monkeypatch.setattr(endpoints, "encode", lambda decision: encode(replace(decision, version=4)))
+    status, output = await member.run("approve", json.loads(said[1])["decision_id"], is_signing=True)
+    assert (status, "approves" in output) == (1, False)
+
+
+async def test_shares_are_counted_in_parts_that_add_up(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    for call in range(6):
+        record = make_record(call, end_ms=api.node.now_ms - 5_000)
+        assert (await api.post("/v1/records", {"record": to_readable(record)}))[0] == 201
+        await api.node.tick()
+    await api.node.tick(3)
+    monkeypatch.setattr(rule_shares, "RECORDS_PER_REQUEST", 2)
+    parts = [(await api.get("/v1/governance/shares?rule=has(mos)"))[1]]
+    while parts[-1]["to_height"] < parts[-1]["final_height"]:
+        parts.append((await api.get(f"/v1/governance/shares?rule=has(mos)&from={parts[-1]['to_height'] + 1}"))[1])
+    shares = [share for part in parts for share in part["shares"]]
+    assert len(shares) >= 3
+    assert (sum(share["matched"] for share in shares), sum(share["answered"] for share in shares)) == (2, 6)
+    status, problem = await api.get("/v1/governance/shares?rule=mos")
+    assert (status, problem["field"]) == (400, "rule")

@@ -1,0 +1,181 @@
+"""``ledger-verify rule``: counts a rule over a verified chain, and checks a commitment.
+
+Source: docs/audit/audit.md, "Check a commitment".
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import closing
+from fractions import Fraction
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+import typer
+
+from ledger.errors import ConfigError, FieldError, LedgerError
+from ledgerd.cli.common.output import print_line, print_rows
+from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since, print_verdict
+from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, load_genesis, open_source
+from ledgerd.cli.verify.verify_audit import run_audit
+
+if TYPE_CHECKING:
+    from ledgerd.audit.chain.raw_blocks import RawBlock
+    from ledgerd.audit.chain.report import AuditReport
+    from ledgerd.base.schemas.governance import MonthlyShare
+
+
+def rule(
+    path_or_url: Annotated[str, typer.Argument(metavar="CHAIN", help="Any target that the chain subcommand accepts.")],
+    condition: Annotated[
+        str, typer.Argument(metavar="RULE", help="Condition that selects the calls to count, e.g. 'mos < 3.6'.")
+    ],
+    max_share: Annotated[
+        str,
+        typer.Option(metavar="PERCENT", help="Fail if a member's share in any month is above this, e.g. 2%."),
+    ] = "",
+    member: Annotated[str, typer.Option(metavar="NAME", help="Count only this member's calls.")] = "",
+    month: Annotated[str, typer.Option(metavar="YYYY-MM", help="Count only calls set up in this month (UTC).")] = "",
+    to_height: Annotated[
+        int | None, typer.Option(metavar="N", min=1, help="Count only up to this block. [default: the last]")
+    ] = None,
+    genesis: GenesisFile = None,
+    since: Since = None,
+    json_file: JsonFile = None,
+    archive: ArchivePlace = "",
+) -> None:
+    """Count the answered calls that match a rule, by member and month.
+
+    Every block of the chain is checked too. The members need not have adopted the rule.
+
+    Example: ledger-verify rule http://127.0.0.1:8080 'not has(mos) or mos < 3.6' --max-share 2% --genesis genesis.json
+    """
+    from ledgerd.audit.chain.verify import KnownBlock
+    from ledgerd.cli.verify.auditor_files import read_earlier_states
+    from ledgerd.remote.rule_trial import ShareCounter
+
+    text = _translate(condition)
+    limit = _parse_share(max_share) if max_share else None
+    if month and not re.fullmatch(r"[0-9]{4}-(0[1-9]|1[0-2])", month):
+        raise ConfigError("invalid month", where="--month", expected="YYYY-MM", actual=month)
+    counter = ShareCounter(text)
+    read_errors: list[LedgerError] = []
+
+    def count(block: RawBlock) -> None:
+        # The block has not been checked yet, and the audit says best what is wrong with it.
+        try:
+            if to_height is None or block.height <= to_height:
+                counter.add(block)
+        except LedgerError as error:
+            read_errors.append(error)
+
+    with closing(open_source(path_or_url, archive)) as source:
+        trusted = load_genesis(source, path_or_url, genesis)
+        earlier = read_earlier_states(since or [], trusted)
+        known = [KnownBlock(one.height, one.block_id, one.history_root) for one in earlier]
+        report = run_audit(source, trusted, known, on_block=count)
+    if not report.ok:
+        line = f"NOT OK: the chain, {report.sentence().removeprefix('NOT OK: ')}"
+        raise typer.Exit(print_verdict(NOT_OK, line, report.to_json(), json_file))
+    if read_errors:
+        raise read_errors[0]
+    _check_complete(report, to_height)
+    shares = [one for one in counter.shares() if member in {"", one.member_id} and month in {"", one.month}]
+    _print_shares(text, shares)
+    height = to_height or report.height
+    status, line = _verdict(shares, limit, height)
+    document = {
+        "ok": status == OK,
+        "rule": text,
+        "max_share_percent": None if limit is None else float(limit),
+        "to_height": height,
+        "shares": [
+            msgspec.to_builtins(one) | {"percent": _percent(one), "is_above": _is_above(one, limit)} for one in shares
+        ],
+        "chain": report.to_json(),
+    }
+    raise typer.Exit(print_verdict(status, line, document, json_file))
+
+
+def _translate(condition: str) -> str:
+    from ledgerd.remote.rule_translation import translate_rule
+
+    try:
+        return translate_rule(condition)
+    except FieldError as error:
+        is_name = re.fullmatch(r"[\w.-]+", condition)
+        hint = "Give the condition, not the name of a rule. The Governance page shows both" if is_name else error.hint
+        raise ConfigError.from_error(error, where="RULE", hint=hint) from None
+
+
+def _parse_share(text: str) -> Fraction:
+    """Return a percentage. The sign is required, because 0.02 could also mean 2 %."""
+    match = re.fullmatch(r"([0-9]{1,3}(?:\.[0-9]{1,9})?) ?%", text)
+    if match is None or Fraction(match[1]) > 100:
+        raise ConfigError("invalid share", where="--max-share", expected="0% to 100%, e.g. 2%", actual=text)
+    return Fraction(match[1])
+
+
+def _check_complete(report: AuditReport, to_height: int | None) -> None:
+    """Raise ConfigError if the audit has not seen every block that is to be counted."""
+    if report.joined_height:
+        what = f"the node joined from a snapshot, and lacks the calls up to block {report.joined_height:,}"
+        raise ConfigError(what, where="CHAIN", hint="Audit a node that has all blocks")
+    if to_height is not None and to_height > report.height:
+        raise ConfigError(
+            "the chain does not have this block", where="--to-height", expected=f"<= {report.height}", actual=to_height
+        )
+
+
+def _percent(share: MonthlyShare) -> float | None:
+    return 100 * share.matched / share.answered if share.answered else None
+
+
+def _percent_text(share: MonthlyShare) -> str | None:
+    return f"{_percent(share):.2f} %" if share.answered else None
+
+
+def _is_above(share: MonthlyShare, limit: Fraction | None) -> bool:
+    return limit is not None and 100 * share.matched > limit * share.answered
+
+
+def _print_shares(text: str, shares: list[MonthlyShare]) -> None:
+    from ledger.rules.written_rule_compiler import parse_rule
+    from ledgerd.remote.rule_words import missing_part_sentences, rule_text
+
+    root = parse_rule(text)
+    print_line(f"A call is counted if {rule_text(root)}")
+    print_line(f"  in the chain's grammar: {text}")
+    for sentence in missing_part_sentences(root, "counted"):
+        print_line(sentence)
+    rows = [
+        {
+            "member": one.member_id,
+            "month": one.month,
+            "answered": one.answered,
+            "matched": one.matched,
+            "share": _percent_text(one),
+        }
+        for one in shares
+    ]
+    print_rows(rows)
+    for one in shares:
+        for example in one.examples:
+            print_line(f"example from {one.member_id} in {one.month}: {example}")
+    if unanswered := sum(one.matched_unanswered for one in shares):
+        print_line(f"Unanswered calls that match, which are not part of any share: {unanswered:,}")
+
+
+def _verdict(shares: list[MonthlyShare], limit: Fraction | None, height: int) -> tuple[int, str]:
+    """Return the exit status and the last line."""
+    answered = sum(one.answered for one in shares)
+    if not answered:
+        return UNREADABLE, f"No verdict: no answered calls were selected up to block {height:,}"
+    counted = f"{sum(one.matched for one in shares):,} of {answered:,} answered calls match up to block {height:,}"
+    if limit is None:
+        return OK, f"OK: {counted}"
+    limit_text = f"{float(limit):g} %"
+    if above := [one for one in shares if _is_above(one, limit)]:
+        places = ", ".join(f"{one.member_id} in {one.month} ({_percent_text(one)})" for one in above)
+        return NOT_OK, f"NOT OK: the share is above {limit_text} for {places}"
+    return OK, f"OK: {counted}, and no share is above {limit_text}"

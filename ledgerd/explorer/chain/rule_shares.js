@@ -1,0 +1,92 @@
+// Counts a rule over the chain on request, and shows each member's share by month.
+
+import { fetchJson, queryString } from "../lib/api.js";
+import { shareBar } from "../lib/charts.js";
+import { errorBanner, field, panel } from "../lib/components.js";
+import { h, link, setContent, table } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+
+const EXAMPLES_MAX = 3;
+
+/** Return the panel, and a function that counts a rule in it. @param {AbortSignal} pageSignal */
+export function shareCounter(pageSignal) {
+  const input = h("input", { name: "rule", required: true, placeholder: "not has(mos) or mos < 3.6", autocomplete: "off", spellcheck: "false" });
+  const progress = h("p", { class: "note", role: "status" });
+  const result = h("div");
+  let requests = new AbortController();
+
+  /** @param {string} rule */
+  async function count(rule) {
+    requests.abort();
+    requests = new AbortController();
+    const signal = AbortSignal.any([pageSignal, requests.signal]);
+    input.value = rule;
+    input.focus();
+    setContent(result);
+    setContent(progress, "Counting…");
+    try {
+      const counted = await countChain(rule, signal, (part) => setContent(progress, `Counting: block ${f.count(part.to_height)} of ${f.count(part.final_height)}`));
+      setContent(progress, `Counted up to block ${f.count(counted.to_height)}, without duplicates. Months are in UTC.`);
+      setContent(result, sharesView(counted));
+    } catch (error) {
+      if (signal.aborted) return;
+      setContent(progress);
+      setContent(result, errorBanner(error));
+    }
+  }
+
+  const onsubmit = (event) => {
+    event.preventDefault();
+    count(input.value);
+  };
+  const view = panel("Shares of answered calls",
+    h("form", { onsubmit }, field("Condition", input), h("button", { type: "submit" }, "Count")), progress, result);
+  return { view, count };
+}
+
+/** Return the sums over all final blocks. The node counts a part of them for each request. */
+async function countChain(rule, signal, onProgress) {
+  const sums = new Map();
+  const fetchPart = (from) => fetchJson(`v1/governance/shares${queryString({ rule, from })}`, { signal });
+  const first = await fetchPart(null);
+  let part = first;
+  for (;;) {
+    for (const share of part.shares) addShare(sums, share);
+    if (part.to_height >= first.final_height) break;
+    onProgress(part);
+    part = await fetchPart(part.to_height + 1);
+  }
+  const shares = [...sums.keys()].sort().map((key) => sums.get(key));
+  return { ...first, to_height: part.to_height, shares };
+}
+
+function addShare(sums, share) {
+  const key = `${share.member_id} ${share.month}`;
+  const sum = sums.get(key);
+  if (!sum) {
+    sums.set(key, share);
+    return;
+  }
+  sum.answered += share.answered;
+  sum.matched += share.matched;
+  sum.matched_unanswered += share.matched_unanswered;
+  sum.examples = [...sum.examples, ...share.examples].slice(0, EXAMPLES_MAX);
+}
+
+function sharesView({ words, rule, from_height: fromHeight, shares }) {
+  const unanswered = shares.reduce((sum, share) => sum + share.matched_unanswered, 0);
+  const columns = [["Member"], ["Month"], ["Answered", "n"], ["Matched", "n"], ["Share", "share-cell"], ["Examples"]];
+  const rows = shares.map(({ member_id: member, month, answered, matched, examples }) => [
+    link(`member/${member}`, member), month, f.count(answered), f.count(matched),
+    [f.percent(matched, answered, 2), shareBar(answered ? matched / answered : 0)],
+    examples.map((record, place) => [place ? ", " : "", link(`record/${record}`, `call ${place + 1}`)]),
+  ]);
+  return [
+    fromHeight > 1 && h("p", { class: "banner" }, `This node joined from a snapshot, so calls before block ${f.count(fromHeight)} are not counted.`),
+    h("p", null, `A call is counted if ${words}.`),
+    h("p", null, h("code", null, rule)),
+    rows.length ? table("Shares by member and month", columns, rows, { hidden: true }) : h("p", { class: "empty-note" }, "There are no final records yet."),
+    unanswered > 0 && h("p", { class: "note" }, `Unanswered calls that match, which are not part of any share: ${f.count(unanswered)}`),
+    h("p", { class: "note" }, "These figures show what members reported, not what callers heard. An audit of the chain gives the same figures without trusting this node."),
+  ];
+}

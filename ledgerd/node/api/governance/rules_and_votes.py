@@ -1,0 +1,62 @@
+"""The rules in force and the open votes in words, for the Governance page.
+
+Source: docs/operate/members.md, "See members and votes".
+"""
+
+from __future__ import annotations
+
+import msgspec
+from aiohttp import web
+
+from ledger.genesis import RulePin
+from ledger.readable_json import to_readable
+from ledger.rules.ruleset import MODULES
+from ledger.state_entries import WrittenRule
+from ledgerd.base.schemas import governance as schemas
+from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.context import CONTEXT
+from ledgerd.node.api.governance.endpoints import decisions_view, proposals_view
+from ledgerd.node.api.views import block_position_view
+from ledgerd.remote.rule_words import rule_consequences, rule_in_words
+from ledgerd.remote.votes import open_votes
+
+
+async def get_governance(request: web.Request) -> schemas.Governance:
+    """Return the built-in and written rules in force, and every open proposal and decision."""
+    node = request.app[CONTEXT].node
+    state = node.engine.head.chain.state
+    return schemas.Governance(
+        at=block_position_view(node, node.engine.head),
+        member_id=node.member_id,
+        protocol=to_readable(state.protocol),
+        rule_set=state.rule_set.hex(),
+        built_in=[_module_view(pin) for pin in state.rules.modules],
+        written=[_rule_view(rule) for rule in state.written],
+        votes=votes_of(node),
+    )
+
+
+def votes_of(node: Backend) -> list[schemas.OpenVote]:
+    """Return the open votes that a node knows."""
+    state = node.engine.head.chain.state
+    if not state.proposals and not node.decisions.open_decisions():
+        return []
+    weights = {name: member.weight for name, member in state.members.items()}
+    return open_votes(msgspec.to_builtins(proposals_view(node)), msgspec.to_builtins(decisions_view(node)), weights)
+
+
+def _module_view(pin: RulePin) -> schemas.BuiltInModule:
+    module = MODULES[pin.module, pin.version]
+    parameters = {**module.defaults, **{parameter.name: parameter.value for parameter in pin.parameters}}
+    return schemas.BuiltInModule(pin.module, pin.version, dict(module.rules), parameters)
+
+
+def _rule_view(rule: WrittenRule) -> schemas.ExplainedRule:
+    verdict = rule.verdict.name.lower()
+    return schemas.ExplainedRule(
+        name=rule.name,
+        verdict=verdict,
+        text=rule.text,
+        words=rule_in_words(rule.text, verdict),
+        consequences=rule_consequences(rule.text, verdict),
+    )

@@ -1,0 +1,112 @@
+"""``ledger-verify rule``: shares by member and month, from verified blocks."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.codec import encode
+from ledger.genesis import chain_id_of, genesis_to_json
+from ledger.state.decision import Decision
+from ledger.state_entries import RuleEffect, WrittenRule
+from ledger.transaction import Kind, make_transaction
+from ledgerd.audit.chain.export import export_chain
+from tests.ledgerd.audit.chains import (
+    MEMBERS,
+    SUBMIT_KEYS,
+    Cluster,
+    make_amendment,
+    make_genesis,
+    make_payload,
+    make_record,
+)
+from tests.ledgerd.cli.verify.test_verify import Run, run
+
+__all__ = ["run"]
+
+RULE = "not has(mos)"
+SEPTEMBER_MS = int(datetime(2026, 9, 1, tzinfo=UTC).timestamp()) * 1_000
+
+
+@pytest.fixture(scope="module")
+def chain(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An export next to its genesis file. Calls whose number is a multiple of 3 have a MOS."""
+    genesis = make_genesis(version=3)
+    genesis = replace(genesis, parameters=replace(genesis.parameters, record_window_ms=35 * 86_400_000))
+    cluster = Cluster(genesis)
+    cluster.step()
+
+    def submit(member: str, calls: list[int], end_ms: int, *, is_answered: bool = True) -> None:
+        records = [make_record(call, end_ms=end_ms) for call in calls]
+        if not is_answered:
+            records = [replace(record, answer_ms=0, sip_code=486, energy=None) for record in records]
+        transaction = make_transaction(
+            [*map(encode, records)],
+            key=SUBMIT_KEYS[member],
+            member_id=member,
+            chain_id=chain_id_of(genesis),
+            created_ms=cluster.now_ms,
+            expires_ms=cluster.now_ms + 3_600_000,
+        )
+        cluster.submit(encode(transaction))
+        cluster.step()
+
+    # These calls end in September, but were set up in August.
+    submit("alfa", [1, 2, 3, 4], SEPTEMBER_MS + 1)
+    submit("alfa", [6, 7, 9, 12], cluster.genesis.genesis_time_ms)
+    submit("alfa", [7, 15], cluster.genesis.genesis_time_ms)
+    submit("alfa", [16], cluster.genesis.genesis_time_ms, is_answered=False)
+    rule = WrittenRule("no-mos", RuleEffect.REFUSE, "not has(quality.mean.mos_milli)")
+    amendment = make_amendment(genesis, Decision(1, 5, None, None, 0, 9, [rule]), MEMBERS)
+    cluster.submit(make_payload(genesis, Kind.AMEND, amendment, now_ms=cluster.now_ms, member="alfa"))
+    cluster.step()
+    submit("bravo", [3, 6], cluster.genesis.genesis_time_ms)
+    for _ in range(4):
+        cluster.step()
+    assert cluster.peers[0].engine.final.chain.state.written == [rule]
+    path = tmp_path_factory.mktemp("chain") / "chain.export"
+    path.write_bytes(b"".join(export_chain(cluster.peers[0].store, genesis)))
+    path.with_name("genesis.json").write_bytes(genesis_to_json(genesis))
+    return path
+
+
+def test_shares_leave_out_duplicates_and_unanswered_calls(run: Run, chain: Path) -> None:
+    status, out, _ = run("rule", chain, RULE, "--json", "report.json")
+    shares = json.loads(Path("report.json").read_bytes())["shares"]
+    names = ("member_id", "month", "answered", "matched", "matched_unanswered", "percent")
+    assert [[share[name] for name in names] for share in shares] == [
+        ["alfa", "2026-08", 4, 3, 0, 75],
+        ["alfa", "2026-09", 5, 1, 1, 20],
+        ["bravo", "2026-09", 2, 0, 0, 0],
+    ]
+    assert [example.split("/")[1] for example in shares[0]["examples"]] == ["0", "1", "3"]
+    assert (status, out.splitlines()[-1].startswith("OK: 4 of 11 answered calls match")) == (0, True)
+
+
+def test_reference_verifier_accepts_a_chain_with_has(run: Run, chain: Path) -> None:
+    assert run("reference", chain)[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "status", "words"),
+    [
+        ("--max-share 75%", 0, "no share is above 75 %"),
+        ("--max-share 74.999%", 1, "above 74.999 % for alfa in 2026-08 (75.00 %)"),
+        ("--max-share 20% --month 2026-09", 0, "1 of 7 answered calls"),
+        ("--max-share 0% --member bravo", 0, "0 of 2 answered calls"),
+        ("--max-share 2% --member brvao", 2, "no answered calls"),
+        ("--max-share 0.02", 2, "invalid share"),
+        ("--month 2026-9", 2, "invalid month"),
+        ("--to-height 999", 2, "the chain does not have this block"),
+        (f"--since 999:{64 * 'a'}", 1, "the chain is truncated"),
+    ],
+)
+def test_verdict_follows_the_limit_and_the_selection(
+    run: Run, chain: Path, options: str, status: int, words: str
+) -> None:
+    actual, out, err = run("rule", chain, RULE, *options.split())
+    assert (actual, words in out + err) == (status, True), out + err
