@@ -44,7 +44,7 @@ def test_two_members_authenticate_each_other():
     a, b = pair(endpoint="ws://127.0.0.1:9090")
     run(a, b)
     assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 4)
-    assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 3)
+    assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 4)
 
 
 def test_handshake_succeeds_in_any_frame_order():
@@ -78,7 +78,7 @@ def test_peer_without_a_common_version_is_refused():
     assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2, 3, 4]", "[7, 9]")
 
 
-@pytest.mark.parametrize(("offered", "spoken"), [([1], 1), ([1, 2], 2), ([3, 4], 3), ([1, 4], 1)])
+@pytest.mark.parametrize(("offered", "spoken"), [([1], 1), ([1, 2], 2), ([1, 2, 3], 3), ([4, 5], 4), ([1, 5], 1)])
 def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -> None:
     """A program of before offers the first alone."""
     key, asked = KEYS["carrier-b"], side(Side.DIALLER)

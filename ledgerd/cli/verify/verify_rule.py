@@ -48,7 +48,7 @@ def rule(
 
     Every block of the chain is checked too. The members need not have adopted the rule.
 
-    Example: ledger-verify rule http://127.0.0.1:8080 'not has(mos) or mos < 3.6' --max-share 2% --genesis genesis.json
+    Example: ledger-verify rule http://127.0.0.1:8080 'not has(mos) or mos<3.6' --max-share 2% --genesis genesis.json
     """
     from ledgerd.audit.chain.verify import KnownBlock
     from ledgerd.cli.verify.auditor_files import read_earlier_states

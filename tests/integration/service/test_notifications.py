@@ -248,8 +248,7 @@ def test_vote_is_a_task_a_notification_and_a_warning_until_it_is_approved(tmp_pa
         findings = examine_service(alpha.carrier, timeout_s=WAIT_S)
         return [each for each in findings if each.check == "governance" and each.level is Level.WARN]
 
-    smtp.start()
-    with closing(smtp), pair:
+    with smtp, pair:
         until(lambda: all(chain["peers"] for chain in beta.request("GET", "/v1/chains")["chains"]))
         beta.command("rule", "propose", "no-pue", "not has(pue)", "--flag")
         (task,) = until(lambda: votes_awaiting(alpha))
