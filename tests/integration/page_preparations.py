@@ -183,6 +183,13 @@ def with_decision(desk: Desk) -> None:
     desk.terminal.places["5d01c2"] = f"$({shown})"
 
 
+def with_unmeasured_calls(desk: Desk) -> None:
+    """Expect status 1 from the commands that report matching calls, because the desk's calls have no MOS."""
+    for ending in ("mos < 3.6' --max-share 2% --genesis genesis.json", "mos < 3.6)' --flag\nledgerctl"):
+        command, newline, following = ending.partition("\n")
+        desk.terminal.places[ending] = f"{command} && exit 9 || test $? = 1{newline}{following}"
+
+
 def without_keys(desk: Desk) -> None:
     """Have no keys yet."""
     for name in ("node", "submit", "govern"):
@@ -299,6 +306,8 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/operate/settlement-service.md", "Set it up"): with_carrier,
     ("docs/operate/keys.md", "Change a node key"): as_beta,
     ("docs/operate/members.md", "Change the rules"): with_decision,
+    ("docs/operate/members.md", "Write a rule"): with_unmeasured_calls,
+    ("docs/audit/audit.md", "Check a commitment"): with_unmeasured_calls,
     ("docs/start/join.md", "Found a chain"): with_members,
     ("docs/start/join.md", "Join a chain"): without_keys,
     ("docs/start/join.md", "Join by a snapshot"): with_admitted_node,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
+from decimal import ROUND_HALF_UP, Decimal
 from fractions import Fraction
 from typing import TYPE_CHECKING, Annotated
 
@@ -132,7 +133,9 @@ def _percent(share: MonthlyShare) -> float | None:
 
 
 def _percent_text(share: MonthlyShare) -> str | None:
-    return f"{_percent(share):.2f} %" if share.answered else None
+    """Return a share rounded half up, as on the Governance page."""
+    percent = _percent(share)
+    return None if percent is None else f"{Decimal(percent).quantize(Decimal('0.01'), ROUND_HALF_UP)} %"
 
 
 def _is_above(share: MonthlyShare, limit: Fraction | None) -> bool:

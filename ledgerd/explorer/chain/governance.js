@@ -26,7 +26,7 @@ export async function showGovernance(main, { query }, signal) {
     counter.view,
     panel("Built-in rules", factList(
       ["Protocol version", protocol.version],
-      ["In force since", protocol.height ? link(`block/${protocol.height}`, `block ${f.count(protocol.height)}`) : "genesis"],
+      ["Last decision", protocol.height ? link(`block/${protocol.height}`, `block ${f.count(protocol.height)}`) : "none since genesis"],
       ["Rule set", fullId(governance.rule_set)],
     ), governance.built_in.map(moduleView)),
     members));

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route, text
-from ledgerd.base.schemas.types import Count, MemberName, matching
+from ledgerd.base.schemas.types import MemberName, matching
 from ledgerd.node.api.governance import double_signing, endpoints, rule_shares, rules_and_votes
-from ledgerd.node.api.parameters import MEMBER_FILTER
+from ledgerd.node.api.parameters import MEMBER_FILTER, Number
 from ledgerd.remote.state_proofs import state_key_pattern
 
 ROUTES: Final = (
@@ -72,7 +72,7 @@ ROUTES: Final = (
         "Count the answered calls that match a rule, by member and month",
         parameters=[
             Parameter("rule", str, "A condition, as in a written rule.", is_required=True, example="mos < 3.6"),
-            Parameter("from", Count, "Height of the first block to count."),
+            Parameter("from", Number, "Height of the first block to count."),
         ],
         errors=[404, 503],
     ),

@@ -36,7 +36,15 @@ ROUTES = [
 PARAMETERS = [
     (path, one) for method, path, operation in ROUTES if method == "get" for one in operation.get("parameters", ())
 ]
-BY_THE_CHAIN = {"carrier": MEMBER, "page": None, "to_height": 0, "height": 0, "old": 0, "pop": ["london=GB,1.3"]}
+BY_THE_CHAIN = {
+    "carrier": MEMBER,
+    "rule": "has(mos)",
+    "page": None,
+    "to_height": 0,
+    "height": 0,
+    "old": 0,
+    "pop": ["london=GB,1.3"],
+}
 """What is within its schema and may yet be refused, for what the chain has or another parameter says; what is not."""
 OFTEN_WRONG = ("", " ", "x", "-1", "1.0", "+1", "\u0665", "0x1", "caller;", "a/b", "A" * 300, "9" * 30, "null", "%00")
 

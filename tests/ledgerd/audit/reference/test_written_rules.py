@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import nullcontext
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -16,9 +17,15 @@ from ledger.codec import decode, encode
 from ledger.errors import FieldError
 from ledger.readable_json import from_readable
 from ledger.rules.ruleset import read_vectors
-from ledger.rules.written_rule_compiler import FIELDS, compile_for_encoded_records, compile_written_rule
+from ledger.rules.written_rule_compiler import (
+    FIELDS,
+    check_written_rules,
+    compile_for_encoded_records,
+    compile_written_rule,
+)
 from ledger.state_entries import RuleEffect, WrittenRule
 from ledgerd.audit.reference.decisions import RuleParser
+from ledgerd.audit.reference.decisions import check_written_rules as check_rules_there
 from ledgerd.audit.reference.structs import CALL_RECORD
 from ledgerd.audit.reference.wire import Refused
 from ledgerd.audit.reference.wire import decode as decode_there
@@ -210,3 +217,12 @@ def test_implementations_evaluate_rules_as_the_vectors_specify(case: dict[str, A
 @pytest.mark.parametrize("text", VECTORS["refused"])
 def test_implementations_refuse_invalid_rule_texts(text: str) -> None:
     assert (taken_here(text), taken_there(text)) == (None, None)
+
+
+@pytest.mark.parametrize(("version", "is_valid"), [(2, False), (4, False), (5, True)])
+def test_has_is_invalid_below_version_5(version: int, is_valid: bool) -> None:
+    rules = [WrittenRule("r", RuleEffect.FLAG, "sip_code > 0 and not has(energy.co2_ug)")]
+    with nullcontext() if is_valid else pytest.raises(FieldError, match="requires protocol version 5"):
+        check_written_rules(rules, version)
+    with nullcontext() if is_valid else pytest.raises(Refused):
+        check_rules_there(rules, version, "written")

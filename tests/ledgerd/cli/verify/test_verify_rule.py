@@ -15,6 +15,8 @@ from ledger.state.decision import Decision
 from ledger.state_entries import RuleEffect, WrittenRule
 from ledger.transaction import Kind, make_transaction
 from ledgerd.audit.chain.export import export_chain
+from ledgerd.base.schemas.governance import MonthlyShare
+from ledgerd.cli.verify.verify_rule import _percent_text
 from tests.ledgerd.audit.chains import (
     MEMBERS,
     SUBMIT_KEYS,
@@ -85,6 +87,10 @@ def test_shares_leave_out_duplicates_and_unanswered_calls(run: Run, chain: Path)
     ]
     assert [example.split("/")[1] for example in shares[0]["examples"]] == ["0", "1", "3"]
     assert (status, out.splitlines()[-1].startswith("OK: 4 of 11 answered calls match")) == (0, True)
+
+
+def test_share_is_rounded_as_browsers_round_it() -> None:
+    assert _percent_text(MonthlyShare("alfa", "2026-09", answered=32, matched=1)) == "3.13 %"
 
 
 def test_reference_verifier_accepts_a_chain_with_has(run: Run, chain: Path) -> None:
