@@ -2,7 +2,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { fullId, localAndUtcTime, muted, pageHeading, panel } from "../lib/components.js";
-import { factList, h, link, setContent, table } from "../lib/dom.js";
+import { factList, h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { memberPanels } from "./chain_views.js";
 import { shareCounter } from "./rule_shares.js";
@@ -62,6 +62,6 @@ function moduleView({ module, version, rules, parameters }) {
   const settings = Object.entries(parameters).map(([name, value]) => `${name} = ${f.count(value)}`);
   return h("details", null,
     h("summary", null, `${module}, version ${version}: ${f.plural(Object.keys(rules).length, "rule")}`),
-    table(`Rules of ${module}`, [["Rule"], ["Requirement", "long"]], Object.entries(rules), { hidden: true }),
+    factList(...Object.entries(rules)),
     settings.length > 0 && h("p", { class: "note" }, `Parameters: ${settings.join("; ")}`));
 }
