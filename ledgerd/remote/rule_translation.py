@@ -73,6 +73,7 @@ _TOKEN: Final = re.compile(
 )
 _MIRRORED: Final = {"<": ">", "<=": ">=", ">": "<", ">=": "<=", "==": "==", "!=": "!="}
 _KEYWORDS: Final = ("and", "or", "not")
+_SYNTAX_HINT: Final = 'For the syntax and fields, see docs/spec/rules.md, "Written rules"'
 _WRONG_OPERATORS: Final = {"=": "==", "&&": "and", "||": "or", "!": "not", "/": "//", "'": '"'}
 """Operators of other languages, each with the operator that rules use instead."""
 
@@ -84,30 +85,39 @@ def translate_rule(text: str) -> str:
     """
     if len(text) > TEXT_CHARACTERS_MAX:
         raise FieldError("the rule is too long", where="text", expected=f"at most {TEXT_CHARACTERS_MAX:,} characters")
+    _check_words(text)
     translated = text
     try:
         translated = _Translator(text).translate()
         decode(encode(WrittenRule("rule", RuleEffect.FLAG, translated)), WrittenRule)
         parse_rule(translated)
     except EncodingError as error:
-        hint = _mistake_hint(text) or error.hint or 'For the syntax and fields, see docs/spec/rules.md, "Written rules"'
+        hint = error.hint or _SYNTAX_HINT
         what = error.what if translated == text else f"{error.what}, in the translation {translated!r}"
         raise FieldError.from_error(error, what=what, hint=hint) from None
     return translated
 
 
-def _mistake_hint(text: str) -> str:
-    """Return how to correct a wrong operator or a misspelt name; empty if there is none."""
+def _check_words(text: str) -> None:
+    """Raise FieldError for a wrong operator, an unknown name, a decimal comma or a missing parenthesis."""
     bare = re.sub('"[^"]*"', "", text)
-    wrong_operator = re.search(r"&&|\|\||(?<![=!<>])=(?!=)|!(?!=)|(?<!/)/(?!/)|'", bare)
-    if wrong_operator is not None:
-        return f"Write {_WRONG_OPERATORS[wrong_operator[0]]} instead of {wrong_operator[0]}"
-    for token in _TOKEN.finditer(bare):
-        word = token[0]
-        close = get_close_matches(word.lower(), (*_KEYWORDS, "has", "answered", *QUANTITIES, *FIELDS), 1)
-        if close and close[0] != word and word.lower() not in QUANTITIES and not token["number"]:
-            return f"Write {close[0]} instead of {word}"
-    return ""
+    if wrong := re.search(r"&&|\|\||(?<![=!<>])=(?!=)|!(?!=)|(?<!/)/(?!/)|'", bare):
+        hint = f"Write {_WRONG_OPERATORS[wrong[0]]} instead of {wrong[0]}"
+        raise FieldError("invalid operator", where="text", actual=wrong[0], hint=hint)
+    if number := re.search(r"[0-9]+,[0-9]+", bare):
+        raise FieldError("invalid number", where="text", actual=number[0], hint="Use a decimal point, and no comma")
+    if bare.count("(") != bare.count(")"):
+        raise FieldError("the parentheses are not balanced", where="text", hint="Add the missing parenthesis")
+    known = (*_KEYWORDS, "has", "answered", *QUANTITIES, *FIELDS)
+    for word in (token[0] for token in _TOKEN.finditer(bare)):
+        if word[0].isalpha() and word not in known and word.lower() not in QUANTITIES:
+            close = get_close_matches(word.lower(), known, n=1, cutoff=0.75)
+            hint = (
+                f"Write {close[0]} instead of {word}"
+                if close
+                else f"Use one of {', '.join(QUANTITIES)}. {_SYNTAX_HINT}"
+            )
+            raise FieldError("unknown name", where="text", actual=word, hint=hint)
 
 
 class _Translator:
