@@ -14,7 +14,8 @@ import msgspec
 from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 
-DoubtSubject = Literal["short_numbers", "ringing", "charges", "zero_durations", "talk_time", "outcomes"]
+DoubtSubject = Literal["short_numbers", "ringing", "charges", "zero_durations", "talk_time", "outcomes", "failovers"]
+"""`failovers` is no longer reported, but release 1.4 stored it in the position of a followed export."""
 NoteSubject = Literal["talk_time", "uncompared", "waiting_charges"]
 """The durations were assumed to leave out ringing; some of the switch's own charges cannot be compared, or not yet."""
 
@@ -42,10 +43,9 @@ class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
 
     subject: DoubtSubject
     """`short_numbers`: they were skipped. `ringing`: their durations may include it. `charges`: the switch's own
-    differ from ours. `failovers`: they are unanswered, and may be failed attempts of the next call. `zero_durations`:
-    they have an answer time, but may have failed; each counts as a minute. `talk_time`: nothing shows whether
-    their durations include ringing; `seconds` is an estimate of it. `outcomes`: they have a duration, but an
-    unknown status or record type."""
+    differ from ours. `zero_durations`: they have an answer time, but may have failed; each counts as a minute.
+    `talk_time`: nothing shows whether their durations include ringing, which is only a notice; `seconds` is an
+    estimate of it. `outcomes`: they have a duration, but an unknown status or record type."""
     calls: int
     seconds: int
     from_ms: int
