@@ -143,7 +143,7 @@ class CallMatcher:
 
     def _find_zone_copies(self, writer: int, indexes: Sequence[int]) -> dict[int, Suspect]:
         """Return the doubts about a writer's CDRs if it repeats another source in a different time zone."""
-        finder = ZoneCopyFinder(self.nearby, self._cdrs, writer, self._have_same_partners)
+        finder = ZoneCopyFinder(self.nearby, self._cdrs, writer, self._share_a_partner)
         new = [index for index in indexes if index not in self._matches and not self.nearby.with_call_id(index)]
         shifts = finder.find_shifts(new, self._delivered.zone_comparisons)
         if self._claims.has_any:
@@ -161,8 +161,8 @@ class CallMatcher:
                 taken.update(sides)
         return suspects
 
-    def _have_same_partners(self, index: int, earlier: Sighting) -> bool:
-        return self._compare_sides(index, earlier).agree
+    def _share_a_partner(self, index: int, earlier: Sighting) -> bool:
+        return Side.SAME in self._compare_sides(index, earlier)
 
     def _free_sides(self, index: int, earlier: Sighting) -> list[SideName]:
         """Return the sides of an earlier call that a CDR has too, and that no other CDR of its writer accounts for."""

@@ -59,12 +59,12 @@ class ZoneCopyFinder:
         nearby: NearbyCalls,
         cdrs: Sequence[Fingerprint],
         writer: int,
-        have_same_partners: Callable[[int, Sighting], bool],
+        share_a_partner: Callable[[int, Sighting], bool],
     ) -> None:
         self._nearby = nearby
         self._cdrs = cdrs
         self._writer = writer
-        self._have_same_partners = have_same_partners
+        self._share_a_partner = share_a_partner
         self._slots = {slot for other, slots in nearby.slots_by_writer.items() if other != writer for slot in slots}
         self._spans = {slot << NUMBER_SLOT_BITS >> COMMON_TIME_BITS for slot in self._slots}
 
@@ -133,7 +133,7 @@ class ZoneCopyFinder:
         for slot, (called, _) in zip(slots, numbers, strict=True):
             for earlier in self._nearby.with_called_number(slot, called):
                 shifted = self._cdrs[index].shifted(shift_ms)
-                if self._may_repeat(shifted, earlier.cdr) and self._have_same_partners(index, earlier):
+                if self._may_repeat(shifted, earlier.cdr) and self._share_a_partner(index, earlier):
                     copies.append(ZoneCopy(index, earlier, apart_ms(shifted, earlier.cdr)))
         return copies
 
