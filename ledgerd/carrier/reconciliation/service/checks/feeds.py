@@ -58,14 +58,25 @@ def _undecided(facts: Facts, usual_calls: Mapping[int, int]) -> dict[int, int]:
 
 
 def is_decided(facts: Facts, day: int) -> bool:
-    """Return whether a person has confirmed that a day lacks no calls: for all feeds, or for one that has resumed."""
+    """Return whether a person has confirmed that a day lacks no calls: for all feeds, or for the main one."""
     hours = _hours_of(day)
-    for source, spans in facts.quiet_hours.items():
-        if any(span.start < hours.stop and hours.start < span.stop < FOREVER for span in spans):
-            has_resumed = max(facts.hours.get(source, {}), default=0) >= hours.stop
-            if source == ALL_SOURCES or has_resumed:
-                return True
-    return False
+    confirmed = {
+        source
+        for source, spans in facts.quiet_hours.items()
+        if any(span.start < hours.stop and hours.start < span.stop < FOREVER for span in spans)
+    }
+    return bool(confirmed) and not confirmed.isdisjoint({ALL_SOURCES, _main_feed(facts, hours)})
+
+
+def _main_feed(facts: Facts, hours: range) -> str:
+    """Return the feed with the most calls around some hours, of those that began before and went on; else empty."""
+    around = range(hours.start - _COMPARED_HOURS, hours.stop + _COMPARED_HOURS)
+    calls_by_feed = {
+        source: sum(count.calls for hour, count in own.items() if hour in around)
+        for source, own in facts.hours.items()
+        if min(own) < hours.start and max(own) >= hours.stop
+    }
+    return max(calls_by_feed, key=calls_by_feed.__getitem__, default="")
 
 
 def _about_days(facts: Facts, text: str, usual_calls: Mapping[int, int], *, stops_closing: bool) -> Iterator[Finding]:
