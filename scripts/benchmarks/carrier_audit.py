@@ -16,7 +16,6 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
-from harness.reference_carrier.installation import confirm_start
 from harness.reference_carrier.partners import Partner, make_partners
 
 from benchmarks.carrier_pair import until
@@ -63,7 +62,6 @@ def close_periods(service: WholesaleService, partners: Sequence[Partner]) -> Non
         account = f"/chains/{partner.name}-own/v1/settlement"
         review = f"{account}/statements/{partner.name}/{period}"
         until(lambda: not any(each["code"] == "unread" for each in service.api.get(review)["obstacles"]))  # noqa: B023
-        confirm_start(service.request, partner, period)
         service.request("POST", f"{account}/balances", {"partner": partner.name, "period": period, "step": "send"})
 
 

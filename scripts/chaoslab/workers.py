@@ -26,7 +26,7 @@ from random import Random
 from typing import Any, Final
 
 from harness.kafka_broker import KafkaBroker, why_no_broker
-from harness.reference_carrier.installation import add_partner, chain_path, confirm_listed_starts
+from harness.reference_carrier.installation import add_partner, chain_path
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import REGION, Partner, Shape, make_partners
 from harness.reference_carrier.traffic import Call, Traffic
@@ -229,7 +229,6 @@ class WorkerChaos:
             )
             if review["obstacles"]:
                 self._obstructed += shown != expected
-                confirm_listed_starts(self._request)
                 return False
             held(
                 f"{partner.name} has no obstacle, and its amount {shown} equals the model's {expected}",

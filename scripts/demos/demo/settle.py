@@ -13,7 +13,7 @@ from decimal import ROUND_HALF_UP, Decimal
 from pathlib import Path
 from typing import Any, Final
 
-from harness.reference_carrier.installation import add_partner, confirm_listed_starts
+from harness.reference_carrier.installation import add_partner
 from harness.reference_carrier.numbering import write_number
 from harness.stage import NotHeld, Screen, held, start, until
 
@@ -226,8 +226,6 @@ class Settlement:
         def is_ready() -> bool:
             review = carrier.get(f"/chains/{chain}/v1/settlement/statements/{partner}/{period}")
             amounts = [Decimal(each["amount"]) for each in review["payments"]] if review else []
-            if amounts == [amount] and review["obstacles"]:
-                confirm_listed_starts(lambda method, path, body: carrier.send(path, body, method))
             return amounts == [amount] and not review["obstacles"]
 
         until(is_ready, f"{carrier.name}'s statement of {amount} EUR for {partner}")

@@ -53,19 +53,6 @@ def declare_trunks(request: Request, partner: Partner) -> None:
         request("POST", f"/v1/declared-trunks/{trunk.name}", declaration)
 
 
-def confirm_start(request: Request, partner: Partner, period: str) -> None:
-    """Confirm that a period has no calls before the first, since accounts begin a day before the traffic."""
-    request("GET", f"{chain_path(partner)}/settlement/statements/{partner.name}/{period}", None)
-    confirm_listed_starts(request)
-
-
-def confirm_listed_starts(request: Request) -> None:
-    """Confirm the questions that reviews have raised about the time before a source's first call."""
-    for question in request("GET", "/v1/sources", None)["questions"]:
-        if question["text"].startswith("No calls that began before"):
-            request("POST", f"/v1/sources/questions/{question['id']}/confirmation", {})
-
-
 def chain_path(partner: Partner) -> str:
     """Return the path of the API that has a partner's account."""
     return f"/chains/{partner.name}{'' if partner.runs_ledgerd else '-own'}/v1"

@@ -8,6 +8,7 @@ from playwright.async_api import expect
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from tests.browser.kit import BROWSER
+from tests.integration.carrier.sources.service.sources_kit import list_copies_as_release_1_4
 from tests.integration.service.history_kit import COST, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, until, until_equal
 from tests.service_kit import kamailio_cdr
@@ -186,26 +187,19 @@ async def test_possible_duplicates_are_recorded_on_request(alpha, page, faults):
     await page.goto("about:blank")
 
 
-async def test_copies_that_are_already_recorded_are_named_and_dismissed(alpha, page, faults):
+async def test_copies_that_release_1_4_listed_are_named_and_dismissed(alpha, page, faults):
     end_ms = now_ms() - DAY_MS
-    for durations in ((100, 200), (300, 400)):
-        alpha.send(
-            [
-                kamailio_cdr(f"{server}-{seconds}", OWN_ADDRESS, ADDRESSES["beta"], talk_s=seconds, end_ms=end_ms)
-                | {"to": "sip:+442079460123@example.net"}
-                for seconds in durations
-                for server in "ab"
-            ]
-        )
-        until(lambda: alpha.owed_to("beta") >= 6)
-    until_equal(lambda: len(alpha.request("GET", "/v1/rejected-calls")["groups"]), 2)
+    cdrs = [kamailio_cdr(server, OWN_ADDRESS, ADDRESSES["beta"], talk_s=100, end_ms=end_ms) for server in "ab"]
+    alpha.send([cdr | {"to": "sip:+442079460123@example.net"} for cdr in cdrs])
+    until_equal(lambda: alpha.owed_to("beta"), 2)
+    list_copies_as_release_1_4(alpha.carrier.spool / "vault", ["beta"], [(end_ms - 100_000, 100)])
     await sign_in(alpha, page, faults)
     task = page.get_by_role("listitem").filter(has_text="These calls may be billed twice")
     await expect(task).to_contain_text("100 s")
     await task.get_by_role("button", name="Dismiss").click()
     await page.get_by_role("dialog").get_by_role("button", name="Dismiss").click()
     await expect(task).to_have_count(0)
-    until_equal(lambda: alpha.owed_to("beta"), 13)
+    until_equal(lambda: alpha.owed_to("beta"), 2)
     await page.goto("about:blank")
 
 

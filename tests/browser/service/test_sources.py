@@ -11,7 +11,7 @@ pytestmark = BROWSER
 
 
 def export_with_a_gap():
-    hours = [(age, hour) for age in range(1, 5) for hour in range(24) if age != 2 or not 8 <= hour < 16]
+    hours = [(age, hour) for age in (1, 2, 8, 9) for hour in range(24)]
     rows = (
         f"{day(age)} {hour:02}:{minute:02}:00,+33199000{age}{hour:02},+4420794600{minute:02},{30 + hour + minute}\n"
         for age, hour in hours
@@ -25,8 +25,10 @@ async def test_a_gap_is_confirmed_and_an_import_is_undone(alpha, page, faults): 
     until(lambda: alpha.request("GET", "/v1/sources")["questions"])
     await sign_in(alpha, page, faults)
     await page.get_by_role("link", name="Import", exact=True).click()
-    question = page.get_by_role("form", name="Calls may be missing").filter(has_text=f"between {day(2)} 08:00")
-    await expect(question).to_contain_text("About 24 calls")
+    question = page.get_by_role("form", name="Calls may be missing").filter(
+        has_text=f"No calls of {day(7)} to {day(3)}"
+    )
+    await expect(question).to_contain_text("About 360 calls")
     await page.get_by_role("button", name="Undo calls.csv").click()
     await page.get_by_role("button", name="Cancel").click()
     await question.get_by_role("button", name="No calls are missing").click()
@@ -36,7 +38,7 @@ async def test_a_gap_is_confirmed_and_an_import_is_undone(alpha, page, faults): 
     await page.get_by_label("Reason").fill("Wrong time zone")
     await page.get_by_role("button", name="Undo the import").click()
     until_equal(lambda: [file["state"] for file in alpha.request("GET", "/v1/sources")["files"]], ["undone"])
-    await expect(page.get_by_role("table", name="Files")).to_contain_text("264 records withdrawn")
+    await expect(page.get_by_role("table", name="Files")).to_contain_text("288 records withdrawn")
 
 
 async def test_ringing_and_sources_in_parallel_are_confirmed(alpha, page, faults):  # noqa: F811 - the fixture
@@ -50,13 +52,15 @@ async def test_ringing_and_sources_in_parallel_are_confirmed(alpha, page, faults
         ("b.csv", "Start Time,End Time,Calling Number,Called Number\n" + "".join(ringing)),
     ):
         alpha.run_job(alpha.upload(text, name), "import", choices={"timezone": "UTC"}, partner="beta")
-    statement = f"/chains/beta-own/v1/settlement/statements/beta/{day(2)}"
-    until(lambda: alpha.request("GET", statement) and alpha.request("GET", "/v1/chains")["tasks"])
+    until_equal(lambda: len(alpha.request("GET", "/v1/sources")["questions"]), 2)
     await sign_in(alpha, page, faults)
-    await page.get_by_role("listitem").filter(has_text="may be billed twice").get_by_role("link").click()
-    for title, answer in (("billed twice", "The calls are separate"), ("billed wrongly", "The calls are correct")):
-        question = page.get_by_role("form", name=f"Calls may be {title}")
+    await page.get_by_role("listitem").filter(has_text="are in doubt").get_by_role("link").click()
+    for title, answer in (
+        ("Notice: calls may be billed twice", "The calls are separate"),
+        ("Calls may be billed wrongly", "The calls are correct"),
+    ):
+        question = page.get_by_role("form", name=title, exact=True)
         await question.get_by_role("button", name=answer).click()
         await page.get_by_role("button", name="Confirm").click()
         await expect(question).to_have_count(0)
-    assert alpha.request("GET", "/v1/chains")["tasks"] == []
+    assert alpha.request("GET", "/v1/sources")["questions"] == []

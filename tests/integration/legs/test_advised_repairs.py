@@ -6,15 +6,13 @@ Without ``LEDGERD_REPAIRS=all``, only the repairs that could bill a call twice o
 import os
 import re
 import shutil
-from datetime import timedelta
 
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.carrier.account_pages.database_socket import open_database
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.cli.verify import verify
-from tests.integration.legs.kit import DAY, upload
+from tests.integration.legs.kit import DAY
 from tests.integration.legs.repair_kit import CALLS, ERASED, EVE, OAK_ADDRESS, OAK_CALL, OWN, prepare_operator
 from tests.integration.service.whole_way_kit import RefusedError, until
 
@@ -225,18 +223,6 @@ def in_minutes(call):
     return call._replace(talk_s=call.talk_s + -call.talk_s % 60)
 
 
-def withdraw_copy_of(alpha, call, group):
-    """Do as the manual says for copies that are already recorded. The list may also have calls that are none."""
-    with pytest.raises(RefusedError, match="may have been recorded twice"):
-        alpha.close(DAY, "beta")
-    copies = [each for each in group["recorded"] if each["setup_ms"] == 1000 * int(call.setup_s)]
-    assert sorted(each["partner"] for each in copies) == ["beta", "gamma"]
-    with open_database(alpha.carrier.own_chain.settlement) as tables:
-        records = tables.fetch_rows("SELECT partner, place FROM book.seen WHERE start_ms = ?", [copies[0]["setup_ms"]])
-    for partner, record in records:
-        alpha.correct(partner, "withdraw", file=upload(f"record\n{record}\n"))
-
-
 @pytest.mark.parametrize(
     ("parts", "change"),
     [
@@ -245,7 +231,6 @@ def withdraw_copy_of(alpha, call, group):
         pytest.param(["agent"], in_minutes, marks=wider, id="minutes"),
         pytest.param(["agent/vault", "agent-copies"], lambda call: call, id="only its times are known"),
         pytest.param(["agent/vault", "agent-copies"], in_minutes, marks=wider, id="only its times, and minutes"),
-        pytest.param(["agent/vault", "agent-copies"], two_hours_later, id="only its times, and another clock"),
     ],
 )
 def test_the_copy_of_a_call_that_was_erased_after_the_backup_is_not_billed(alpha, parts, change):
@@ -257,35 +242,13 @@ def test_the_copy_of_a_call_that_was_erased_after_the_backup_is_not_billed(alpha
     alpha.deliver(map(change, CALLS), "export")
     alpha.command("resent")
     for group in alpha.request("GET", "/v1/rejected-calls")["groups"]:
-        if not group["recorded"]:
-            assert group["may_be_duplicates"]
-            with pytest.raises(RefusedError, match="could not be recorded"):
-                alpha.close(DAY, "beta")
-        elif change is two_hours_later:
-            withdraw_copy_of(alpha, change(ERASED), group)
-        action = "dismiss" if group["recorded"] else "discard"
-        decision = {"action": action, "cause": group["cause"], "last_ms": group["last_ms"]}
+        assert group["may_be_duplicates"]
+        with pytest.raises(RefusedError, match="could not be recorded"):
+            alpha.close(DAY, "beta")
+        decision = {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
         alpha.request("POST", "/v1/rejected-calls", decision)
     alpha.wait_until_idle()
     alpha.check_amounts()
-
-
-@pytest.mark.parametrize(
-    ("earlier_s", "is_confirmed"),
-    [pytest.param(200_000, False, marks=wider), (3 * 86_400, True), (200_000, True)],
-)
-def test_the_copy_of_an_erased_call_on_another_date_stops_the_closing(alpha, earlier_s, is_confirmed):
-    alpha.copy_from_backup("agent/vault")
-    shutil.rmtree(alpha.carrier.path / "agent-copies")
-    alpha.restart()
-    if is_confirmed:
-        alpha.command("resent")
-    copy = ERASED._replace(setup_s=ERASED.setup_s - earlier_s)
-    alpha.deliver([copy, copy._replace(serial=300, setup_s=copy.setup_s - 77, talk_s=copy.talk_s + 7)], "export")
-    (group,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
-    assert [each["setup_ms"] for each in group["recorded"]] == 2 * [1000 * int(copy.setup_s)]
-    with pytest.raises(RefusedError, match="may have been recorded twice"):
-        alpha.close(DAY - timedelta(3), "beta")
 
 
 @pytest.mark.parametrize("has_copies", [False, True])

@@ -1,11 +1,8 @@
-"""An export repeats calls with a wrong clock, and names another customer for them. The supplier is paid once."""
-
-import math
+"""An export repeats calls in the wrong time zone, and names another customer for them. The supplier is paid once."""
 
 import pytest
 
-from tests.integration.carrier.sources.service.sources_kit import export
-from tests.integration.carrier.sources.service.test_parallel_sources import draw_calls, read_doubts, read_questions
+from tests.integration.carrier.sources.service.sources_kit import draw_calls, export
 from tests.integration.legs import test_late_trunk_changes
 from tests.integration.legs.kit import ADDRESSES, DAY, amounts_of, deck
 from tests.integration.legs.test_late_trunk_changes import close, transfer
@@ -13,19 +10,23 @@ from tests.integration.service.whole_way_kit import RefusedError
 
 alpha = test_late_trunk_changes.alpha
 CALLS = draw_calls(0, 12, 9_000)
-CHANGES = {
-    "none": lambda call: call,
-    "billed minutes": lambda call: call._replace(talk_s=60 * math.ceil(call.talk_s / 60)),
-    "numbers": lambda call: call._replace(serial=call.serial + 500, called=f"+4420{call.serial:08}"),
-}
+EXPORT_AN_HOUR_OFF = export(call._replace(setup_s=call.setup_s + 3_600) for call in CALLS)
 
 
-def export_an_hour_off(change="none"):
-    return export(CHANGES[change](call)._replace(setup_s=call.setup_s + 3_600) for call in CALLS)
+def discard_copies_and_close(alpha):
+    alpha.wait_until_idle()
+    (group,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
+    assert group["cdrs"] == len(CALLS)
+    with pytest.raises(RefusedError, match="held as possible duplicates"):
+        close(alpha, "gamma", DAY)
+    decision = {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
+    alpha.request("POST", "/v1/rejected-calls", decision)
+    alpha.wait_until_idle()
+    return close(alpha, "gamma", DAY)
 
 
-@pytest.mark.parametrize(("is_moved", "change"), [(False, "none"), *((True, change) for change in CHANGES)])
-def test_copies_on_a_transferred_trunk_are_held(alpha, is_moved, change):
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_copies_on_a_transferred_trunk_are_held(alpha, is_moved):
     alpha.deliver(CALLS, "live")
     terms = {"first_day": str(DAY), "cycle": "day"}
     alpha.request("POST", "/v1/partners", {"partner": "ash", "prices": deck({"44": 5}), "terms": terms})
@@ -33,23 +34,13 @@ def test_copies_on_a_transferred_trunk_are_held(alpha, is_moved, change):
     if is_moved:
         alpha.correct("beta", "reroute")
     alpha.wait_until_idle()
-    alpha.import_file(export_an_hour_off(change), choices={"timezone": "UTC"})
-    read_questions(alpha)
-    (group,) = read_doubts(alpha)
-    assert (group["cdrs"], group["recorded"]) == (len(CALLS), [])
-    decision = {"action": "discard", "cause": group["cause"], "last_ms": group["last_ms"]}
-    alpha.request("POST", "/v1/rejected-calls", decision)
-    alpha.wait_until_idle()
-    assert close(alpha, "gamma", DAY) == -amounts_of(CALLS)["gamma"]
+    alpha.import_file(EXPORT_AN_HOUR_OFF, choices={"timezone": "UTC"})
+    assert discard_copies_and_close(alpha) == -amounts_of(CALLS)["gamma"]
 
 
-def test_copies_whose_trunk_is_assigned_to_the_wrong_partner_are_listed_for_both_sides(alpha):
+def test_copies_whose_trunk_is_assigned_to_the_wrong_partner_are_held(alpha):
     trunk = {"partner": "oak", "direction": "incoming", "address": ["203.0.113.7"], "number_format": "international"}
     alpha.request("PUT", "/v1/declared-trunks/oak", trunk)
     alpha.deliver(CALLS, "live")
-    alpha.import_file(export_an_hour_off().replace(ADDRESSES["beta"], "203.0.113.7"), choices={"timezone": "UTC"})
-    read_questions(alpha)
-    (group,) = read_doubts(alpha)
-    assert sorted(copy["partner"] for copy in group["recorded"]) == ["gamma"] * len(CALLS) + ["oak"] * len(CALLS)
-    with pytest.raises(RefusedError, match="may have been recorded twice"):
-        close(alpha, "gamma", DAY)
+    alpha.import_file(EXPORT_AN_HOUR_OFF.replace(ADDRESSES["beta"], "203.0.113.7"), choices={"timezone": "UTC"})
+    assert discard_copies_and_close(alpha) == -amounts_of(CALLS)["gamma"]

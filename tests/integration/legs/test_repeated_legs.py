@@ -7,10 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from ledgerd.carrier.billing.legs.duplicates import find_repeats
-from ledgerd.carrier.duplicates.known_overlaps import ITSELF, KnownOverlaps, LookBack
-from ledgerd.carrier.duplicates.overlaps.twin_finder import TwinFinder
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
-from tests.integration.legs.kit import Carrier, amounts_of, make_calls
+from tests.integration.carrier.sources.service.sources_kit import list_copies_as_release_1_4
+from tests.integration.legs.kit import ADDRESSES, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -41,51 +40,40 @@ def test_a_forked_call_is_billed_once(alpha, monkeypatch, is_recorded_twice):
     assert not list(alpha.carrier.path.rglob("calls.duckdb.index"))
 
 
-def test_no_period_closes_while_recorded_calls_are_still_being_compared(alpha, monkeypatch):
-    calls = make_calls(3)
-    with monkeypatch.context() as patch:
-        patch.setattr(KnownOverlaps, "look_backs", lambda _: [LookBack(0, ITSELF, 0, -1, 0)])
-        alpha.deliver(calls, "live")
-        with pytest.raises(RefusedError, match="still being checked for duplicates"):
-            alpha.close_day()
+def act(alpha, action, group, **fields):
+    body = {"action": action, "cause": group["cause"], "last_ms": group["last_ms"], **fields}
+    return alpha.request("POST", "/v1/rejected-calls", body)["groups"]
+
+
+def test_possible_duplicates_can_be_decided_one_by_one(alpha):
+    calls = make_calls(2)
+    alpha.deliver(calls, "live")
+    alpha.deliver([call._replace(talk_s=call.talk_s + 30) for call in calls], "import")
+    (held,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
+    assert held["cdrs"] == 2
+    with closing(DeadLetterQueue(alpha.carrier.spool)) as letters:
+        (held,) = act(alpha, "discard", held, ids=[next(iter(letters)).id])
+    assert held["cdrs"] == 1
+    assert act(alpha, "discard", held) == []
     assert alpha.close_day() == amounts_of(calls)
 
 
-def test_no_period_closes_with_twins_that_only_the_review_finds(alpha, monkeypatch):
-    monkeypatch.setattr(TwinFinder, "is_suspected", Mock(return_value=False))
+def test_copies_that_release_1_4_listed_stop_the_closing_until_they_are_dismissed(alpha):
     calls = make_calls(4)
-    alpha.post_cdrs(call.cdr() | {"call_id": f"{server}-{call.serial}@a"} for call in calls for server in "ab")
-    alpha.wait_until_idle()
-    with pytest.raises(RefusedError):
-        alpha.close_day()
+    alpha.deliver(calls, "live")
+    alpha.stop()
+    times = [(int(1000 * call.setup_s), call.talk_s) for call in calls[:2]]
+    list_copies_as_release_1_4(alpha.carrier.spool / "vault", ADDRESSES, times)
+    alpha.restart()
     (recorded,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
-    assert recorded["cdrs"] == len(calls)
-
-
-def test_copies_that_were_recorded_before_the_evidence_are_listed_until_they_are_dismissed(alpha):
-    calls = make_calls(4)
-    for own in (calls[:2], calls[2:]):
-        alpha.post_cdrs(call.cdr() | {"call_id": f"{server}-{call.serial}@a"} for call in own for server in "ab")
-        alpha.wait_until_idle()
-    held, recorded = alpha.request("GET", "/v1/rejected-calls")["groups"]
-    assert (held["cdrs"], recorded["cdrs"]) == (2, 2)
     expected = [(partner, call.talk_s) for call in calls[:2] for partner in ("beta", "gamma")]
     assert [(call["partner"], call["seconds"]) for call in recorded["recorded"]] == expected
-
-    def act(action, group, **fields):
-        body = {"action": action, "cause": group["cause"], "last_ms": group["last_ms"], **fields}
-        return alpha.request("POST", "/v1/rejected-calls", body)["groups"]
-
-    with closing(DeadLetterQueue(alpha.carrier.spool)) as letters:
-        held, _ = act("discard", held, ids=[next(iter(letters)).id])
-    assert held["cdrs"] == 1
-    assert act("discard", held) == [recorded]
     with pytest.raises(RefusedError, match="already recorded"):
-        act("discard", recorded)
+        act(alpha, "discard", recorded)
     with pytest.raises(RefusedError, match="may have been recorded twice"):
         alpha.close_day()
-    assert act("dismiss", recorded) == []
-    assert alpha.close_day() == amounts_of(calls + calls[:2])
+    assert act(alpha, "dismiss", recorded) == []
+    assert alpha.close_day() == amounts_of(calls)
 
 
 @pytest.mark.parametrize("sources", [("live", "import"), ("import", "live")])

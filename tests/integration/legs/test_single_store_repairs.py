@@ -3,6 +3,7 @@
 import shutil
 import sqlite3
 from contextlib import closing
+from datetime import timedelta
 from decimal import Decimal
 
 import msgspec
@@ -10,6 +11,7 @@ import pytest
 
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.carrier.audit.text_report import describe_report
+from tests.integration.carrier.sources.service.sources_kit import list_copies_as_release_1_4, make_day
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -54,25 +56,22 @@ def test_a_missing_side_that_was_resent_after_a_backup_is_no_task_after_the_rest
     assert alpha.close_day() == amounts_of(calls)
 
 
-@pytest.mark.parametrize("outage_calls", [0, 100])
-def test_a_restored_router_lacks_only_the_hours_that_the_chain_lacks_too(alpha, outage_calls):
-    """A feed of twelve calls an hour, for four days. The last day's calls arrive after the backup."""
-    calls = [
-        call._replace(setup_s=call.setup_s - 600 * call.serial - 3 * 86_400, called=f"+44207946{call.serial:04}")
-        for call in make_calls(4 * 288)
-    ]
-    earlier, later = calls[: 3 * 288], calls[3 * 288 : len(calls) - outage_calls]
+@pytest.mark.parametrize("has_outage", [False, True])
+def test_a_restored_router_lacks_only_the_days_that_the_chain_lacks_too(alpha, has_outage):
+    """The calls of the last three days arrive after the backup. With an outage, the feed ends after the first."""
+    earlier = [call for back in (5, 4, 3) for call in make_day(back)]
+    later = [call for back in ((2,) if has_outage else (2, 1, 0)) for call in make_day(back)]
     alpha.deliver(earlier, "live")
     backup = alpha.back_up()
     alpha.deliver(later, "live")
     alpha.put_back(backup, "agent/vault")
     alpha.deliver(later, "export")
     alpha.command("resent")
-    if outage_calls:
-        with pytest.raises(RefusedError, match=r"an estimated \d\d calls"):
+    if has_outage:
+        with pytest.raises(RefusedError, match=f"an estimated 72 calls .* sent none since {DAY - timedelta(1)} 00:00"):
             alpha.close_day()
     else:
-        assert alpha.close_day() == amounts_of(later)
+        assert alpha.close_day() == amounts_of(make_day(0))
 
 
 def test_the_audit_lists_the_rows_that_the_routers_vault_has_lost_and_accepts_no_other_gap(alpha, tmp_path):
@@ -133,11 +132,13 @@ def decide(alpha, action, group):
 def test_calls_and_tasks_outlast_the_routers_vault(alpha):
     *calls, one_sided = make_calls(20)
     twins, calls = calls[:4], calls[4:]
-    for own in (twins[:2], twins[2:]):
-        alpha.post_cdrs(call.cdr() | {"call_id": f"{server}-{call.serial}@a"} for call in own for server in "ab")
-        alpha.wait_until_idle()
-    held, recorded = alpha.request("GET", "/v1/rejected-calls")["groups"]
-    decide(alpha, "discard", held)
+    alpha.post_cdrs(call.cdr() | {"call_id": f"{server}-{call.serial}@a"} for call in twins for server in "ab")
+    alpha.wait_until_idle()
+    alpha.stop()
+    times = [(int(1000 * call.setup_s), call.talk_s) for call in twins]
+    list_copies_as_release_1_4(alpha.carrier.spool / "vault", ADDRESSES, times)
+    alpha.restart()
+    (recorded,) = alpha.request("GET", "/v1/rejected-calls")["groups"]
     alpha.post_cdrs([{name: value for name, value in one_sided.cdr().items() if name != "src_ip"}])
     alpha.deliver(calls[:10], "live")
     alpha.stop()
@@ -150,7 +151,7 @@ def test_calls_and_tasks_outlast_the_routers_vault(alpha):
     with pytest.raises(RefusedError, match="may have been recorded twice"):
         alpha.close_day()
     for partner in ADDRESSES:
-        rows = "".join(f"b-{call.serial}@a\n" for call in twins[:2])
+        rows = "".join(f"b-{call.serial}@a\n" for call in twins)
         alpha.correct(partner, "withdraw", file=upload(f"call_id\n{rows}"))
     decide(alpha, "dismiss", recorded)
     alpha.wait_until_idle()

@@ -208,7 +208,7 @@ def test_a_week_that_was_never_imported_needs_a_confirmation(alpha):
     expect(alpha, beta=40)
     (obstacle,) = until(lambda: obstacles(alpha, "beta", period), lambda found: found[0]["kind"] == "silent_days")
     assert f"70 calls (1.2 minutes) from {day(78)} to {day(72)}" in obstacle["text"]
-    with pytest.raises(RefusedError, match="a source sent none"):
+    with pytest.raises(RefusedError, match="for which none have arrived"):
         post(alpha, "beta", "balances", step="send", period=period)
     post(alpha, "beta", "balances", step="send", period=f"{day(80)}..{day(78)}", missing=10)
     send(range(72, 78))

@@ -1,6 +1,6 @@
 """The reference carrier's calls in any mix of live CDRs and overlapping exports give the model's amounts and ratios.
 
-That includes exports with a wrong clock, billed minutes, other numbers or other Call-IDs.
+That includes exports in the wrong time zone, or with billed minutes, other numbers or other Call-IDs.
 
 For a long run, set LEDGERD_HISTORIES to a range of seeds, such as 1-50.
 """
@@ -16,7 +16,7 @@ from random import Random
 from typing import NamedTuple
 
 import pytest
-from harness.reference_carrier.installation import add_partner, chain_path, confirm_start, declare_trunks, read_balances
+from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks, read_balances
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import INCOMING, REGION, Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
@@ -89,6 +89,18 @@ class Flaws(NamedTuple):
         shift_s = draw.choice([0, 3_600 * draw.choice([-5, 1, 2]), draw.choice([-1, 1]) * draw.randrange(10, 5_000)])
         return cls(shift_s, *(draw.random() < 0.5 for _ in range(3)))
 
+    @classmethod
+    def draw_recognisable(cls, draw):
+        """Return flaws that leave enough of each call to recognise its copy."""
+        zone_s = 3_600 * draw.choice([-5, 1, 2])
+        flaws = [
+            cls(zone_s),
+            cls(zone_s, has_other_callers=True),
+            cls(has_billed_minutes=True),
+            cls(has_other_callers=True),
+        ]
+        return draw.choice(flaws)._replace(has_other_call_ids=draw.random() < 0.5)
+
     def apply(self, call):
         """Return the call as the export has it, which is also how it is billed if no other source has it."""
         return call._replace(
@@ -144,17 +156,8 @@ def declare_formats(alpha, partners):
     alpha.wait_until_idle()
 
 
-def is_stopped_by_copies(alpha, partner, shape):
-    """Return whether the review, which precedes a closing, finds calls that may be recorded twice."""
-    period = f"{shape.first_day}..{TODAY - timedelta(1)}"
-    alpha.request("GET", f"{chain_path(partner)}/settlement/statements/{partner.name}/{period}")
-    alpha.wait_until_idle()
-    kinds = {item["kind"] for item in alpha.request("GET", "/v1/reconciliation")["items"]}
-    return bool(kinds & {"parallel_sources", "recorded_twice"})
-
-
 @pytest.mark.parametrize("seed", SEEDS)
-def test_an_export_that_does_not_mark_failovers_gives_the_model_or_stops_the_closing(tmp_path, seed):
+def test_an_export_that_does_not_mark_failovers_gives_the_amounts_of_the_model(tmp_path, seed):
     """Without a Call-ID and the flag, a failover between two trunks of one supplier looks like a redial."""
     draw = Random(seed)
     shape = Shape(today=TODAY, seed=seed, partners=5, with_ledgerd=0, days=3, prefixes=400, us_rows=60)
@@ -169,15 +172,14 @@ def test_an_export_that_does_not_mark_failovers_gives_the_model_or_stops_the_clo
         declare_formats(alpha, partners)
         import_calls(alpha, partners, layout._replace(without=layout.without | {"Call-ID", "Last CDR"}).write(calls))
         alpha.wait_until_idle()
-        items = alpha.request("GET", "/v1/reconciliation")["items"]
-        in_doubt = sum(item["size"]["calls"] for item in items if item["kind"] == "unclear_attempts")
+        assert alpha.request("GET", "/v1/reconciliation")["items"] == []
         excess = []
         for partner in partners:
             assert read_balances(alpha.request, partner) == model.balances(partner)
             figures = alpha.request("GET", f"{chain_path(partner)}/records/figures?carrier=alpha")["total"]
             excess.append(figures["records"] - model.attempts[partner])
         assert min(excess) == 0
-        assert sum(excess) <= in_doubt
+        assert sum(excess) <= sum(call.refused_by is not None for call in calls)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -212,7 +214,6 @@ def test_amounts_and_answer_ratios_equal_the_model(tmp_path, seed):
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("has_other_called", [False, True], ids=["same called", "other called"])
 def test_flawed_exports_give_the_model_once_their_doubtful_rows_are_discarded(tmp_path, seed, has_other_called):
-    """Copies that also have another called number may be too different to be held. They then stop the closing."""
     draw = Random(seed)
     shape = Shape(today=TODAY, seed=seed, partners=5, with_ledgerd=0, days=5, prefixes=400, us_rows=60)
     partners = make_partners(shape)
@@ -223,7 +224,7 @@ def test_flawed_exports_give_the_model_once_their_doubtful_rows_are_discarded(tm
     live = [call for call in calls[120:360] if draw.random() < 0.8]
     sources = [(traffic.arrivals(live), dict(zip(live, live, strict=True)))]
     for window in (calls[:230], calls[250:]):
-        flaws = Flaws.draw(draw)._replace(has_other_called=has_other_called)
+        flaws = Flaws(has_other_called=True) if has_other_called else Flaws.draw_recognisable(draw)
         reported = dict(zip(window, map(flaws.apply, window), strict=True))
         rows = draw.choice([[*reported.values()], draw.sample([*reported.values()], len(window))])
         sources.append((Layout.draw(draw).write(rows), reported))
@@ -244,8 +245,7 @@ def test_flawed_exports_give_the_model_once_their_doubtful_rows_are_discarded(tm
         for group in groups["groups"]:
             assert group["may_be_duplicates"]
             discard(alpha, group)
-        if not (has_other_called and is_stopped_by_copies(alpha, partners[0], shape)):
-            check_accounts(alpha, partners, Model(list(billed.values())))
+        check_accounts(alpha, partners, Model(list(billed.values())))
 
 
 def test_a_doubt_stops_the_closing_until_it_is_decided(tmp_path):
@@ -269,5 +269,4 @@ def test_a_doubt_stops_the_closing_until_it_is_decided(tmp_path):
             alpha.request("POST", *closing)
         assert discard_doubts(alpha) == sum(-call.talk_ms % 60_000 > 1_000 for call in calls)
         check_accounts(alpha, partners, Model(calls))
-        confirm_start(alpha.request, customer, period)
         alpha.request("POST", *closing)

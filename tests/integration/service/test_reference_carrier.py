@@ -13,7 +13,6 @@ import pytest
 from harness.reference_carrier.installation import (
     add_partner,
     chain_path,
-    confirm_start,
     declare_trunks,
     first_terms,
     read_balances,
@@ -64,7 +63,6 @@ def test_partners_without_ledgerd_get_statements_that_equal_the_model(tmp_path):
         check_accounts(alpha, partners, model)
         for partner in partners:
             path, period = f"{chain_path(partner)}/settlement", f"{shape.first_day}..{last_day}"
-            confirm_start(alpha.request, partner, period)
             alpha.request("POST", f"{path}/balances", {"partner": partner.name, "period": period, "step": "send"})
             (payment,) = alpha.request("GET", f"{path}/statements/{partner.name}/{period}")["payments"]
             assert Decimal(payment["amount"]) == abs(model.balance(partner, shape.first_day, last_day)) > 0
@@ -94,7 +92,6 @@ def test_every_account_equals_the_model(tmp_path, monkeypatch, virtual_machine, 
         two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls)))
         check_accounts(two.alpha, partners, model := Model(calls))
         last_day = TODAY - timedelta(3)
-        confirm_start(two.alpha.request, joined, f"{shape.first_day}..{last_day}")
         two.alpha.rebuild()
         check_accounts(two.alpha, partners, model)
         assert two.settle(two.alpha, f"{shape.first_day}..{last_day}") == -100 * model.balance(

@@ -17,7 +17,7 @@ import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.admin import NewPartitions, RecordsToDelete
 from harness.kafka_broker import ROOT, KafkaBroker, why_no_broker
-from harness.reference_carrier.installation import add_partner, chain_path, confirm_start, declare_trunks, first_terms
+from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks, first_terms
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
@@ -128,7 +128,6 @@ def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, b
         two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls[400:])))
         check_accounts(alpha, partners, model := Model(calls))
         owed = model.balance(joined, shape.first_day, LAST_DAY)
-        confirm_start(alpha.request, joined, f"{shape.first_day}..{LAST_DAY}")
         assert two.settle(alpha, f"{shape.first_day}..{LAST_DAY}") == -100 * owed
         status = alpha.request("GET", "/v1/chains")
         assert status["prepared_calls"]
@@ -211,7 +210,6 @@ def test_no_message_is_missed_silently_after_a_restore_an_outage_or_expiry(tmp_p
         workers.produce(cdrs)
         alpha.command("resent")
         check_accounts(alpha, partners, Model(first + second + third))
-        confirm_start(alpha.request, partners[0], step["period"])
         until(close)
 
         call = next(call for call in second if call.talk_ms)
@@ -314,7 +312,6 @@ def test_the_standby_takes_over_with_the_workers(tmp_path, monkeypatch, broker):
 
         alpha.request("POST", "/v1/books/confirmation", {})
         alpha.partner, alpha.chain = partners[0].name, f"{partners[0].name}-own"
-        confirm_start(alpha.request, partners[0], f"{shape.first_day}..{LAST_DAY}")
         until(lambda: alpha.sign(f"{shape.first_day}..{LAST_DAY}", "send"))
         payments = alpha.review(f"{shape.first_day}..{LAST_DAY}")["payments"]
         assert cents_from_alpha(payments) == -100 * model.balance(partners[0], shape.first_day, LAST_DAY)

@@ -6,7 +6,14 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.integration.carrier.sources.service.sources_kit import HEADER, carrier, export, list_sources, undo
+from tests.integration.carrier.sources.service.sources_kit import (
+    HEADER,
+    carrier,
+    export,
+    list_sources,
+    read_notice,
+    undo,
+)
 from tests.integration.legs.kit import ADDRESSES, MIDNIGHT_S, amounts_of, make_calls
 from tests.integration.service.whole_way_kit import RefusedError, until
 
@@ -90,25 +97,23 @@ def test_an_import_asks_about_short_numbers_until_it_is_undone(tmp_path):
         assert alpha.close_day() == amounts_of(CALLS)
 
 
-def test_rows_that_may_be_a_failover_or_a_redial_stop_the_closing_once(tmp_path):
-    def failure(call, seconds_before):
-        setup, _, *numbers, _, customer, supplier = (
-            call._replace(setup_s=call.setup_s - seconds_before).row().split(",")
-        )
-        return ",".join([setup, "", *numbers, "0", customer, supplier])
-
-    first, second = CALLS[:10], CALLS[10:]
-    failures = [failure(call, 4) for call in first[:3]] + [failure(call, 90) for call in first[3:8]]
-    with carrier(tmp_path) as alpha:
-        notes = alpha.import_file(export(first) + "".join(failures), choices=IN_UTC)["source"]["notes"]
-        assert sum(note.startswith("3 unanswered rows may be a failover or a redial") for note in notes) == 1
-        alpha.wait_until_idle()
-        with pytest.raises(RefusedError, match="answer ratio of this period may count 3 calls without an answer"):
-            alpha.close_day()
-        confirm(alpha)
-        alpha.import_file(export(second) + failure(second[0], 4), choices=IN_UTC)
-        alpha.wait_until_idle()
-        assert alpha.close_day() == amounts_of(CALLS)
+def test_a_followed_export_continues_from_a_position_of_release_1_4(tmp_path):
+    inbox, config = watch_exports(tmp_path, place="follow")
+    with carrier(tmp_path, config) as alpha:
+        put(inbox / "calls.csv", export(CALLS[:10]))
+        wait_for_rows(alpha, 10)
+        alpha.stop()
+        (path,) = alpha.carrier.spool.rglob("switch.export.json")
+        position = json.loads(path.read_text())
+        position["summary"]["doubts"] = [
+            {"subject": "failovers", "calls": 1, "seconds": 0, "from_ms": 1, "until_ms": 2}
+        ]
+        path.write_text(json.dumps(position))
+        put(inbox / "calls.csv", export(CALLS))
+        alpha.restart()
+        listed = wait_for_rows(alpha, 20)
+        assert [fates(each) for each in listed["sources"]] == [{"read": 20, "recorded": 20}]
+        assert (listed["questions"], alpha.close_day()) == ([], amounts_of(CALLS))
 
 
 def with_start_and_end(calls):
@@ -140,7 +145,7 @@ def test_durations_that_include_ringing_stop_the_closing_once_for_a_source(tmp_p
 
 
 @pytest.mark.parametrize("way", ["import", "watch", "preview", "choice"])
-def test_durations_that_may_include_ringing_are_confirmed_once(tmp_path, way):
+def test_durations_that_may_include_ringing_are_a_notice_until_they_are_confirmed(tmp_path, way):
     inbox, config = watch_exports(tmp_path)
     rows = (call.row().split(",") for call in CALLS)
     text = "Start,Caller,Called,Duration (s),Orig IP,Term IP\n" + "".join(",".join(row[1:]) for row in rows)
@@ -157,11 +162,11 @@ def test_durations_that_may_include_ringing_are_confirmed_once(tmp_path, way):
         if way != "choice":
             until(lambda: "The durations in calls.csv were taken for talk time" in alpha.command("sources", "list"))
         if way in {"import", "watch"}:
-            with pytest.raises(RefusedError, match=r"wrong by 20 calls \(3.3 minutes\) .* in doubt, worth about"):
-                alpha.close_day()
+            assert "This concerns 20 calls (3.3 minutes)" in read_notice(alpha)
+        assert alpha.close_day() == amounts_of(CALLS)
+        if way in {"import", "watch"}:
             confirm(alpha)
         assert list_sources(alpha)["questions"] == []
-        assert alpha.close_day() == amounts_of(CALLS)
 
 
 @pytest.mark.parametrize(("count", "questions"), [(1, 1), (100, 0)])

@@ -161,12 +161,13 @@ def test_lost_legs_of_both_directions_do_not_cancel_out(alpha):
 
     post(leg(0, 100, "inbound", BETA), leg(0, 100, "outbound", GAMMA))
     post(leg(10, 200, "inbound", BETA), leg(30, 400, "outbound", GAMMA))
-    assert alpha.stopped() == set(ADDRESSES)
+    assert (alpha.stopped(), alpha.noticed()) == (set(), set(ADDRESSES))
     post(leg(10, 200, "outbound", GAMMA), leg(30, 400, "inbound", BETA))
-    assert (alpha.stopped(), alpha.cents()) == (set(), model([Transit("beta", "gamma", 700)]))
+    assert (alpha.stopped(), alpha.noticed()) == (set(), set())
+    assert alpha.cents() == model([Transit("beta", "gamma", 700)])
 
 
-def test_lost_legs_that_look_like_the_only_forwarded_call_stop_the_closing(alpha):
+def test_lost_legs_that_look_like_the_only_forwarded_call_are_a_notice(alpha):
     def import_for(partner, direction, *calls):
         rows = (
             f"{NOON + timedelta(hours=hour):%F %T},+33199001234,+44207946090{last},{hour}0\n" for hour, last in calls
@@ -177,15 +178,15 @@ def test_lost_legs_that_look_like_the_only_forwarded_call_stop_the_closing(alpha
 
     import_for("beta", "incoming", (1, 1))
     import_for("gamma", "outgoing", (1, 1))
-    assert alpha.stopped() == set()
+    assert alpha.noticed() == set()
     # One byte of each number's hash is kept, so one of three pairs of numbers is all but sure to differ.
     for hour in (2, 3, 4):
         import_for("beta", "incoming", (hour, hour))
         import_for("gamma", "outgoing", (hour, hour + 3))
-        if stopped := alpha.stopped():
+        if noticed := alpha.noticed():
             break
-    assert stopped == set(ADDRESSES)
-    alpha.account_request("beta", "balances", step="send", missing=1)
+    assert (alpha.stopped(), noticed) == (set(), set(ADDRESSES))
+    alpha.account_request("beta", "balances", step="send")
 
 
 def test_calls_that_are_erased_before_they_reach_an_account_still_stop_the_closing(alpha):

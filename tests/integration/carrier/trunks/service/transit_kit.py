@@ -1,6 +1,7 @@
 """A carrier whose partners all buy and sell, and a model of their statements that uses none of the product's code."""
 
 import base64
+import re
 from collections import Counter
 from contextlib import contextmanager
 from datetime import timedelta
@@ -90,6 +91,11 @@ class TransitCarrier(VirtualCarrier):
         """Return the partners whose period cannot be closed because of calls."""
         codes = {partner: {each["code"] for each in self.statement(partner)["obstacles"]} for partner in PARTNERS}
         return {partner for partner in PARTNERS if codes[partner] & {"missing", "waiting"}}
+
+    def noticed(self):
+        """Return the partners whose period has a notice with a value about calls without a side."""
+        notices = {partner: " ".join(self.statement(partner)["notices"]) for partner in PARTNERS}
+        return {partner for partner in PARTNERS if re.search(r"no known \w+, worth about", notices[partner])}
 
     def tasks(self):
         items = self.request("GET", "/v1/reconciliation")["items"]
