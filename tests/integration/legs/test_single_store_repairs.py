@@ -68,7 +68,7 @@ def test_a_restored_router_lacks_only_the_days_that_the_chain_lacks_too(alpha, h
     alpha.deliver(later, "export")
     alpha.command("resent")
     if has_outage:
-        with pytest.raises(RefusedError, match=f"an estimated 72 calls .* sent none since {DAY - timedelta(1)} 00:00"):
+        with pytest.raises(RefusedError, match=f"an estimated .* sent none since {DAY - timedelta(1)} 00:00"):
             alpha.close_day()
     else:
         assert alpha.close_day() == amounts_of(make_day(0))

@@ -119,7 +119,7 @@ async def _read_priced(facts: Facts, findings: list[Finding]) -> list[OwnCalls]:
         return [calls for calls in settled if calls.priced and facts.partner in {"", calls.partner}]
 
     priced = priced_in((await facts.read_balance()).flow.chains)
-    if priced or not any(finding.kind in _ESTIMATED for finding in findings):
+    if priced or not any(finding.kind in _ESTIMATED or not finding.stops_closing for finding in findings):
         return priced
     before = facts.days[0] - COMPARED_DAYS, facts.days[0] - 1
     return priced_in(await asyncio.gather(*(count_chain(runner, before) for runner in facts.runners)))

@@ -6,9 +6,9 @@ Source: docs/operate/duplicates.md, and docs/settle/checks.md, "Notices".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from functools import partial
-from itertools import combinations, product
+from itertools import combinations
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
@@ -67,7 +67,7 @@ def find_listed_copies(facts: Facts) -> Iterator[Finding]:
 
 
 def find_uncompared_feeds(facts: Facts) -> Iterator[Finding]:
-    """Point out two feeds that have calls of the same partner and days, but no call in common."""
+    """Point out two feeds that have calls of the same partner and days, but no call in common, even through others."""
     if len(facts.hours) < 2:
         return
     partners = facts.router.sources.counts.read_partners()
@@ -76,7 +76,7 @@ def find_uncompared_feeds(facts: Facts) -> Iterator[Finding]:
     for source, other in combinations(sorted(facts.hours), 2):
         common_partners = partners[source] & partners[other]
         decision = f"uncompared/{source}/{other}".encode()
-        is_compared = any(frozenset(pair) in compared for pair in product(layouts_named(source), layouts_named(other)))
+        is_compared = not _linked_layouts(layouts_named(source), compared).isdisjoint(layouts_named(other))
         is_concerned = facts.partner in common_partners if facts.partner else bool(common_partners)
         if is_compared or not is_concerned or log.is_ignored(decision):
             continue
@@ -97,6 +97,14 @@ def find_uncompared_feeds(facts: Facts) -> Iterator[Finding]:
             span_ms = day * DAY_MS, (day + 1) * DAY_MS
             size = Size(fewer.calls, fewer.seconds)
             yield Finding("parallel_sources", "", *span_ms, size, stops_closing=False, question=question)
+
+
+def _linked_layouts(layouts: Iterable[int], pairs: Collection[frozenset[int]]) -> set[int]:
+    """Return some layouts, and all that a chain of pairs leads to."""
+    linked = set(layouts)
+    while further := {layout for pair in pairs if pair & linked for layout in pair} - linked:
+        linked |= further
+    return linked
 
 
 def _sum_by_day(hours: Hours, span: range) -> dict[int, HourCount]:

@@ -161,7 +161,7 @@ def test_lost_legs_of_both_directions_do_not_cancel_out(alpha):
 
     post(leg(0, 100, "inbound", BETA), leg(0, 100, "outbound", GAMMA))
     post(leg(10, 200, "inbound", BETA), leg(30, 400, "outbound", GAMMA))
-    assert (alpha.stopped(), alpha.noticed()) == (set(), set(ADDRESSES))
+    assert (alpha.stopped(), alpha.noticed()) == (set(), {"beta", "gamma"})
     post(leg(10, 200, "outbound", GAMMA), leg(30, 400, "inbound", BETA))
     assert (alpha.stopped(), alpha.noticed()) == (set(), set())
     assert alpha.cents() == model([Transit("beta", "gamma", 700)])
@@ -185,7 +185,7 @@ def test_lost_legs_that_look_like_the_only_forwarded_call_are_a_notice(alpha):
         import_for("gamma", "outgoing", (hour, hour + 3))
         if noticed := alpha.noticed():
             break
-    assert (alpha.stopped(), noticed) == (set(), set(ADDRESSES))
+    assert (alpha.stopped(), noticed) == (set(), {"beta", "gamma"})
     alpha.account_request("beta", "balances", step="send")
 
 
