@@ -192,7 +192,9 @@ async def test_copies_that_release_1_4_listed_are_named_and_dismissed(alpha, pag
     cdrs = [kamailio_cdr(server, OWN_ADDRESS, ADDRESSES["beta"], talk_s=100, end_ms=end_ms) for server in "ab"]
     alpha.send([cdr | {"to": "sip:+442079460123@example.net"} for cdr in cdrs])
     until_equal(lambda: alpha.owed_to("beta"), 2)
+    alpha.stop()
     list_copies_as_release_1_4(alpha.carrier.spool / "vault", ["beta"], [(end_ms - 100_000, 100)])
+    alpha.start()
     await sign_in(alpha, page, faults)
     task = page.get_by_role("listitem").filter(has_text="These calls may be billed twice")
     await expect(task).to_contain_text("100 s")

@@ -1,4 +1,4 @@
-"""A deck that is stored with a doubtful unit or increment stops the closing of its calls, until a person answers."""
+"""A deck that is stored with a doubtful unit stops the closing of its calls. A missing increment is a notice."""
 
 from datetime import timedelta
 from decimal import Decimal
@@ -7,7 +7,7 @@ import pytest
 
 from ledger.errors import StoreError
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile
-from tests.integration.carrier.sources.service.sources_kit import carrier, list_sources
+from tests.integration.carrier.sources.service.sources_kit import carrier, list_sources, read_notice, review
 from tests.integration.legs.kit import DAY, amounts_of, make_calls, upload
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -27,26 +27,30 @@ def change_rates(alpha, text, *options, day=DAY):
     return " ".join(output.split())
 
 
-@pytest.mark.parametrize(
-    ("text", "answer", "as_read"),
-    [
-        (IN_CENTS, ("--rate-unit", "cents"), 100 * AMOUNT),
-        (WITH_TERMS, ("--increment", "60/60"), PER_SECOND),
-        (PLAIN, ("--increment", "60/60"), PER_SECOND),
-    ],
-    ids=["unit", "increment in a text", "no increment"],
-)
-def test_the_closing_waits_for_the_deck_to_be_uploaded_with_the_answer(tmp_path, text, answer, as_read):
+def test_the_closing_waits_for_the_deck_to_be_uploaded_with_its_unit(tmp_path):
     with carrier(tmp_path) as alpha:
         alpha.deliver(CALLS, "import")
-        assert "cannot be closed until you answer" in change_rates(alpha, text)
+        assert "cannot be closed until you answer" in change_rates(alpha, IN_CENTS)
         with pytest.raises(RefusedError, match="20 calls"):
             alpha.close_day("beta")
         (question,) = list_sources(alpha)["questions"]
-        assert abs(Decimal(question["worth"]["amount"]) - as_read) <= Decimal("0.005")
+        assert Decimal(question["worth"]["amount"]) == 100 * AMOUNT
         assert f"upload the deck again from {DAY}" in question["text"]
         assert alpha.close_day("gamma") == {"gamma": amounts_of(CALLS)["gamma"]}
-        assert "cannot be closed" not in change_rates(alpha, text, *answer)
+        assert "cannot be closed" not in change_rates(alpha, IN_CENTS, "--rate-unit", "cents")
+        assert (list_sources(alpha)["questions"], alpha.close_day("beta")) == ([], {"beta": AMOUNT})
+
+
+@pytest.mark.parametrize("text", [WITH_TERMS, PLAIN], ids=["increment in a text", "no increment"])
+def test_a_missing_increment_is_a_notice_until_the_deck_is_uploaded_with_it(tmp_path, text):
+    with carrier(tmp_path) as alpha:
+        alpha.deliver(CALLS, "import")
+        assert "cannot be closed" not in change_rates(alpha, text)
+        assert f"upload the deck again from {DAY}" in read_notice(alpha)
+        assert review(alpha)["obstacles"] == []
+        (question,) = list_sources(alpha)["questions"]
+        assert abs(Decimal(question["worth"]["amount"]) - PER_SECOND) <= Decimal("0.005")
+        change_rates(alpha, text, "--increment", "60/60")
         assert (list_sources(alpha)["questions"], alpha.close_day("beta")) == ([], {"beta": AMOUNT})
 
 
