@@ -91,14 +91,9 @@ class Flaws(NamedTuple):
 
     @classmethod
     def draw_recognisable(cls, draw):
-        """Return flaws that leave enough of each call to recognise its copy."""
+        """Return flaws that leave enough of each call to recognise its copy, even if it was not answered."""
         zone_s = 3_600 * draw.choice([-5, 1, 2])
-        flaws = [
-            cls(zone_s),
-            cls(zone_s, has_other_callers=True),
-            cls(has_billed_minutes=True),
-            cls(has_other_callers=True),
-        ]
+        flaws = [cls(zone_s), cls(zone_s, has_other_callers=True), cls(has_billed_minutes=True)]
         return draw.choice(flaws)._replace(has_other_call_ids=draw.random() < 0.5)
 
     def apply(self, call):
