@@ -104,7 +104,8 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "possible_duplicates": (
         "{size}{with_partner} that could not be recorded yet (held as possible duplicates)",
-        "Review them under “Rejected” on the start page. Discard duplicates, and record separate calls",
+        "Review them under “Rejected” on the start page. Discard duplicates, and record separate calls. If a file "
+        "was read in the wrong time zone, undo its import instead",
         "ledgerctl dead list --spool {spool}",
     ),
     "recorded_twice": (

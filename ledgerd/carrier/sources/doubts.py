@@ -32,7 +32,12 @@ class DoubtLog:
     @staticmethod
     def add(db: sqlite3.Connection, file: int, source: str, doubts: Sequence[CallDoubt]) -> None:
         """Add a file's doubts, except those that were accepted for its source."""
-        rows = [(file, source, d.subject, d.from_ms, d.until_ms, d.calls, d.seconds) for d in doubts]
+        # Release 1.4 may have left a doubt about failovers in the position of a followed export.
+        rows = [
+            (file, source, d.subject, d.from_ms, d.until_ms, d.calls, d.seconds)
+            for d in doubts
+            if d.subject != "failovers"
+        ]
         if db.executemany(_ADD, rows).rowcount > 0:
             figures = [(file, source, msgspec.msgpack.encode(each)) for doubt in doubts for each in doubt.figures]
             db.executemany("INSERT INTO differing_charge VALUES (?, ?, ?)", figures)

@@ -64,7 +64,8 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
     for question in listed["questions"]:
         worth = ", worth about {amount} {currency}".format(**question["worth"]) if question["worth"] else ""
         print_line("")
-        print_line(f"Question {question['id']} (about {format_count(question['size']['calls'], 'call')}{worth}):")
+        label = "Question" if question.get("stops_closing", True) else "Notice"
+        print_line(f"{label} {question['id']} (about {format_count(question['size']['calls'], 'call')}{worth}):")
         print_line(question["text"])
         if question["can_confirm"]:
             print_line(f"If {question['finding']}, run: ledgerctl sources confirm {question['id']}")

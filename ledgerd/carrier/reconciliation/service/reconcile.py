@@ -32,6 +32,7 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.partner_rates import list_tariffs
 from ledgerd.carrier.sources.gaps.silent_days import COMPARED_DAYS
+from ledgerd.carrier.sources.source_counts import DAY_HOURS, sum_counts
 from ledgerd.carrier.statements.own_calls import OwnCalls
 from ledgerd.carrier.trunks.trunks_file import format_trunk
 from ledgerd.intake.agent.call_counts import DELIVERED, RECEIVED, read_call_counts
@@ -96,19 +97,28 @@ async def _find_within_scope(facts: Facts) -> list[Finding]:
 def _with_partners_share(facts: Facts, findings: list[Finding]) -> list[Finding]:
     """Return the findings, with the estimates reduced to the partner's share of the traffic. Blocks."""
     received = delivered = Size()
-    for count in read_call_counts(facts.router.vault, facts.days[0] - COMPARED_DAYS, facts.days[1]):
+    first_day = facts.days[0] - COMPARED_DAYS
+    last_day = facts.days[1]
+    for count in read_call_counts(facts.router.vault, first_day, last_day):
         if count.outcome == RECEIVED:
             received += Size(count.calls, count.seconds)
         elif (count.outcome, count.partner) == (DELIVERED, facts.partner):
             delivered += Size(count.calls, count.seconds)
-    if not (0 < delivered.calls < received.calls and received.seconds):
-        return findings
 
-    def share_of(size: Size) -> Size:
-        calls = -(-size.calls * delivered.calls // received.calls)
-        return Size(calls, -(-size.seconds * delivered.seconds // received.seconds))
+    def with_share(finding: Finding) -> Finding:
+        whole = received
+        if finding.question and finding.question.source in facts.hours:
+            # All of a small source's calls may be this partner's.
+            hours = facts.hours[finding.question.source].items()
+            sums = sum_counts(count for hour, count in hours if first_day <= hour // DAY_HOURS <= last_day)
+            whole = Size(sums.calls, sums.seconds)
+        if not (0 < delivered.calls < whole.calls and whole.seconds):
+            return finding
+        calls = -(-finding.size.calls * delivered.calls // whole.calls)
+        seconds = -(-finding.size.seconds * delivered.seconds // whole.seconds)
+        return finding._replace(size=Size(calls, seconds))
 
-    return [each._replace(size=share_of(each.size)) if each.kind in _ESTIMATED else each for each in findings]
+    return [with_share(finding) if finding.kind in _ESTIMATED else finding for finding in findings]
 
 
 async def _read_priced(facts: Facts, findings: list[Finding]) -> list[OwnCalls]:

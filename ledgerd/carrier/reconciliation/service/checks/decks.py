@@ -111,7 +111,7 @@ def _about_partner(
                 id=question_id("deck", partner, key, subject, sorted(by_upload)),
                 source="",
                 text=f"In the account with {partner}, {reading}. {others}upload the deck again from {start} with that "
-                "answer. The value is what its calls cost as it is read now. A confirmation also applies to later "
+                "answer. Its calls are valued at the rates as read. A confirmation also applies to later "
                 "decks.",
                 confirm=partial(profile.confirm_deck, key, by_upload[number]),
             )

@@ -120,8 +120,8 @@ def _about_end(facts: Facts, source: str, pace: Pace, silent: range, *, stops_cl
     question = Question(
         id=question_id("end", source, silent.start),
         source=source,
-        text=f"No calls that began after {end} UTC have arrived from {title}. Unless it has had none since, check its "
-        "connection, and import the later calls.",
+        text=f"No calls that began after {end} UTC have arrived from {title}. If it has had calls since, check its "
+        "connection, and import them.",
         confirm=partial(accept, silent),
         retire=partial(accept, silent, range(silent.stop, FOREVER)),
     )

@@ -177,6 +177,9 @@ def find_skipped_rows(facts: Facts) -> Iterator[Finding]:
     """Find the rows that were too old. Those that an earlier import has recorded are only pointed out."""
     log = facts.router.sources.files
     for skipped in log.skipped():
+        source = facts.files[skipped.file].source if skipped.file in facts.files else skipped.source
+        if source in facts.unrelated_sources:
+            continue
         calls = format_count(skipped.calls, "answered call")
         place = facts.title_of(skipped.source) or facts.name_of(skipped.file)
         is_too_old = skipped.reason == "too_old"
@@ -187,7 +190,6 @@ def find_skipped_rows(facts: Facts) -> Iterator[Finding]:
                 f"{calls} of {place} could not be imported: an earlier import read the same rows differently, e.g. in "
                 "another time zone. If that import was wrong, undo it and import the file again."
             )
-        source = facts.files[skipped.file].source if skipped.file in facts.files else skipped.source
         yield Finding(
             kind="skipped_rows",
             partner="",
