@@ -23,6 +23,7 @@ from ledgerd.carrier.billing.legs.call_database import open_read_only
 from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.doctor.file_findings import examine_accounts
+from ledgerd.intake.vault.key_files import check_key_file_lines
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.intake.vault.vault_check import check_vault
 from ledgerd.node.backup.backup import restore_single_backup
@@ -63,6 +64,7 @@ def find_damage(backup: Path, source: Path) -> list[str]:
 def _examine(root: Path) -> Iterator[str]:
     checks: _Checks = {path: partial(_check_sqlite, path) for path in root.rglob("*.sqlite")}
     checks |= {path: partial(_check_settlement, path) for path in root.rglob(SETTLEMENT_DATABASE)}
+    checks |= {path: partial(check_key_file_lines, path) for path in root.rglob("keys-*.jsonl")}
     for marker in root.rglob("FORMAT"):
         if kind_of(marker.parent) == "node":
             checks[marker.parent] = partial(_check_store, marker.parent)

@@ -20,6 +20,7 @@ Source: docs/operate/privacy.md, "The vault".
 from __future__ import annotations
 
 import errno
+import json
 import os
 import re
 import secrets
@@ -376,6 +377,22 @@ def _save_length(key_file: Path, length: int) -> None:
             os.pwrite(handle, b"%020d\n" % length, 0)
         finally:
             os.close(handle)
+
+
+def check_key_file_lines(key_file: Path) -> None:
+    """Raise StoreDamaged unless each line of a key file is a JSON value. This needs no secret."""
+    synced_bytes = 0
+    with suppress(OSError, ValueError):
+        synced_bytes = int(_length_path(key_file).read_bytes())
+    with key_file.open("rb") as file:
+        for number, line in enumerate(file, start=1):
+            # A crash may have left an incomplete line, which the next write removes.
+            if not line.endswith(b"\n") and file.tell() - len(line) >= synced_bytes:
+                return
+            try:
+                json.loads(line)
+            except ValueError:
+                raise StoreDamaged(f"line {number:,} of the key file is damaged", where=str(key_file)) from None
 
 
 def _check_length(key_file: Path) -> None:
