@@ -1,1 +1,4 @@
-"""How nodes exchange transactions, blocks and votes. Only ``transport.py`` and ``connection.py`` do I/O."""
+"""How nodes exchange transactions, blocks and votes.
+
+Only ``transport.py``, ``connection.py``, ``relays.py`` and ``tunnel.py`` do I/O.
+"""

@@ -1,1 +1,1 @@
-"""What a program needs before it starts: configuration, keys, a genesis, a test network, or a carrier's location."""
+"""What a program needs before it starts: keys, a genesis, a test network, or a carrier's location."""

@@ -29,6 +29,7 @@ _IF_DROPPED: Final = ". To have dropped calls compared instead, raise keep_days 
 _THEN_KEEP: Final = ". Then keep earlier calls on the Trunks page"
 _IF_CLOSED: Final = ". Settle any on a closed chain with a credit or debit note"
 _OR_OWN: Final = ". If they are your own subscribers' calls, keep earlier calls on the Trunks page"
+_IF_ZONE: Final = ". If a file was read in the wrong time zone, undo its import instead"
 _OR_CONFIRM: Final = ", or confirm on the Import page that no calls are missing"
 _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     "unassigned": (
@@ -104,8 +105,7 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
     ),
     "possible_duplicates": (
         "{size}{with_partner} that could not be recorded yet (held as possible duplicates)",
-        "Review them under “Rejected” on the start page. Discard duplicates, and record separate calls. If a file "
-        "was read in the wrong time zone, undo its import instead",
+        "Review them under “Rejected” on the start page. Discard duplicates, and record separate calls" + _IF_ZONE,
         "ledgerctl dead list --spool {spool}",
     ),
     "recorded_twice": (

@@ -45,9 +45,9 @@ def find_paired_calls(facts: Facts) -> Iterator[Finding]:
         question = Question(
             id=question_id("pairs", decisions),
             source="",
-            text=f"On {format_days(paired.day for paired in paired_days)} (UTC), {calls} with {partner} arrived in pairs "
-            "with the same numbers, start and duration. If two servers or both sides of a B2BUA report them, stop "
-            "one from doing so. Then undo the import, or withdraw the copies with a correction and confirm the rest.",
+            text=f"On {format_days(paired.day for paired in paired_days)} (UTC), {calls} with {partner} arrived in "
+            "pairs with the same numbers, start and duration. If two servers or both sides of a B2BUA report them, "
+            "stop one. Then undo the import, or withdraw the copies with a correction and confirm the rest.",
             confirm=partial(log.ignore, decisions),
         )
         for paired in paired_days:
