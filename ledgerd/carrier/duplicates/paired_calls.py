@@ -115,14 +115,15 @@ def _judge_day(db: sqlite3.Connection, day: int) -> list[PairedDay]:
     platforms = read_platforms(db)
     (groups,) = db.execute(_WITH_EQUAL_NUMBERS, keys).fetchone()
     for rows in msgspec.json.decode(groups, type=list[list[_Row]]):
-        comparable = defaultdict[tuple[int, _Side], set[Fingerprint]](set)
+        comparable = defaultdict[tuple[int, _Side], dict[int, Fingerprint]](dict)
         for row in rows:
             cdr = row.fingerprint(platforms)
             for side in (*sides_by_delivery[row.first], *sides_by_delivery.get(row.second, ())):
-                comparable[cdr.source, side].add(cdr)
+                # A call that was delivered again, as after a move or a restore, has several rows with one key.
+                comparable[cdr.source, side][cdr.key] = cdr
         for (source, side), cdrs in comparable.items():
             if source != UNDONE:
-                copies_by_partner[side.partner] += find_second_calls(cdrs)
+                copies_by_partner[side.partner] += find_second_calls(cdrs.values())
     return [
         PairedDay(day, partner, pairs=len(copies), seconds=sum(-(-cdr.talk_ms // 1000) for cdr in copies))
         for partner, copies in sorted(copies_by_partner.items())

@@ -244,7 +244,6 @@ function serviceTask({ kind, text, remedy, page }) {
     anchor: { kind: "Upgrade", isUrgent: false }, books: { kind: "Books", stake: Number.MAX_VALUE }, stamp: { kind: "Time stamps" },
     stuck: { kind: "Calls", stake: Number.MAX_VALUE },
     vote: { kind: "Vote", href: page, action: "Review", isUrgent: false },
-    sources: { kind: "In doubt", href: "#/import", action: "Review", isUrgent: false },
   };
   return { title: text, detail: remedy, isUrgent: true, ...byKind[kind] };
 }
