@@ -47,7 +47,7 @@ def _read_archive(chain: ClosedChain, path: Path) -> ClosingReport:
     except OSError as error:
         raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
     except InvalidProof as error:
-        raise InvalidProof(f"not a valid archive of this chain: {error.summary()}", where=str(path)) from None
+        raise InvalidProof(f"invalid archive for this chain: {error.summary()}", where=str(path)) from None
     engine = chain.node.engine
     if 0 < report.final_height <= engine.final.height and engine.block_id_at(report.final_height) != bytes.fromhex(
         report.final_id
