@@ -17,15 +17,20 @@ def create_tables(vault: Vault) -> None:
     The router calls this, and so do the stores that an erasure opens without it.
     """
     with vault.transaction() as db:
-        present = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}
-        for table in TABLES:
-            if table.name not in present:
-                db.execute(f"CREATE TABLE {table.name} {table.definition}")
-                db.execute(table.when_created)
-        for table in TABLES:
-            _upgrade(db, table)
-        if "source_overlap" in present:
-            _drop_statistics(db, present)
+        create_tables_in(db)
+
+
+def create_tables_in(db: sqlite3.Connection) -> None:
+    """Do the same in the open transaction of ``db``."""
+    present = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}
+    for table in TABLES:
+        if table.name not in present:
+            db.execute(f"CREATE TABLE {table.name} {table.definition}")
+            db.execute(table.when_created)
+    for table in TABLES:
+        _upgrade(db, table)
+    if "source_overlap" in present:
+        _drop_statistics(db, present)
 
 
 def _upgrade(db: sqlite3.Connection, table: Table) -> None:

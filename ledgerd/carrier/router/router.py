@@ -35,7 +35,7 @@ from ledgerd.carrier.routed_calls.held_calls import HeldCalls, RoutedCall
 from ledgerd.carrier.routed_calls.manifests import Manifest, ManifestLog
 from ledgerd.carrier.routed_calls.quotes import PriceCalls, without_rates
 from ledgerd.carrier.routed_calls.recent_deliveries import RecentDeliveries
-from ledgerd.carrier.routed_calls.router_tables import create_tables, delete_old_rows
+from ledgerd.carrier.routed_calls.router_tables import create_tables, create_tables_in, delete_old_rows
 from ledgerd.carrier.routed_calls.table import HOLD_MS, RoutingTable
 from ledgerd.carrier.router.chain_inlets import ChainInlet, Committer, groups_to_spool
 from ledgerd.carrier.router.forgotten_calls import ForgottenCalls, mark_forgotten
@@ -204,6 +204,8 @@ class Router(SpoolService):
         )
 
     def _note_gap(self, db: sqlite3.Connection) -> None:
+        # The base class calls this while it opens a new vault.
+        create_tables_in(db)
         mark_forgotten(
             db, (name for name, vault in self._settings.vaults.items() if vault.exists), self._settings.now_ms()
         )
