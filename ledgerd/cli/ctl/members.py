@@ -5,17 +5,18 @@ Source: docs/operate/members.md, "Sign a change".
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.base.schemas.governance import OpenVote
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import NodeQueryOptions, escape_path_part, expand_option_classes
 from ledgerd.cli.common.output import print_facts, print_line, print_rows
 from ledgerd.remote.quorum import member_weights
-from ledgerd.remote.votes import open_votes
+
+if TYPE_CHECKING:
+    from ledgerd.base.schemas.governance import OpenVote
 
 SILENT_BLOCKS = 3
 """If a producer's last vote is more than this many blocks behind the newest vote of all, it is shown as silent."""
@@ -61,6 +62,9 @@ def candidates(node: NodeQueryOptions) -> None:
 @expand_option_classes
 def proposals(node: NodeQueryOptions) -> None:
     """Show every open vote: what it changes, whose approval is missing, and when it lapses."""
+    # Imported late: the other commands of this module need no rules.
+    from ledgerd.remote.votes import open_votes
+
     answer = node.get("/v1/proposals")
     client = node.client()
     votes = open_votes(answer, client.get("/v1/decisions"), member_weights(client.get("/v1/members")))
