@@ -10,6 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from ledgerd import Filters, FoundRecord, Refused, WrongArgument
+from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.client.found_records import RecordPages, query_of
 from ledgerd.client.node_requests import Request
 from ledgerd.node.api.openapi import openapi_document
@@ -19,7 +20,7 @@ from tests.ledgerd.client.network import Network, problem
 URL = "http://a:1"
 
 
-def test_client_filters_match_the_openapi_document(SETTLEMENT_API) -> None:
+def test_client_filters_match_the_openapi_document() -> None:
     described = json.loads(openapi_document(SETTLEMENT_API))["paths"]["/v1/records"]["get"]["parameters"]
     known = {one["name"]: one["schema"] for one in described if one["name"] not in {"limit", "page"}}
     ours = {name.rstrip("_"): hint for name, hint in get_type_hints(Filters).items()}

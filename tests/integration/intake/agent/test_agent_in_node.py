@@ -86,12 +86,12 @@ def test_accepted_records_are_final_exactly_once_despite_kills(tmp_path: Path) -
         # The proxy had no answer to some, as far as it knows.
         assert ledgerd.post(documents[150:]) == 202
         wait_until("everything is final", lambda: ledgerd.backlog == 0)
-        blocks = ledgerd.get(f"{ledgerd.node.api}/v1/head")["final"]["height"]
+        blocks = ledgerd.get(f"{ledgerd.api}/v1/head")["final"]["height"]
         counted = [
-            len(ledgerd.get(f"{ledgerd.node.api}/v1/transactions/{transaction['tx_id']}")["records"])
+            len(ledgerd.get(f"{ledgerd.api}/v1/transactions/{transaction['tx_id']}")["records"])
             - len(transaction["void"])
             for height in range(1, blocks + 1)
-            for transaction in ledgerd.get(f"{ledgerd.node.api}/v1/blocks/{height}")["transactions"]
+            for transaction in ledgerd.get(f"{ledgerd.api}/v1/blocks/{height}")["transactions"]
         ]
         assert sum(counted) == 300
         assert ledgerd.end(signal.SIGTERM) == 0
@@ -106,13 +106,13 @@ def test_agent_applies_a_newly_adopted_rule(tmp_path: Path) -> None:
         assert ledgerd.post([{**cdr(1), "sip_code": "486"}]) == 202
         wait_until("it is final", lambda: ledgerd.backlog == 0)
         options = ["--key", str(tmp_path / "data" / "dev" / "govern.pem"), "--after-days", "0"]
-        options += ["--node", ledgerd.node.api, "--token", ledgerd.token]
+        options += ["--node", ledgerd.api, "--token", ledgerd.token]
         done = CliRunner().invoke(ledgerctl, ["rule", "propose", "no-busy", "sip_code == 486", *options])
         assert done.exit_code == 0, done.output
-        wait_until("the rule is in force", lambda: ledgerd.get(f"{ledgerd.node.api}/v1/decisions")["written"])
+        wait_until("the rule is in force", lambda: ledgerd.get(f"{ledgerd.api}/v1/decisions")["written"])
         assert ledgerd.post([{**cdr(2), "sip_code": "486"}, cdr(3)]) == 202
         # Both may have been signed before the agent heard of it: then they are made anew, and the second is good.
-        wait_until("one is refused", lambda: ledgerd.get(f"{ledgerd.intake.agent}/healthz")["dead_letters"] == 1)
+        wait_until("one is refused", lambda: ledgerd.get(f"{ledgerd.agent}/healthz")["dead_letters"] == 1)
         wait_until("the other is final", lambda: ledgerd.backlog == 0)
         assert ledgerd.end(signal.SIGTERM) == 0
         (letter,) = DeadLetterQueue(tmp_path / "spool")
