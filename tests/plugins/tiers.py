@@ -49,12 +49,16 @@ CI_TESTS = (
     "tests/integration/node/api/test_expired_records.py",
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
     "tests/integration/cluster/test_governance.py",
+    "tests/integration/carrier/leaving/test_lost_quorum.py",
+    "tests/integration/legs/test_true_health.py",
     # Kamailio.
     "tests/integration/sip/test_existing_proxy.py",
     "tests/integration/sip/test_wholesale.py",
     # Money.
     "tests/integration/service/test_billed_once.py",
     "tests/integration/carrier/reconciliation/service/checks/test_honest_months.py",
+    "tests/integration/carrier/reconciliation/service/checks/test_repeating_sources.py",
+    "tests/integration/carrier/sources/service/test_stopped_calls.py",
     "tests/integration/service/test_whole_way.py::test_every_call_of_a_history_is_signed_for_once",
     "tests/integration/carrier/statements/test_every_amount.py",
     "tests/integration/carrier/books/service/test_books.py",
@@ -71,6 +75,7 @@ CI_TESTS = (
     UPGRADE,
     "tests/integration/carrier/test_upgrade_in_turn.py",
     "tests/integration/carrier/settlement/test_upgrade_from_1_0_0.py",
+    "tests/integration/upgrades/from_1_3/test_spool_and_counts.py",
     "tests/integration/upgrades/from_1_4/test_held_and_listed_calls.py",
     "tests/integration/upgrades/test_upgrades.py::test_a_backup_is_restored",
 )
