@@ -74,8 +74,8 @@ alpha.stop()
 KILLED = """
 import os, pathlib, signal, sys, threading, pytest
 sys.path.append("scripts")
-from ledgerd.carrier.directory import Carrier
-from tests.integration.service import test_account_move as test
+from ledgerd.carrier.installation.directory import Carrier
+from tests.integration.upgrades.from_1_2 import test_account_move as test
 test.speed_up(pytest.MonkeyPatch())
 sync = os.fsync
 def sync_or_die(descriptor):

@@ -555,7 +555,7 @@ def test_memory_of_a_call_is_bounded(invites: int, bytes_max: int) -> None:
             mirror.send("BYE sip:x", 1, (PHONE, PROXY), tags=(long, branch), cseq=f"{number} BYE", Reason=long)
         snapshot = tracemalloc.take_snapshot().filter_traces(
             [
-                tracemalloc.Filter(inclusive=True, filename_pattern="*/ledgerd/sip/*"),
+                tracemalloc.Filter(inclusive=True, filename_pattern="*/ledgerd/intake/sip/*"),
                 tracemalloc.Filter(inclusive=False, filename_pattern="*/tests/*"),
             ]
         )

@@ -154,5 +154,7 @@ def test_naming_the_rate_column_does_not_drop_a_fee(tmp_path, other):
         "Prefix,Rate,Increment\n44,0.06,60/60\n33,0.05,\n",
     ],
 )
-def test_a_missing_increment_always_needs_an_answer(tmp_path, text):
-    assert not all(question.is_default for question in read(tmp_path, text)[0].questions)
+def test_a_missing_increment_is_always_asked_about_and_only_an_unused_column_needs_an_answer(tmp_path, text):
+    questions = read(tmp_path, text)[0].questions
+    assert questions
+    assert all(question.is_default for question in questions) == ("Class" not in text)
