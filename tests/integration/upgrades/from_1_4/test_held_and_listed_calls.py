@@ -48,7 +48,7 @@ def test_held_calls_are_recorded_and_listed_ones_dismissed(tmp_path):
             alpha.request("POST", "/v1/partners", partner)
         # The first pair is recorded before the others make the release suspect two servers.
         alpha.post_cdrs([calls[0].cdr(), second_lines[0]])
-        until(lambda: time.sleep(0.5) or alpha.request("GET", "/v1/sources")["sources"])
+        until(lambda: time.sleep(0.5) or alpha.request("GET", "/v1/chains")["calls"]["delivered"] == 2)
         alpha.post_cdrs([*(call.cdr() for call in calls[1:]), *second_lines[1:]])
         until(lambda: time.sleep(0.5) or len(rejected_groups(alpha)) == 2)
     assert set(DROPPED_TABLES) <= table_names(alpha)
