@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from calendar import monthrange
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from datetime import date, datetime, time, timedelta
 from typing import Final, Literal, NamedTuple
 from zoneinfo import ZoneInfo
@@ -103,6 +103,23 @@ def runs_of(days: Collection[int]) -> list[Days]:
     known = set(days)
     firsts, lasts = (sorted(day for day in known if day + step not in known) for step in (-1, 1))
     return list(zip(firsts, lasts, strict=True))
+
+
+def split_days(sizes: Mapping[int, int], size_max: int) -> list[Days]:
+    """Divide days into spans of at most some total size, in order. A larger day is a span of its own.
+
+    A query costs as much as thousands of calls, so quiet days should share one.
+    """
+    spans: list[Days] = []
+    total = 0
+    for day in sorted(sizes):
+        total += sizes[day]
+        if spans and total <= size_max:
+            spans[-1] = spans[-1][0], day
+        else:
+            spans.append((day, day))
+            total = sizes[day]
+    return spans
 
 
 def is_within(inner: Days, outer: Days) -> bool:

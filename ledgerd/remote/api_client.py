@@ -105,9 +105,10 @@ class Client(ledgerd.Client):
             return super()._run(steps)
 
     @contextmanager
-    def stream_body(self, path: str) -> Iterator[Iterator[bytes]]:
+    def stream_body(self, path: str, *, accept: str = "application/json") -> Iterator[Iterator[bytes]]:
         """Yield the body at ``path`` in pieces. Raises ApiFault."""
-        with self._convert_errors(), self._http.pieces(self.url, Request(path), STREAM_SILENCE_S) as pieces:
+        request = Request(path, accept=accept)
+        with self._convert_errors(), self._http.pieces(self.url, request, STREAM_SILENCE_S) as pieces:
             yield pieces
 
     def submit_each(self, records: Iterable[Any], *, path: str = RECORDS_PATH) -> Iterator[SubmitResult]:

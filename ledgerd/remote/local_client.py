@@ -33,9 +33,9 @@ class LocalClient(Client):
         return self._in_loop(self._api.call(url, request), TIMEOUT_S)
 
     @contextmanager
-    def stream_body(self, path: str) -> Iterator[Iterator[bytes]]:
+    def stream_body(self, path: str, *, accept: str = "application/json") -> Iterator[Iterator[bytes]]:
         """Yield the body at ``path`` in pieces. Raises ApiFault."""
-        stream = _Stream(self._api, self.url, Request(path))
+        stream = _Stream(self._api, self.url, Request(path, accept=accept))
 
         def read_from(piece: bytes) -> Iterator[bytes]:
             while piece:

@@ -38,6 +38,8 @@ PARTS = {
     "wholesale_aged": {"wholesale_aged": 14_400},
     "wholesale_file": {"wholesale_file": 7_200},
     "wholesale_cgrates": {"wholesale_cgrates": 1_800},
+    "growth": {"growth": 3_600},
+    "sizing": {"sizing": 10_800},
     "carrier_audit": {"carrier_audit": 10_800},
     "workers": {"workers": 2_400},
     "partners": {"partners": 1_200, "start_page": 1_800},

@@ -74,18 +74,9 @@ def run() -> list[Figure]:
 
 
 @contextmanager
-def serving(carrier: Carrier) -> Iterator[int]:
+def serving(carrier: Carrier, program: Sequence[str] = (sys.executable, "-m", "ledgerd.cli.ledgerd")) -> Iterator[int]:
     """Run a carrier's service as a process of its own, and yield its id."""
-    command = [
-        sys.executable,
-        "-m",
-        "ledgerd.cli.ledgerd",
-        "serve",
-        "--home",
-        str(carrier.path),
-        "--log-level",
-        "error",
-    ]
+    command = [*program, "serve", "--home", str(carrier.path), "--log-level", "error"]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
         try:
             if not process.stdout or not process.stdout.readline():

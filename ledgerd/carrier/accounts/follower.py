@@ -186,7 +186,7 @@ class AccountFollower(ABC):
     def is_idle(self) -> bool:
         """Return whether ``catch_up`` has nothing to do unless there is a new block."""
         is_waiting = self._is_overdue(now_ms()) or self.is_incomplete or self._is_stale or self._read_height is None
-        has_work = self._closer.is_due or self._restored.is_due
+        has_work = self._closer.is_due or self._restored.is_due or self._has_legs_to_reprice
         if is_waiting or has_work or self.tables.awaited.is_set() or self.tables.damage is not None:
             return False
         with suppress(LedgerError):
@@ -211,6 +211,11 @@ class AccountFollower(ABC):
 
     def _is_overdue(self, time_ms: int) -> bool:  # noqa: ARG002
         """Return whether a call is to be decided at this time, even without a new record."""
+        return False
+
+    @property
+    def _has_legs_to_reprice(self) -> bool:
+        """Whether a changed deck is still being applied."""
         return False
 
     def _read_resent_ms(self) -> int:
@@ -241,7 +246,7 @@ class AccountFollower(ABC):
         self.progress.final_height = final_height
         self._is_stale |= self._account_log.key_store.read_reference_keys() != self._links
         self._note_new_steps()
-        if self._is_stale or self._is_overdue(now_ms()):
+        if self._is_stale or self._has_legs_to_reprice or self._is_overdue(now_ms()):
             self._read_height = self._position = None
         if final_height != self._read_height:
             position, self._read_height, self._position = self._position, None, None
@@ -319,7 +324,8 @@ class AccountFollower(ABC):
         if self._is_stale or self.tables.needs_dropped_calls:
             self._is_stale, self.tables.needs_dropped_calls = True, False
             links, agreed = self._read_terms()
-            with self._superseding(self._restored.with_changes(agreed.terms)) if links else nullcontext():
+            terms = self._to_read_again(self._restored.with_changes(agreed.terms))
+            with self._superseding(terms) if links else nullcontext():
                 self._update_terms(client, links, agreed)
                 while self.tables.needs_dropped_calls:
                     self._is_stale, self.tables.needs_dropped_calls = True, False
@@ -327,6 +333,10 @@ class AccountFollower(ABC):
                 self._read_again(client)
         else:
             self._read_again(client)
+
+    def _to_read_again(self, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
+        """Return terms without the changes that are applied in another way than by reading blocks again."""
+        return list(terms)
 
     def _superseding(self, terms: Sequence[PartnerTerms]) -> AbstractContextManager[None]:  # noqa: ARG002
         """Return the context in which the calls that changed terms affect are removed and read again."""
@@ -357,14 +367,15 @@ class AccountFollower(ABC):
 
     def _update_terms(self, client: Client, links: list[ReferenceSecret], agreed: AgreedTerms) -> None:
         """Remove the calls that changed terms affect, so that they are read again."""
-        terms = self._restored.with_changes(agreed.terms)
+        changed = self._to_read_again(agreed.terms)
+        terms = self._restored.with_changes(changed)
         first_days, added_ms = agreed.first_days(links), self._earliest_record_ms(terms)
         node = (lambda time_ms: height_since(client, max(time_ms, added_ms))), partial(self._check_block, client)
         start_rereading(self.tables, terms, first_days, *node, moved=self._moved_partners)
         try:
-            terms = with_added_agents(self.tables, agreed.terms, self._agents, now_ms() // DAY_MS)
+            terms = with_added_agents(self.tables, changed, self._agents, now_ms() // DAY_MS)
             start_rereading(self.tables, terms, first_days, *node)
-            start_rereading(self.tables, with_routes_fixed(self.tables, agreed.terms), first_days, *node)
+            start_rereading(self.tables, with_routes_fixed(self.tables, changed), first_days, *node)
         except LedgerError as error:
             # The node may have archived these blocks. The calls then stay without a price.
             self._log.warning("settlement: reading calls failed", error=error.sentence())
@@ -420,16 +431,19 @@ class AccountFollower(ABC):
 
     def _open_blocks(self, client: Client, first_height: int, *, are_new: bool = False) -> Generator[Block]:
         """Yield what each final block has for the accounts."""
+        reader = self._make_reader(client)
         with open_export(client, first_height) as source:
-            if self._genesis is None:
-                self._genesis = decode(source.genesis() or b"", Genesis)
-            reader = RecordsToMatchReader(
-                self._signer.member_id, self._links, self._genesis, self._agreed.reassigned, self.starts
-            )
             for height, block in enumerate(source.blocks(), first_height):
                 if block.height != height:
                     raise StoreDamaged("the node returned the wrong block", where=client.url, expected=height)
                 yield self._read_block(block, reader, is_new=are_new)
+
+    def _make_reader(self, client: Client) -> RecordsToMatchReader:
+        if self._genesis is None:
+            with open_export(client, client.get("/v1/head")["final"]["height"]) as source:
+                self._genesis = decode(source.genesis() or b"", Genesis)
+        reassigned = self._agreed.reassigned
+        return RecordsToMatchReader(self._signer.member_id, self._links, self._genesis, reassigned, self.starts)
 
     def _read_block(self, block: RawBlock, reader: RecordsToMatchReader, *, is_new: bool) -> Block:  # noqa: ARG002
         return reader.read(block)

@@ -16,6 +16,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.accounts.account_reader import OwnAccountReader
 from ledgerd.carrier.accounts.block_steps import Block, BlockStep
 from ledgerd.carrier.accounts.follower import AccountFollower, FollowerSettings
+from ledgerd.carrier.accounts.repricing import Repricer
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.journal.logged_steps import log_of_account
 from ledgerd.carrier.billing.journal.own_journal import Move
@@ -66,6 +67,7 @@ class LegFollower(AccountFollower):
             self._writer = LegWriter(
                 self.tables, self._restored.look_up_numbers, find_billed=self._billed.find, find_kept=self._kept
             )
+            self._repricer = Repricer(self.tables, self._writer)
             self._dropper = DayDropper(log, self.tables, self.count_own_calls, keep_days)
         except StoreError:
             self.tables.close()
@@ -108,6 +110,28 @@ class LegFollower(AccountFollower):
             self._new_legs.set_terms(self._writer.maker, agreed, links)
         readable = {each.partner for each in agreed.terms}.difference(agreed.unreadable)
         self._moves = {partner: move for partner in readable if (move := self._account_log.journal_of(partner).move)}
+        terms = self._restored.with_changes(agreed.terms) if links else []
+        forget_lost_steps(self.tables, terms)
+        self._repricer.plan(terms, agreed.first_days(links), self._moves)
+
+    @property
+    def _has_legs_to_reprice(self) -> bool:
+        return self._repricer.is_due
+
+    def _to_read_again(self, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
+        return self._repricer.without_planned(terms)
+
+    def _apply_terms(self, client: Client) -> None:
+        super()._apply_terms(client)
+        if not self._repricer.is_due:
+            return
+        try:
+            self._repricer.take_turn(client, self._make_reader(client))
+        finally:
+            self._billed.release()
+            self.is_incomplete |= bool(self._writer.unreadable)
+            # Readers may have stored what they saw of the replaced legs.
+            self._terms_reads += 1
 
     @property
     def _moved_partners(self) -> Collection[str]:
@@ -168,7 +192,6 @@ class LegFollower(AccountFollower):
     @contextmanager
     def _superseding(self, terms: Sequence[PartnerTerms]) -> Iterator[None]:
         """Keep the legs of own accounts as they are until all that changed terms affect have been replaced."""
-        forget_lost_steps(self.tables, terms)
         if not find_unapplied(self.tables, terms):
             yield
             return

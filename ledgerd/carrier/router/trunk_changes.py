@@ -81,6 +81,8 @@ class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
     upgrade; only open periods are compared then."""
     former_trunks: frozenset[str] = frozenset()
     """The same for those that may have lost some."""
+    owners: frozenset[str] | None = None
+    """The partners of both kinds of trunk. Only they can gain or lose a call. None if they are unknown."""
     unstored: tuple[UnstoredCalls, ...] = ()
     lost: tuple[TrunkOutline, ...] = ()
     """The partners' trunks that were edited or removed, as they were."""
@@ -97,6 +99,12 @@ class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
     def may_concern(self, partner: str, setup_ms: int) -> bool:
         """Return whether a record has to be compared."""
         return self.from_ms <= setup_ms < self.until_ms and (self.partners is None or partner in self.partners)
+
+
+def owners_of(changes: Sequence[TrunkChange]) -> frozenset[str] | None:
+    """Return the partners whose trunks some changes concern; None if that is unknown."""
+    known = [change.owners for change in changes if change.owners is not None]
+    return frozenset[str]().union(*known) if len(known) == len(changes) else None
 
 
 class _State(msgspec.Struct, frozen=True):
@@ -260,6 +268,7 @@ def _describe(
         partners=None if concerns_all else frozenset(old.partner for old in former),
         trunks=frozenset(new.name for _, new in pairs),
         former_trunks=frozenset(old.name for old in former),
+        owners=frozenset(trunk.partner for trunk in (*former, *(new for _, new in pairs))),
         unstored=tuple(_find_unstored(taken_own, uses, router)),
         lost=lost_by_partners,
         takeovers=frozenset(

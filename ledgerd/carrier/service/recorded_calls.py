@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from functools import cache
 from typing import Any
 
 from ledger.cdr import read_records
@@ -35,20 +35,19 @@ def query_calls(follower: AccountFollower, chain: str, query: str, values: Mappi
 
 def locate_records(running: RunningNode, places: Iterable[str]) -> dict[str, RecordPosition]:
     """Return by place the records whose transactions the node still has. Blocks; raises StoreError."""
-
-    @cache
-    def keys_in(tx_id: str) -> list[bytes]:
+    indexes_by_transaction = defaultdict[str, list[int]](list)
+    for place in places:
+        tx_id, index = place.split("/")
+        indexes_by_transaction[tx_id].append(int(index))
+    positions = {}
+    for tx_id, indexes in indexes_by_transaction.items():
         if (encoded := running.node.store.body(bytes.fromhex(tx_id))) is None:
-            return []
+            continue
         transaction = decode(encoded, Transaction)
-        return record_keys(transaction.envelope.member_id, read_records(transaction.items))
-
-    return {
-        place: RecordPosition(keys[int(index)], bytes.fromhex(tx_id), int(index))
-        for place in places
-        for tx_id, index in [place.split("/")]
-        if (keys := keys_in(tx_id))
-    }
+        records = read_records([transaction.items[index] for index in indexes])
+        for index, key in zip(indexes, record_keys(transaction.envelope.member_id, records), strict=True):
+            positions[f"{tx_id}/{index}"] = RecordPosition(key, bytes.fromhex(tx_id), index)
+    return positions
 
 
 def has_caught_up(runner: ChainRunner | None, time_ms: int) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Final
 
@@ -11,9 +12,9 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
 from ledgerd.carrier.billing.sums.call_sums import (
-    close_day,
-    close_empty_days,
+    close_days,
     find_days_to_close,
+    group_days,
     read_first_days,
     reopen_coarse_days,
 )
@@ -25,9 +26,11 @@ INTERVAL_MS: Final = HOUR_MS
 STEP_CALLS: Final = 1_000_000
 """A step ends with the day in which it has added up this many calls, so that new blocks do not wait long."""
 QUERY_CALLS: Final = 25_000
-"""Closing a day costs as much as this many calls besides its own."""
+"""Closing some days costs as much as this many calls besides their own."""
 HASH_FACTOR: Final = 10
 """Hashing a call costs as much as adding up this many."""
+HASHED_CALLS_MIN: Final = 10_000
+"""A day with fewer is left to its statement, because the queries for it would cost more than hashing its calls."""
 
 
 class DayCloser:
@@ -82,16 +85,20 @@ class DayCloser:
         breakdown = account.breakdown._replace(cut_offs={*account.breakdown.cut_offs, *(one.cut_off for one in sent)})
         reopen_coarse_days(tables, breakdown)
         self._checked.add(partner)
-        for day in close_empty_days(tables, partner, find_days_to_close(tables, partner, first_day, now_ms())):
-            yield close_day(tables, breakdown, day)
+        for days in group_days(tables, partner, find_days_to_close(tables, partner, first_day, now_ms()), STEP_CALLS):
+            yield close_days(tables, breakdown, days)
         billed = account.closed.closed_by
         delete_trees(tables, partner, billed)
 
         def period_with(day: int) -> Days:
             return period_of(day, account.billing_on(day).cycle)
 
+        calls_by_day = Counter[int]()
+        for group in account.sums:
+            calls_by_day[group.day] += group.totals[0]
+
         def needs_tree(day: int) -> bool:
-            return day not in billed and period_with(day) != (day, day)
+            return day not in billed and period_with(day) != (day, day) and calls_by_day[day] >= HASHED_CALLS_MIN
 
         for day in find_days_to_hash(tables, partner, account.own, needs_tree):
             yield HASH_FACTOR * hash_day(tables, partner, account.own, day, period_with(day), self._log.folder)

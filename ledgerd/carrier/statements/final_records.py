@@ -21,11 +21,12 @@ from typing import Final
 
 import msgspec
 
+from ledger.cdr import CallRecord, talk_ms
 from ledger.codec import decode
 from ledger.errors import StoreDamaged
 from ledger.genesis import Genesis
 from ledger.storage.durable_files import store_error_of, write_all
-from ledger.util.time_units import HOUR_MS, MINUTE_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
@@ -43,7 +44,7 @@ _decode: Final = msgspec.msgpack.Decoder(list[RecordToMatch]).decode
 
 
 class SortedRecords:
-    """The records of consecutive blocks, by partner and by the hour of their start. Methods raise LedgerError.
+    """The billable records of consecutive blocks, by partner and by the hour of their start. Methods raise LedgerError.
 
     Attributes:
         versions: by partner, what has decided which records are its own.
@@ -56,6 +57,8 @@ class SortedRecords:
         self._agreed = read_own_terms(accounts, self._links)
         for partner in self._agreed.unreadable:
             del self.versions[partner]
+        spans = {amendment.days for terms in self._agreed.terms for amendment in terms.amendments.values()}
+        self._corrected_days = {day for days in spans for day in days}
         self.last_answered = defaultdict[str, dict[int, int]](dict)
         self._parts = defaultdict[tuple[str, int], list[tuple[int, int]]](list)
         self._heights, self._size = range(0), 0
@@ -87,6 +90,7 @@ class SortedRecords:
         with open_export(node, heights.start) as source:
             genesis, starts = decode(source.genesis() or b"", Genesis), agreed.starts(self._links)
             reader = RecordsToMatchReader(self._client.member_id, self._links, genesis, agreed.reassigned, starts)
+            reader.is_wanted = self._may_be_billed
             for block in source.blocks():
                 records += reader.read(block).records if block.transactions else ()
                 if block.height == heights[-1]:
@@ -96,6 +100,10 @@ class SortedRecords:
                     self._store(records)
                     records = []
         raise StoreDamaged("the node is missing blocks that the service has already read", actual=heights[-1])
+
+    def _may_be_billed(self, record: CallRecord) -> bool:
+        """Return False for a failed call, unless a correction may have given it a duration."""
+        return bool(record.answer_ms or talk_ms(record)) or record.setup_ms // DAY_MS in self._corrected_days
 
     def _store(self, records: Sequence[RecordToMatch]) -> None:
         groups = defaultdict[tuple[str, int], list[RecordToMatch]](list)

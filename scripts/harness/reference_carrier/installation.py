@@ -20,13 +20,18 @@ def add_partner(request: Request, shape: Shape, partner: Partner) -> None:
     for tariff in (Tariff(shape, partner, trunk) for trunk in partner.trunks):
         for deck in tariff.decks():
             if tariff.trunk.product or deck.first_day > shape.first_day:
-                change = {
-                    "first_day": str(deck.first_day),
-                    "product": tariff.trunk.product,
-                    "mode": "replace" if deck.is_full else "amend",
-                }
-                request("POST", f"/v1/partners/{partner.name}/rates", change | _upload(tariff, deck))
+                upload_deck(request, tariff, deck)
     declare_trunks(request, partner)
+
+
+def upload_deck(request: Request, tariff: Tariff, deck: Deck) -> None:
+    """Change the rates of a partner that has been added."""
+    change = {
+        "first_day": str(deck.first_day),
+        "product": tariff.trunk.product,
+        "mode": "replace" if deck.is_full else "amend",
+    }
+    request("POST", f"/v1/partners/{tariff.partner.name}/rates", change | _upload(tariff, deck))
 
 
 def first_terms(shape: Shape, partner: Partner) -> dict[str, Any]:

@@ -52,6 +52,10 @@ class Model:
     def __init__(self, calls: Iterable[Call]) -> None:
         self.attempts, self.answered = Counter[Partner](), Counter[Partner]()
         self._charges = defaultdict[Partner, list[tuple[date, str, Decimal]]](list)
+        self.add(calls)
+
+    def add(self, calls: Iterable[Call]) -> None:
+        """Add further calls."""
         for call in calls:
             self.attempts.update(each.partner for each in (call.customer, call.supplier, call.refused_by) if each)
             for tariff in (call.customer, call.supplier) if call.talk_ms else ():

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import time
+from collections import Counter
 from datetime import timedelta
 from decimal import Decimal
 
@@ -11,7 +12,7 @@ import tomlkit
 
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.carrier.service.carrier_service import CarrierService
-from ledgerd.carrier.trunks.service.moves import trunk_check
+from ledgerd.carrier.trunks.service.moves import misrouted_calls, trunk_check
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -223,7 +224,7 @@ def test_changes_that_route_no_call_differently_ask_nothing_and_are_forgotten(al
     assert tasks(alpha) == {}
     alpha.restart(after_s=2 * 3_600)
     alpha.wait_until_idle()
-    monkeypatch.delattr(trunk_check, "read_checksums")
+    monkeypatch.delattr(trunk_check, "SlotSummaries")
     assert alpha.close_day() == amounts_of(CALLS)
 
 
@@ -258,14 +259,39 @@ def test_calls_that_a_closing_has_accepted_do_not_stop_later_ones(alpha):
     assert close(alpha, "beta", NEXT_DAY) == amounts_of(later)["beta"]
 
 
+def open_items(alpha, partner):
+    return alpha.request("GET", f"/v1/reconciliation?partner={partner}&from_ms={int(1000 * MIDNIGHT_S)}")["items"]
+
+
+def test_a_new_tech_prefix_reads_no_call_between_other_partners(alpha, monkeypatch):
+    def note_records(runner, partner, sides):
+        read[partner] += len(sides)
+        return read_records(runner, partner, sides)
+
+    read, read_records = Counter(), misrouted_calls.read_records
+    monkeypatch.setattr(misrouted_calls, "read_records", note_records)
+    alpha.command("trunks", "assign", "oak", "198.51.100.77")
+    others = [call._replace(serial=50 + call.serial, setup_s=call.setup_s + 30) for call in CALLS]
+    alpha.post_cdrs(call.cdr() | {"src_ip": "198.51.100.77"} for call in others)
+    alpha.deliver(CALLS, "live")
+    add_beta(alpha, "premium", "--tech-prefix", "99901")
+    assert open_items(alpha, "oak") == []
+    assert not read
+    assert tasks(alpha) == {}
+    # The number that gamma got may depend on the prefix at the other side.
+    assert read == {"beta": len(CALLS), "gamma": len(CALLS)}
+    assert open_items(alpha, "beta") == []
+    assert read.total() == 2 * len(CALLS)
+
+
 def test_a_statement_waits_while_the_calls_are_compared_in_the_background(alpha, monkeypatch):
     monkeypatch.setattr(trunk_check, "CLOSING_WAIT_S", 0)
     monkeypatch.setattr(trunk_check, "SYNC_WAIT_S", 0)
     alpha.deliver(CALLS, "live")
     replace(alpha, partner="oak")
-    items = alpha.request("GET", f"/v1/reconciliation?partner=gamma&from_ms={int(1000 * MIDNIGHT_S)}")["items"]
-    assert [item["kind"] for item in items] == ["waiting"]
-    assert items[0]["text"].endswith("still being compared with the trunks")
+    assert open_items(alpha, "gamma") == []
+    waiting = [item for item in open_items(alpha, "beta") if item["kind"] == "waiting"]
+    assert [item["text"].endswith("still being compared with the trunks") for item in waiting] == [True]
     alpha.advance(5)
     assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
 

@@ -158,7 +158,7 @@ def test_a_backdated_deck_replaces_all_legs_or_none(alpha, monkeypatch):
     alpha.deliver(calls[:5], "live")
     alpha.deliver(calls[5:], "live")
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.carrier.accounts.block_steps.STEP_RECORDS", 1)
+        patch.setattr("ledgerd.carrier.accounts.repricing.STEP_RECORDS", 1)
         patch.setattr(LegWriter, "add_records_again", fail_at_second_step)
         alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(rates["beta"]), "first_day": str(DAY)})
         until(lambda: len(steps) > 1)

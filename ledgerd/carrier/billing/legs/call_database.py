@@ -73,6 +73,14 @@ class ReadPosition(NamedTuple):
     """The last ``id`` in the table ``record``."""
 
 
+class StoredDay(NamedTuple):
+    """A row of the table ``closed_day``, whose values ``call_sums`` encodes."""
+
+    day: int
+    sums: bytes
+    fingerprints: bytes
+
+
 class QueryCursor(Protocol):
     """The part of a DuckDB connection that readers use."""
 
@@ -539,13 +547,16 @@ class CallDatabase(LocalReader):
         """A number that grows after each commit that changes calls."""
         return sum(list(self._versions.values()))
 
-    def store_day_sums(self, partner: str, days: Sequence[int], sums: bytes, fingerprints: bytes) -> None:
-        """Close days with a partner that have the same sums. Raises StoreError."""
+    def store_day_sums(self, partner: str, days: Sequence[StoredDay]) -> None:
+        """Close days with a partner. Raises StoreError."""
+        if not days:
+            return
+        numbers, sums, fingerprints = map(list, zip(*days, strict=True))
         with self.transaction():
-            self._read_closed()[partner].update(days)
-            query = "INSERT INTO book.closed_day SELECT ?, unnest(?), ?, ?"
-            self.db.execute(query, [partner, days, sums, fingerprints])
-        for day in days:
+            self._read_closed()[partner].update(numbers)
+            query = "INSERT INTO book.closed_day SELECT ?, unnest(?), unnest(?), unnest(?)"
+            self.db.execute(query, [partner, numbers, sums, fingerprints])
+        for day in numbers:
             self._changed_ms.pop((partner, day), None)
 
     def reopen_days(self, days: set[tuple[str, int]]) -> None:

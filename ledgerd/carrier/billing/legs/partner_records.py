@@ -8,7 +8,7 @@ Source: docs/settle/partners.md, "Follow the calls".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
 from functools import lru_cache
 from itertools import compress
@@ -149,7 +149,11 @@ class _DayKey(NamedTuple):
 
 
 class RecordsToMatchReader:
-    """Finds the records of calls between one member and its partners in blocks."""
+    """Finds the records of calls between one member and its partners in blocks.
+
+    Attributes:
+        is_wanted: if it is set, other records are skipped before their partner references are decrypted.
+    """
 
     def __init__(
         self,
@@ -159,6 +163,7 @@ class RecordsToMatchReader:
         reassigned: Reassigned | None = None,
         starts: AgreementStarts | None = None,
     ) -> None:
+        self.is_wanted: Callable[[CallRecord], bool] | None = None
         self._reassigned, self._starts = reassigned or {}, starts or {}
         self._agreements: dict[tuple[str, int], int] = {}
         """The number of the agreement, by partner and quarter of an hour; 0 if there is none."""
@@ -194,48 +199,74 @@ class RecordsToMatchReader:
         tx_ids = [item.tx_id for item in items]
         return BlockRecords(block.height, time_ms, found, has_news, events, is_empty=not items, tx_ids=tx_ids)
 
-    def read_transaction(self, transaction: Transaction, void: bytes, height: int) -> list[RecordToMatch]:
-        """Return the records of one transaction, as ``read`` does. void: the bitmap of its duplicates."""
+    def read_transaction(
+        self, transaction: Transaction, void: bytes, height: int, indexes: Sequence[int] | None = None
+    ) -> list[RecordToMatch]:
+        """Return records of one transaction, as ``read`` does.
+
+        Args:
+            transaction: one with records.
+            void: the bitmap of its duplicates.
+            height: that of its block.
+            indexes: of the records to read; by default, all.
+        """
         sender = transaction.envelope.member_id
-        records = read_records(transaction.items)
-        is_ours, keys, tx_id = sender == self._own, record_keys(sender, records), tx_id_of(transaction.envelope).hex()
-        counting = [index for index in range(len(records)) if not (void and is_void(void, index))]
+        tx_id = tx_id_of(transaction.envelope).hex()
+        is_ours = sender == self._own
+        records = self._decode_wanted(transaction.items, void, indexes)
+        keys = dict(zip(records, record_keys(sender, list(records.values())), strict=True))
         days = defaultdict[tuple[int, str], dict[int, LinkedRecord]](dict)
-        for index in counting:
-            if isinstance(record := records[index], LinkedRecord):
+        for index, record in records.items():
+            if isinstance(record, LinkedRecord):
                 account = self._accounts.get(record.link[:ACCOUNT_TAG_BYTES], "") if is_ours else ""
                 days[record.setup_ms // DAY_MS, account][index] = record
-        found, named = list[RecordToMatch](), dict[int, str]()
+        found: list[RecordToMatch] = []
+        partner_by_index: dict[int, str] = {}
         for (day, account), linked in days.items():
             names = [keys[index] + record.setup_ms.to_bytes(8) for index, record in linked.items()]
             links = [record.link for record in linked.values()]
-            day_keys, skipped = self._keys_of(account or sender, day), ACCOUNT_TAG_BYTES if account else 0
+            day_keys = self._keys_of(account or sender, day)
+            skipped = ACCOUNT_TAG_BYTES if account else 0
             for key, opened in _open_references(day_keys, list(linked), names, links, skipped):
                 for index, hashes in opened:
                     if agreement := self._agreement_at(key.partner, linked[index].setup_ms):
-                        named[index], place = key.partner, f"{tx_id}/{index}"
+                        partner_by_index[index] = key.partner
+                        place = f"{tx_id}/{index}"
                         found.append(
                             _make_record(key, agreement, is_ours, place, keys[index], linked[index], hashes, height)
                         )
         for index, assignments in self._reassigned.get(tx_id, {}).items():
-            partners = {named.get(index)}
+            partners = {partner_by_index.get(index)}
             for maker, partner, named_days, number_key in assignments:
                 # A carrier can reassign only its own calls, and each of them counts once for a partner.
-                if maker != sender or index >= len(records) or is_void(void, index) or partner in partners:
+                if maker != sender or index not in records or partner in partners:
                     continue
                 call = records[index]
                 agreement = self._agreement_at(partner, call.setup_ms)
                 if agreement and call.setup_ms // DAY_MS in named_days and not isinstance(call, StreamRecord):
                     partners.add(partner)
-                    named[index], key = partner, _DayKey(partner, 0, 0, b"")
+                    partner_by_index[index] = partner
+                    key = _DayKey(partner, 0, 0, b"")
                     made = _make_record(
                         key, agreement, is_ours, f"{tx_id}/{index}", keys[index], call, _NO_HASHES, height
                     )
                     found.append(made._replace(number_key=number_key or None))
-        for index in counting if is_ours else ():
-            if index not in named:
-                found.append(_make_record_without_partner(f"{tx_id}/{index}", keys[index], records[index]))
+        if is_ours:
+            unnamed = (index for index in records if index not in partner_by_index)
+            found += (_make_record_without_partner(f"{tx_id}/{at}", keys[at], records[at]) for at in unnamed)
         return found
+
+    def _decode_wanted(
+        self, items: Sequence[bytes], void: bytes, indexes: Sequence[int] | None
+    ) -> dict[int, CallRecord]:
+        """Return by index the records that count, and that are wanted."""
+        chosen = range(len(items)) if indexes is None else indexes
+        if void:
+            chosen = [index for index in chosen if not is_void(void, index)]
+        records = zip(chosen, read_records([items[index] for index in chosen]), strict=True)
+        if self.is_wanted is None:
+            return dict(records)
+        return {index: record for index, record in records if self.is_wanted(record)}
 
     def _agreement_at(self, partner: str, setup_ms: int) -> int:
         """Return the number of the agreement that covers a call; 0 if none does."""

@@ -2,7 +2,7 @@
 
 The calls of the affected days are removed, and added again by the same steps as new ones. So the result is that of a
 new database. On a private chain, the progress is stored, so that the work continues after a restart. The
-legs of own accounts are replaced in one transaction.
+legs of own accounts are replaced in one transaction; their decks are applied by ``accounts.repricing``.
 
 Source: docs/settle/partners.md, "Follow the calls".
 """
@@ -21,12 +21,15 @@ from ledgerd.carrier.billing.legs.leg_table import PLACE
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.legs.record_queries import SHIFT_MS_MAX
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms, TermsChange
+from ledgerd.rating.periods import Days
 
 EARLY_MS: Final = HOUR_MS
 """A record may be in a block this long before its call began, if the carrier's clock is ahead."""
 ADDED_AGENT_DAYS: Final = 35
 """Number of past days whose calls an added agent is asked for."""
 ROUTES_KEY: Final = "routes"
+BEGUN: Final = "begun: "
+"""Precedes the key of a change that only some of its days reflect."""
 _LAST_DAY: Final = FOREVER_MS // DAY_MS
 _STEP_KEY: Final = re.compile(r"[0-9a-f]{64}|upload .*")
 """The key of a change that a step of a journal makes: terms, a correction, a shift or a deck."""
@@ -69,7 +72,7 @@ def forget_lost_steps(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> No
     """Have each own account read again whose legs reflect a step that its journal lacks, as after a restore."""
     present = {(one.partner, change.key) for one in terms for change in one.changes}
     readable = {one.partner for one in terms if one.schedule is not None}
-    lost = set(tables.fetch_rows("FROM book.applied")) - present
+    lost = {(partner, key.removeprefix(BEGUN)) for partner, key in tables.fetch_rows("FROM book.applied")} - present
     for partner in readable.intersection(partner for partner, key in lost if _STEP_KEY.fullmatch(key)):
         with tables.transaction():
             tables.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
@@ -161,6 +164,12 @@ def _remove_window(tables: CallDatabase, window: _Window) -> None:
         _remove_calls(tables, partner, first_day, last_day, floor_day)
     query = "DELETE FROM book.quality WHERE partner = ? AND day BETWEEN ? AND ?"
     tables.db.execute(query, [partner, first_day, last_day])
+
+
+def remove_days(tables: CallDatabase, partner: str, days: Days) -> None:
+    """Remove the legs of some days in the present transaction, which must add them again and finish rereading."""
+    _remove_window(tables, _Window(partner, *days, floor_day=0, height=0))
+    mark_outdated(tables)
 
 
 def mark_outdated(tables: CallDatabase) -> None:

@@ -26,7 +26,7 @@ from ledgerd.carrier.billing.postings.lines import make_gap
 from ledgerd.carrier.billing.postings.tolerated import CLOCK_OFFSET_MS_MIN
 from ledgerd.carrier.billing.postings.views import Gap
 from ledgerd.carrier.billing.sums.clock_offsets import describe_offset, measure_offsets
-from ledgerd.rating.periods import Calendar, Days, format_day, runs_of
+from ledgerd.rating.periods import Calendar, Days, format_day, runs_of, split_days
 from ledgerd.rating.schedule.rates import INCOMING
 
 IS_INCOMING: Final = f"coalesce(direction = '{INCOMING}', FALSE)"
@@ -58,6 +58,8 @@ TOLERATED_SQL: Final = f"""count(*) FILTER ({IS_TOLERATED} AND worth > 0),
 """SQL of the fields of ``Tolerated``."""
 FINGERPRINTS: Final = 2**63
 """Fingerprints of calls are added up modulo this."""
+SORTED_CALLS_MAX: Final = 100_000
+"""Unless one day has more."""
 _CALENDARS: Final = "SELECT partner, first_day, zone FROM book.calendar ORDER BY agreement"
 _IS_BILLABLE: Final = f"partner = $partner AND outcome <> 'duplicate' AND {IS_ANSWERED}"
 
@@ -190,13 +192,17 @@ class ChargedCalls:
         query = f"SELECT 2 * (day - {self._first_day}) + side, record, name, seconds, amount FROM {self._calls}"
         return self._tables.fetch_batches(query, self._values)
 
-    def fingerprints(self, utc_days: Days) -> dict[int, int]:
-        """Return by billing day a sum of hashes of the calls that began on some days in UTC."""
+    def fingerprints(self, utc_days: Days) -> dict[int, dict[int, int]]:
+        """Return a sum of hashes of the calls that began on some days in UTC, by that day and by their billing day."""
         # DuckDB combines the hashes of columns too simply to add them up.
-        query = f"""SELECT day, CAST(sum(hash(hash(side, record, name, seconds, amount))) % {FINGERPRINTS} AS BIGINT)
+        query = f"""SELECT start_ms // {DAY_MS}, day,
+                CAST(sum(hash(hash(side, record, name, seconds, amount))) % {FINGERPRINTS} AS BIGINT)
             FROM {self._calls} WHERE start_ms >= {utc_days[0] * DAY_MS} AND start_ms < {(utc_days[1] + 1) * DAY_MS}
-            GROUP BY day"""
-        return dict(self._tables.fetch_rows(query, self._values))
+            GROUP BY ALL"""
+        sums = defaultdict[int, dict[int, int]](dict)
+        for utc_day, billing_day, fingerprint in self._tables.fetch_rows(query, self._values):
+            sums[utc_day][billing_day] = fingerprint
+        return dict(sums)
 
     def lines(self) -> list[list[StatementLine]]:
         """Return the totals by destination that each carrier charges."""
@@ -204,6 +210,13 @@ class ChargedCalls:
             FROM {self._calls} GROUP BY side, name"""
         rows = self._tables.fetch_rows(query, self._values)
         return [[StatementLine(*row[1:]) for row in rows if row[0] == side] for side in SIDES]
+
+
+def _split_period(tables: DatabaseReader, partner: str, days: Days) -> list[Days]:
+    """Divide a period into spans whose answered calls can be sorted in memory. Days without any may be in none."""
+    query = f"""SELECT {day_sql(read_calendar(tables, partner), days[1])}, count(*)
+        FROM book.call_row WHERE {billable_sql(tables, partner, days)} GROUP BY 1"""
+    return split_days(dict(tables.fetch_rows(query, {"partner": partner})), SORTED_CALLS_MAX)
 
 
 def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tuple[Any, ...]]:
@@ -214,11 +227,11 @@ def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tup
     """
     calendar = read_calendar(tables, partner)
     require_calls(tables, partner, calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1))
-    for day in range(days[0], days[1] + 1):
+    for span in _split_period(tables, partner, days):
         query = f"""SELECT coalesce(greatest(height_ours, height_theirs), 0), billed_ms, {IS_INCOMING}, {NAME_SQL},
                 outcome, coalesce(currency, ''), record_ours, seconds_ours, price_ours,
                 record_theirs, seconds_theirs, price_theirs
-            FROM book.call_row WHERE {billable_sql(tables, partner, (day, day))}
+            FROM book.call_row WHERE {billable_sql(tables, partner, span)}
             ORDER BY billed_ms, record_ours, record_theirs"""
         for rows in tables.fetch_batches(query, {"partner": partner}):
             yield from rows
@@ -247,14 +260,14 @@ class OwnCall(NamedTuple):
 def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_height: int) -> Iterator[list[OwnCall]]:
     """Yield batches of our answered calls of a period that were recorded or corrected after a block, by their start."""
     calendar = read_calendar(tables, partner)
-    for day in range(days[0], days[1] + 1):
+    for first, last in _split_period(tables, partner, days):
         recorded = f"""SELECT place, answer_ms, talk_ms FROM book.seen
-            WHERE partner = $partner AND {_near_sql(calendar.start_ms(day), calendar.start_ms(day + 1))}"""
+            WHERE partner = $partner AND {_near_sql(calendar.start_ms(first), calendar.start_ms(last + 1))}"""
         query = f"""SELECT start_ms, {IS_INCOMING}, {NAME_SQL}, seconds_ours, CAST(price_ours * 10000 AS BIGINT),
                 coalesce(currency, ''), record_ours, is_corrected, ltrim(coalesce(prefix, ''), '0'),
                 coalesce(product, ''), coalesce(answer_ms, 0), talk_ms
             FROM book.call_row JOIN ({recorded}) ON place = record_ours
-            WHERE {billable_sql(tables, partner, (day, day))} AND height_ours > {after_height}
+            WHERE {billable_sql(tables, partner, (first, last))} AND height_ours > {after_height}
             ORDER BY start_ms, record_ours"""
         for rows in tables.fetch_batches(query, {"partner": partner}):
             yield list(map(OwnCall._make, rows))

@@ -19,7 +19,7 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, CallDatabase, DatabaseReader
+from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, CallDatabase, DatabaseReader, StoredDay
 from ledgerd.carrier.billing.legs.record_queries import SHIFT_MS_MAX
 from ledgerd.carrier.billing.postings.books import NOTHING, Basis, CallGroup, Sums
 from ledgerd.carrier.billing.postings.entries import Side, other_side
@@ -38,7 +38,7 @@ from ledgerd.carrier.billing.sums.account_calls import (
     text_sql,
     units_sql,
 )
-from ledgerd.rating.periods import Days, runs_of
+from ledgerd.rating.periods import Days, runs_of, split_days
 
 QUIET_MS: Final = HOUR_MS
 """A day is closed once it has ended and none of its calls has changed for this long."""
@@ -230,30 +230,41 @@ def reopen_coarse_days(tables: CallDatabase, breakdown: Breakdown) -> None:
             tables.db.execute(query, [partner, unknown])
 
 
-def close_empty_days(tables: CallDatabase, partner: str, days: Sequence[int]) -> list[int]:
-    """Close at once those of some days that have no calls, and return the others. Raises StoreError."""
+def group_days(tables: CallDatabase, partner: str, days: Sequence[int], calls_max: int) -> list[Days]:
+    """Divide some days into spans of consecutive ones that are best closed together."""
     if not days:
         return []
-    query = f"""SELECT DISTINCT start_ms // {DAY_MS} FROM book.call_row
-        WHERE partner = ? AND start_ms >= {min(days) * DAY_MS} AND start_ms < {(max(days) + 1) * DAY_MS}"""
-    with_calls = {day for (day,) in tables.fetch_rows(query, [partner])}
-    if empty := [day for day in days if day not in with_calls]:
-        tables.store_day_sums(partner, empty, msgspec.msgpack.encode([]), msgspec.msgpack.encode({}))
-    return [day for day in days if day in with_calls]
+    query = f"""SELECT start_ms // {DAY_MS}, count(*) FROM book.call_row
+        WHERE partner = ? AND start_ms >= {min(days) * DAY_MS} AND start_ms < {(max(days) + 1) * DAY_MS} GROUP BY 1"""
+    calls = dict(tables.fetch_rows(query, [partner]))
+    return [
+        span
+        for first, last in runs_of(days)
+        for span in split_days({day: calls.get(day, 0) for day in range(first, last + 1)}, calls_max)
+    ]
 
 
-def close_day(tables: CallDatabase, breakdown: Breakdown, day: int) -> int:
-    """Store the sums of a day unless some of its calls still wait; return how many calls it has.
+def close_days(tables: CallDatabase, breakdown: Breakdown, days: Days) -> int:
+    """Store the sums of each day on which no call still waits; return how many calls the days have.
 
     ``reopen_coarse_days`` must have been called with the same breakdown. Raises StoreError.
     """
-    named = [*breakdown.named, *_known_records(tables, breakdown.partner).difference(breakdown.named)]
-    sums = _sum_calls(tables, breakdown._replace(named=named), (day, day))
-    if all(each.outcome != "waiting" for each in sums):
-        partner, own, reach = breakdown.partner, breakdown.own, (day - REACH_DAYS, day + REACH_DAYS)
-        fingerprints = ChargedCalls(tables, partner, reach, own, Basis(own)).fingerprints((day, day))
-        tables.store_day_sums(partner, [day], msgspec.msgpack.encode(sums), msgspec.msgpack.encode(fingerprints))
-    return sum(each.totals[0] for each in sums)
+    partner = breakdown.partner
+    named = [*breakdown.named, *_known_records(tables, partner).difference(breakdown.named)]
+    sums: dict[int, list[CallSums]] = {day: [] for day in range(days[0], days[1] + 1)}
+    for _, day, group in _sum_days(tables, [breakdown._replace(named=named)], days):
+        sums[day].append(group)
+    reach = days[0] - REACH_DAYS, days[1] + REACH_DAYS
+    fingerprints = ChargedCalls(tables, partner, reach, breakdown.own, Basis(breakdown.own)).fingerprints(days)
+    tables.store_day_sums(
+        partner,
+        [
+            StoredDay(day, msgspec.msgpack.encode(groups), msgspec.msgpack.encode(fingerprints.get(day, {})))
+            for day, groups in sums.items()
+            if all(group.outcome != "waiting" for group in groups)
+        ],
+    )
+    return sum(group.totals[0] for groups in sums.values() for group in groups)
 
 
 def read_fingerprints(tables: DatabaseReader, partner: str, own: Side, days: Days) -> dict[int, int]:
@@ -262,7 +273,8 @@ def read_fingerprints(tables: DatabaseReader, partner: str, own: Side, days: Day
     calls = ChargedCalls(tables, partner, days, own, Basis(own))
     closed, sums = read_stored_fingerprints(tables, partner, (near[0], near[-1]))
     for utc_days in runs_of(set(near) - closed):
-        sums.update(calls.fingerprints(utc_days))
+        for of_day in calls.fingerprints(utc_days).values():
+            sums.update(of_day)
     return {day: total % FINGERPRINTS for day, total in sums.items() if days[0] <= day <= days[1]}
 
 

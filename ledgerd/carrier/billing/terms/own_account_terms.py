@@ -138,7 +138,7 @@ def _schedule_changes(account: OwnAccount, schedule: Schedule) -> Iterator[Terms
         before[upload.number] = upload
         # A call that was set up shortly before may have been answered at the new rates.
         first_day = ((upload.from_ms if rounded_ms is None else rounded_ms) - HOUR_MS) // DAY_MS
-        yield TermsChange(key, first_day, None, height, is_rate=True, is_in_block=False)
+        yield TermsChange(key, first_day, None, height, is_rate=True, is_in_block=False, is_deck=True)
 
 
 def _find_new_rounding(before: Upload, after: Upload) -> int | None:

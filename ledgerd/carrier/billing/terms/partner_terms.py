@@ -39,6 +39,8 @@ class TermsChange(NamedTuple):
     is_rate: bool
     is_in_block: bool = True
     """False if ``height`` only orders it among the statements, so that this block need not be read again."""
+    is_deck: bool = False
+    """Whether it is a step in the rate schedule of an own account, which changes nothing but prices."""
 
 
 class Amendment(NamedTuple):

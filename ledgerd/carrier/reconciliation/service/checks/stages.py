@@ -24,7 +24,7 @@ from ledgerd.carrier.router.local_workers import READ_DOCUMENTS
 from ledgerd.carrier.router.unjoined_calls import earliest_ms
 from ledgerd.carrier.trunks.service.moves.completion import find_unexpected
 from ledgerd.carrier.trunks.service.moves.resumption import find_unfinished
-from ledgerd.carrier.trunks.service.moves.trunk_check import find_misrouted
+from ledgerd.carrier.trunks.service.moves.trunk_check import Period, find_misrouted
 from ledgerd.intake.agent.call_counts import (
     ERASED,
     ERASED_LETTER,
@@ -117,5 +117,6 @@ async def find_erased_calls(facts: Facts) -> AsyncIterator[Finding]:
 
 async def find_misrouted_calls(facts: Facts) -> AsyncIterator[Finding]:
     """Find the recorded calls that the present trunks would bill differently, unless another finding has them."""
-    for finding in await find_misrouted(facts.service, facts.findings, is_period=facts.is_period):
+    period = Period(facts.partner, facts.from_ms, facts.until_ms) if facts.is_period else None
+    for finding in await find_misrouted(facts.service, facts.findings, period):
         yield finding

@@ -18,7 +18,7 @@ from ledgerd.carrier.duplicates.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.quotes import Quote, QuotedCall, without_rates
 from ledgerd.carrier.router.route_corrections import correct_route
-from ledgerd.carrier.router.trunk_changes import TrunkChange, hash_name
+from ledgerd.carrier.router.trunk_changes import TrunkChange, hash_name, owners_of
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import quote_calls
@@ -106,11 +106,13 @@ class SlotComparison:
 
     def compare(self, changes: Sequence[TrunkChange]) -> dict[Difference, Total]:
         """Return the differences that some changes may have caused. changes: the earliest first."""
+        owners = owners_of(changes)
         sides = (
             side
             for side in self._sides
             if side.setup_ms in self._slot
             and any(change.may_concern(side.partner, side.setup_ms) for change in changes)
+            and not self._is_between_others(side, owners)
             and (side.seconds or self._has_moved_out(side))
         )
         needs = dict[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]()
@@ -127,6 +129,14 @@ class SlotComparison:
         self._count_lacking()
         self._count_renumbered()
         return dict(self._totals)
+
+    def _is_between_others(self, side: RecordedSide, owners: frozenset[str] | None) -> bool:
+        """Return whether both sides of a record's call are with partners whose trunks have not changed."""
+        if owners is None or side.call_id is None:
+            return False
+        sides = self._by_call[side.call]
+        has_both_sides = len({other.direction for other in sides}) > 1
+        return has_both_sides and owners.isdisjoint(other.partner for other in sides)
 
     def _read(self, sides: Iterable[RecordedSide]) -> Iterator[_Record]:
         accounts, unmatched = defaultdict[tuple[str, str], list[RecordedSide]](list), MatchedTrunks()

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
+from itertools import chain
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -12,8 +14,10 @@ import msgspec
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.carrier.accounts.follower import AccountFollower
 from ledgerd.carrier.accounts.former_vaults import vaults_of
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
+from ledgerd.carrier.billing.legs.call_database import FOREVER_MS
 from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
 from ledgerd.carrier.billing.legs.leg_table import PLACE
 from ledgerd.carrier.billing.legs.moved_calls import read_moved_records
@@ -23,6 +27,7 @@ from ledgerd.carrier.service.recorded_calls import locate_records, query_calls
 from ledgerd.carrier.statements.own_calls import OwnCalls
 from ledgerd.intake.agent.call_counts import DELIVERED, CallCount
 from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
+from ledgerd.rating.periods import runs_of
 
 CallKey = tuple[int, int, int | None]
 _BATCH_SIZE: Final = 500
@@ -44,9 +49,25 @@ _ANSWERED: Final = """(SELECT * REPLACE (coalesce(talk_ms, 0) AS talk_ms, coales
         coalesce(trunk, '') AS trunk, coalesce(product, '') AS product)
     FROM ({sides}) WHERE (talk_ms > 0 OR seconds > 0) AND setup_ms >= $from_ms AND setup_ms < $until_ms)"""
 _ROWS: Final = "SELECT * FROM {answered}"
-_CHECKSUMS: Final = f"""SELECT setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS} AS slot,
-        bit_xor(hash(partner, place, start_ms, seconds, direction, product, price)), list(DISTINCT partner), count(*)
-    FROM {{answered}} GROUP BY slot"""  # noqa: S608 - a constant
+_SUMMARIES: Final = f"""WITH sides AS MATERIALIZED (FROM {{answered}}), others_calls AS (
+        SELECT call_id, talk_ms, true AS is_others FROM sides GROUP BY ALL
+        HAVING min(direction) <> max(direction)
+            AND NOT bool_or(coalesce(list_contains($owners::VARCHAR[], partner), true))
+    )
+    SELECT start_ms // {DAY_MS}, setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS},
+        bit_xor(hash(partner, place, start_ms, seconds, direction, product, price)), count(*),
+        coalesce(list(DISTINCT partner) FILTER (is_others IS NULL), [])
+    FROM sides LEFT JOIN others_calls USING (call_id, talk_ms) GROUP BY 1, 2"""  # noqa: S608 - a constant
+
+
+class SlotSummary(NamedTuple):
+    """Answered records that were set up in one quarter of an hour."""
+
+    slot_ms: int
+    checksum: int
+    records: int
+    partners: list[str]
+    """Those with a record of a call that may have used a changed trunk."""
 
 
 class RecordedSide(NamedTuple):
@@ -81,21 +102,56 @@ class RecordedSide(NamedTuple):
         return self.trunk.removeprefix(ASSUMED_MARK).strip()
 
 
-def _query(runner: ChainRunner, query: str, from_ms: int, until_ms: int) -> list[Any]:
+def _follower_of(runner: ChainRunner) -> AccountFollower:
     if (follower := runner.settlement.follower) is None:
         raise StoreError("the chain is not running", where=runner.chain.name)
+    return follower
+
+
+def _query(runner: ChainRunner, query: str, values: Mapping[str, object]) -> list[Any]:
     answered = _ANSWERED.format(sides=_OWN_SIDES if runner.accounts is not None else _SHARED_SIDES)
+    return query_calls(_follower_of(runner), runner.chain.name, query.format(answered=answered), values)
+
+
+def _read_sides(runner: ChainRunner, from_ms: int, until_ms: int) -> list[Any]:
     margin_ms = SHIFT_DAYS * DAY_MS
     values = {"from_ms": from_ms, "until_ms": until_ms, "low": from_ms - margin_ms, "high": until_ms + margin_ms}
-    return query_calls(follower, runner.chain.name, query.format(answered=answered), values)
+    return _query(runner, _ROWS, values)
 
 
-def read_checksums(runner: ChainRunner, from_ms: int, until_ms: int) -> list[tuple[int, int, list[str], int]]:
-    """Return each quarter of an hour with a checksum of its records, their partners and their count.
+class SlotSummaries:
+    """Summarises the records of one chain, and keeps the result for each day until its calls change."""
 
-    Blocks; raises StoreError.
-    """
-    return _query(runner, _CHECKSUMS, from_ms, until_ms)
+    def __init__(self, owners: Collection[str] | None) -> None:
+        """owners: the partners whose trunks have changed; None if any may have."""
+        self._owners = None if owners is None else sorted(owners)
+        self._edition: object = None
+        self._versions: dict[int, int] = {}
+        self._by_day: dict[int, list[SlotSummary]] = {}
+
+    def read(self, runner: ChainRunner, from_ms: int, until_ms: int) -> list[SlotSummary]:
+        """Return the summaries of a span, several for a slot with shifted calls. Blocks; raises StoreError."""
+        follower = _follower_of(runner)
+        dropped = query_calls(follower, runner.chain.name, "SELECT count(*) FROM book.dropped_day", {})
+        if self._edition != (follower, dropped):
+            self._edition = follower, dropped
+            self._versions = {}
+        versions = Counter[int]()
+        for of_partner in follower.tables.read_versions().values():
+            versions.update(of_partner)
+        days = range(from_ms // DAY_MS - SHIFT_DAYS, until_ms // DAY_MS + SHIFT_DAYS + 1)
+        for first, last in runs_of([day for day in days if self._versions.get(day) != versions[day]]):
+            self._read_days(runner, range(first, last + 1))
+            self._versions.update((day, versions[day]) for day in range(first, last + 1))
+        summaries = chain.from_iterable(self._by_day.values())
+        return [summary for summary in summaries if from_ms - QUARTER_HOUR_MS < summary.slot_ms < until_ms]
+
+    def _read_days(self, runner: ChainRunner, days: range) -> None:
+        span = {"from_ms": 0, "until_ms": FOREVER_MS, "low": days.start * DAY_MS, "high": days.stop * DAY_MS - 1}
+        rows = _query(runner, _SUMMARIES, span | {"owners": self._owners})
+        self._by_day = {day: summaries for day, summaries in self._by_day.items() if day not in days}
+        for day, *summary in rows:
+            self._by_day.setdefault(day, []).append(SlotSummary(*summary))
 
 
 def read_slots(
@@ -116,9 +172,7 @@ def read_slots(
             runs[-1].append(slot_ms)
     for run in runs:
         span_ms = run[-1] - margin_ms, run[0] + QUARTER_HOUR_MS + margin_ms
-        sides = [
-            RecordedSide(name, *row) for name, runner in runners.items() for row in _query(runner, _ROWS, *span_ms)
-        ]
+        sides = [RecordedSide(name, *row) for name, runner in runners.items() for row in _read_sides(runner, *span_ms)]
         sides.sort(key=_SETUP_MS)
         for slot_ms in run:
             first = bisect_left(sides, slot_ms - margin_ms, key=_SETUP_MS)
@@ -130,10 +184,8 @@ def read_dropped(runner: ChainRunner, first_day: int) -> Iterator[CallCount]:
     """Yield the records that ``keep_days`` has dropped, from a day on. Blocks; raises StoreError."""
     if runner.accounts is None:
         return
-    if (follower := runner.settlement.follower) is None:
-        raise StoreError("the chain is not running", where=runner.chain.name)
     query = "SELECT * FROM book.dropped_day WHERE day >= $day"
-    for partner, day, counts in query_calls(follower, runner.chain.name, query, {"day": first_day}):
+    for partner, day, counts in query_calls(_follower_of(runner), runner.chain.name, query, {"day": first_day}):
         for calls in msgspec.msgpack.decode(counts, type=list[OwnCalls]):
             size = sum((size for outcome, size in calls.outcomes.items() if outcome != "duplicates"), Size())
             yield CallCount(

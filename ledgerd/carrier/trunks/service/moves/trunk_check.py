@@ -1,7 +1,8 @@
 """Finds the recorded calls that a change of the trunks would bill differently, and that nobody has decided on.
 
 A difference ends when the trunks are applied, when a person keeps the calls as they are, or when its account closes
-a period in spite of it. The result for each quarter of an hour is reused until its calls or the trunks change.
+a period in spite of it. Only calls that may have used a changed trunk are read. The result for each
+quarter of an hour is reused until its calls or the trunks change.
 
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
@@ -23,6 +24,7 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.reconciliation.call_flow import SYNC_WAIT_S
@@ -30,12 +32,12 @@ from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.quotes import Quote
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.router.trunk_changes import TrunkChange
+from ledgerd.carrier.router.trunk_changes import TrunkChange, owners_of
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.recorded_calls import has_caught_up
 from ledgerd.carrier.trunks.service.moves.misrouted_calls import MARGIN_MS, Difference, SlotComparison, Total
-from ledgerd.carrier.trunks.service.moves.recorded_sides import read_checksums, read_slots
+from ledgerd.carrier.trunks.service.moves.recorded_sides import SlotSummaries, SlotSummary, read_slots
 from ledgerd.carrier.trunks.service.moves.retried_calls import RetriedCalls
 from ledgerd.carrier.trunks.service.moves.unread_calls import find_uncounted, find_unread
 from ledgerd.intake.agent.call_counts import DELIVERED, DELIVERED_AGAIN, DUPLICATE, CallCount, read_counts_since
@@ -56,6 +58,14 @@ class _ClosedPeriod(NamedTuple):
     signed_ms: int
 
 
+class Period(NamedTuple):
+    """The calls of a partner's statement."""
+
+    partner: str
+    from_ms: int
+    until_ms: int
+
+
 class _Result(NamedTuple):
     undecided: list[tuple[Finding, bool]]
     """Each with whether its account lacks the calls."""
@@ -70,6 +80,8 @@ class _Comparisons:
         self.lock, self.due = threading.Lock(), asyncio.Event()
         self.version: Hashable = None
         self.by_slot: dict[int, tuple[Hashable, dict[Difference, Total]]] = {}
+        self.summaries: dict[str, SlotSummaries] = {}
+        """By chain."""
 
 
 _COMPARISONS: Final = WeakKeyDictionary[CarrierService, _Comparisons]()
@@ -79,14 +91,14 @@ def _comparisons_of(service: CarrierService) -> _Comparisons:
     return _COMPARISONS.setdefault(service, _Comparisons())
 
 
-async def find_misrouted(service: CarrierService, known: Sequence[Finding], *, is_period: bool) -> list[Finding]:
+async def find_misrouted(service: CarrierService, known: Sequence[Finding], period: Period | None) -> list[Finding]:
     """Return the calls that need a decision, and notices for those whose trunk was removed. Raises StoreError.
 
     known: the other open items, which may already explain why an account lacks a call.
-    is_period: the result is for a statement, which must wait until all calls are compared.
+    period: set if the result is for a statement, which must wait until the calls that concern it are compared.
     """
     try:
-        result = await _check(service, CLOSING_WAIT_S if is_period else SYNC_WAIT_S)
+        result = await _check(service, CLOSING_WAIT_S if period else SYNC_WAIT_S, period)
     except LedgerError as error:
         get_log("service").warning("moving calls failed", error=error.sentence())
         result = _Result([], [], is_complete=False)
@@ -110,7 +122,7 @@ async def find_misrouted(service: CarrierService, known: Sequence[Finding], *, i
             for first, after in chain(decided, spans[calls.partner] if is_lacking else ())
         )
     ]
-    if is_period and not result.is_complete:
+    if period and not result.is_complete:
         missing.append(Finding("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
     return missing
 
@@ -126,23 +138,34 @@ async def keep_comparing(service: CarrierService) -> None:
             await _check(service, SYNC_WAIT_S)
 
 
-async def _check(service: CarrierService, wait_s: float) -> _Result:
+async def _check(service: CarrierService, wait_s: float, period: Period | None = None) -> _Result:
     comparisons = _comparisons_of(service)
     if not (changes := await service.read_trunk_changes()):
         comparisons.by_slot = {}
+        comparisons.summaries = {}
         return _Result([], [], is_complete=True)
-    result = await asyncio.to_thread(_find_undecided, service, comparisons, changes, time.monotonic() + wait_s)
+    owners = owners_of(changes)
+    if owners is None or (period and period.partner in owners):
+        # Such a partner may gain or lose calls of any age, and these stop its next statement.
+        period = None
+    deadline_s = time.monotonic() + wait_s
+    result = await asyncio.to_thread(_find_undecided, service, comparisons, changes, period, deadline_s)
     if not result.is_complete:
         comparisons.due.set()
-    elif result.settled:
+    elif result.settled and period is None:
         with suppress(LedgerError):
             await service.read_router(partial(service.trunk_changes.finish, result.settled))
     return result
 
 
 def _find_undecided(
-    service: CarrierService, comparisons: _Comparisons, changes: Sequence[TrunkChange], deadline_s: float
+    service: CarrierService,
+    comparisons: _Comparisons,
+    changes: Sequence[TrunkChange],
+    period: Period | None,
+    deadline_s: float,
 ) -> _Result:
+    """period: limits the comparison to a statement of a partner whose own trunks have not changed."""
     chains = {name: runner for name, runner in dict(service.chains).items() if name not in service.closed}
     # A chain that does not run must not stop the statements of all others.
     runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
@@ -158,7 +181,8 @@ def _find_undecided(
     open_ms = _find_first_open(service.router.table, closed_periods) if is_any_unknown else 0
     first_ms = min(_first_compared_ms(change, open_ms, retried) for change in changes)
     with comparisons.lock:
-        is_complete = _compare(service, comparisons, runners, changes, from_ms=first_ms, deadline_s=deadline_s)
+        scope = _find_scope(comparisons, changes, first_ms, period)
+        is_complete = _compare(service, comparisons, runners, changes, scope=scope, deadline_s=deadline_s)
         differences = [pair for _, totals in comparisons.by_slot.values() for pair in totals.items()]
     undecided, unsettled = list[tuple[Finding, bool]](), set[TrunkChange]()
     counted = find_unread(service, runners, changes, chains.keys() - runners.keys())
@@ -197,42 +221,86 @@ def _first_compared_ms(change: TrunkChange, open_ms: int, retried: RetriedCalls)
     return first_ms // QUARTER_HOUR_MS * QUARTER_HOUR_MS
 
 
+def _find_scope(
+    comparisons: _Comparisons, changes: Sequence[TrunkChange], first_ms: int, period: Period | None
+) -> Period:
+    """Return which calls to compare; without a partner for all."""
+    until_ms = max(change.until_ms for change in changes)
+    if period is None:
+        return Period("", first_ms, until_ms)
+    # What was found earlier in the partner's other periods may have been corrected since.
+    found_ms = [
+        slot_ms
+        for slot_ms, (_, totals) in comparisons.by_slot.items()
+        if any(difference.partner == period.partner for difference in totals)
+    ]
+    # A shifted call is billed at another time than it was set up.
+    from_ms = min([period.from_ms - SHIFT_DAYS * DAY_MS, *found_ms])
+    after_ms = max([period.until_ms + SHIFT_DAYS * DAY_MS, *(slot_ms + QUARTER_HOUR_MS for slot_ms in found_ms)])
+    return Period(period.partner, max(from_ms, first_ms), min(after_ms, until_ms))
+
+
 def _compare(
     service: CarrierService,
     comparisons: _Comparisons,
     runners: Mapping[str, ChainRunner],
     changes: Sequence[TrunkChange],
     *,
-    from_ms: int,
+    scope: Period,
     deadline_s: float,
 ) -> bool:
-    """Bring the results up to date; return False if there was not enough time. Raises LedgerError."""
+    """Bring the results of a scope up to date; return False if there was not enough time. Raises LedgerError."""
     version = service.router.table.assignments, service.trunk_changes.corrected_routes, tuple(changes)
-    earlier = comparisons.by_slot if version == comparisons.version else {}
-    span = from_ms, max(change.until_ms for change in changes)
-    checksums, counts, wanted = defaultdict[int, int](int), Counter[int](), set[int]()
-    for runner in runners.values():
-        for slot_ms, checksum, partners, count in read_checksums(runner, *span):
-            checksums[slot_ms] ^= checksum
-            counts[slot_ms] += count
-            if any(_may_concern(change, slot_ms, partners) for change in changes):
-                wanted.add(slot_ms)
-    keys = {slot_ms: tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS) for slot_ms in wanted}
-    resent = _count_resent(service.router, runners, from_ms)
+    if version != comparisons.version:
+        comparisons.version = version
+        comparisons.by_slot = {}
+        comparisons.summaries = {}
+    checksums = defaultdict[int, int](int)
+    counts = Counter[int]()
+    wanted = set[int]()
+    for name, runner in runners.items():
+        summaries = comparisons.summaries.setdefault(name, SlotSummaries(owners_of(changes)))
+        # With the slots on either side, whose calls may pair with those in the scope.
+        for summary in summaries.read(runner, scope.from_ms - QUARTER_HOUR_MS, scope.until_ms + QUARTER_HOUR_MS):
+            checksums[summary.slot_ms] ^= summary.checksum
+            counts[summary.slot_ms] += summary.records
+            if _is_wanted(summary, scope, changes):
+                wanted.add(summary.slot_ms)
+    resent = _count_resent(service.router, runners, scope.from_ms)
 
     def key_of(slot_ms: int, totals: Mapping[Difference, Total]) -> Hashable:
         # A CDR that is sent again may fill a gap in the vault, which changes no account.
         lacks_cdrs = any(each.kind == "uncomparable" for each in totals)
-        return keys.get(slot_ms), resent[slot_ms // DAY_MS] if lacks_cdrs else 0
+        around = tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS)
+        return around, resent[slot_ms // DAY_MS] if lacks_cdrs else 0
 
-    results = {slot_ms: (key, totals) for slot_ms, (key, totals) in earlier.items() if key == key_of(slot_ms, totals)}
-    comparisons.version, comparisons.by_slot = version, results
+    results = comparisons.by_slot
+    for slot_ms, (key, totals) in list(results.items()):
+        if _has_slot(scope, slot_ms):
+            is_current = key == key_of(slot_ms, totals) and (bool(scope.partner) or slot_ms in wanted)
+        else:
+            # Another partner's statement may need it.
+            is_current = bool(scope.partner)
+        if not is_current:
+            del results[slot_ms]
     for slot_ms, sides in read_slots(runners, wanted - results.keys(), counts, MARGIN_MS):
         totals = SlotComparison(service, runners, slot_ms, sides).compare(changes)
         results[slot_ms] = key_of(slot_ms, totals), totals
         if time.monotonic() >= deadline_s:
             break
-    return len(results) == len(wanted)
+    return wanted <= results.keys()
+
+
+def _has_slot(scope: Period, slot_ms: int) -> bool:
+    return scope.from_ms - QUARTER_HOUR_MS < slot_ms < scope.until_ms
+
+
+def _is_wanted(summary: SlotSummary, scope: Period, changes: Sequence[TrunkChange]) -> bool:
+    """Return whether a change may concern a record of the scope in a slot."""
+    partners = [partner for partner in summary.partners if scope.partner in {"", partner}]
+    if not partners or not _has_slot(scope, summary.slot_ms):
+        return False
+    return any(_may_concern(change, summary.slot_ms, partners) for change in changes)
 
 
 def _count_resent(router: Router, runners: Mapping[str, ChainRunner], from_ms: int) -> Counter[int]:

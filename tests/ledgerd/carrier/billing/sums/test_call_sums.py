@@ -13,7 +13,8 @@ from ledgerd.carrier.billing.sums.account_calls import read_gaps
 from ledgerd.carrier.billing.sums.call_sums import (
     QUIET_MS,
     Breakdown,
-    close_day,
+    close_days,
+    group_days,
     make_call_groups,
     make_gaps,
     read_call_sums,
@@ -39,8 +40,8 @@ def ours() -> Carrier:
 
 def close_all(carrier: Carrier, breakdown: Breakdown = PLAIN) -> None:
     reopen_coarse_days(carrier.tables, breakdown)
-    for day in set(DAYS) - carrier.tables.closed_days("bravo"):
-        close_day(carrier.tables, breakdown, day)
+    for days in group_days(carrier.tables, "bravo", sorted(set(DAYS) - carrier.tables.closed_days("bravo")), 200):
+        close_days(carrier.tables, breakdown, days)
 
 
 def groups_of(carrier: Carrier, breakdown: Breakdown = PLAIN, *, without: str = "") -> Counter:

@@ -65,6 +65,7 @@ def close_days(pair: Carriers) -> None:
     pair.chain.now_ms += 2 * QUIET_MS
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(day_closing, "STEP_CALLS", 10**9)
+        patch.setattr(day_closing, "HASHED_CALLS_MIN", 0)
         pair.alpha.service.catch_up()
 
 

@@ -1,0 +1,116 @@
+"""A deck reads only its account's records of its days, and holds up neither new calls nor other accounts."""
+
+from collections import Counter
+from datetime import timedelta
+
+import pytest
+
+from ledger.errors import StoreError
+from ledgerd.carrier.accounts import repricing
+from ledgerd.carrier.billing.legs import partner_records
+from ledgerd.carrier.statements import own_state
+from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
+from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.service.whole_way_kit import RefusedError, until
+
+RATES = CENTS_A_MINUTE | {"beta": {"44": 7, "447": 20}}
+DAYS = [DAY - timedelta(2), DAY - timedelta(1), DAY]
+CALLS = {
+    day: [call._replace(serial=10 * number + call.serial) for call in make_calls(3, day)]
+    for number, day in enumerate(DAYS)
+}
+
+
+@pytest.fixture
+def billed(tmp_path):
+    with virtual_carrier(tmp_path, kind=Carrier) as alpha:
+        alpha.add_partners()
+        alpha.deliver([call for calls in CALLS.values() for call in calls], "live")
+        yield alpha
+
+
+def upload_deck(alpha, first_day):
+    alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(RATES["beta"]), "first_day": str(first_day)})
+
+
+def close_each_day(alpha, partner):
+    amounts = []
+    for alpha.day in DAYS:
+        amounts.append(until(lambda: alpha.close_day(partner))[partner])
+    return amounts
+
+
+def test_a_deck_decodes_no_record_of_another_partner_or_an_earlier_day(billed, monkeypatch):
+    def count_records(items):
+        decoded["records"] += len(items)
+        return read_records(items)
+
+    decoded, read_records = Counter(), partner_records.read_records
+    with monkeypatch.context() as patch:
+        patch.setattr(partner_records, "read_records", count_records)
+        upload_deck(billed, DAY)
+        billed.wait_until_idle()
+    # A call of the day before may have been answered at the new rates.
+    assert decoded["records"] == len(CALLS[DAY]) + len(CALLS[DAYS[1]])
+    rates = [CENTS_A_MINUTE, CENTS_A_MINUTE, RATES]
+    assert close_each_day(billed, "beta") == [
+        amounts_of(CALLS[day], of_day)["beta"] for day, of_day in zip(DAYS, rates, strict=True)
+    ]
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_other_accounts_take_calls_and_close_while_a_deck_is_half_applied(billed, monkeypatch, is_restarted):
+    def take_first_turn_only(repricer, *arguments):
+        if not turns:
+            turns.append(take_turn(repricer, *arguments))
+
+    turns, take_turn = [], repricing.Repricer.take_turn
+    late = make_calls(5, DAYS[0])[4]._replace(serial=99)
+    calls = CALLS | {DAYS[0]: [*CALLS[DAYS[0]], late]}
+    with monkeypatch.context() as patch:
+        patch.setattr(repricing, "STEP_RECORDS", 1)
+        patch.setattr(repricing, "TURN_S", 0)
+        patch.setattr(repricing.Repricer, "take_turn", take_first_turn_only)
+        upload_deck(billed, DAYS[0])
+        until(lambda: turns)
+        billed.post_cdrs([late.cdr()])
+        billed.advance(30)
+        assert close_each_day(billed, "gamma") == [amounts_of(calls[day])["gamma"] for day in DAYS]
+        billed.day = DAYS[0]
+        with pytest.raises(RefusedError, match="has not read all"):
+            billed.close_day("beta")
+        if is_restarted:
+            billed.stop()
+    if is_restarted:
+        billed.restart()
+    billed.wait_until_idle()
+    assert close_each_day(billed, "beta") == [amounts_of(calls[day], RATES)["beta"] for day in DAYS]
+
+
+def test_a_failed_commit_is_repeated(billed, monkeypatch):
+    def fail_at_second_day(client, tx_id):
+        reads.append(tx_id)
+        if len(reads) == 2:
+            raise StoreError("the disk is full")
+        return read_transaction(client, tx_id)
+
+    reads, read_transaction = [], repricing._read_transaction
+    monkeypatch.setattr(repricing, "STEP_RECORDS", 1)
+    monkeypatch.setattr(repricing, "_read_transaction", fail_at_second_day)
+    upload_deck(billed, DAYS[0])
+    until(lambda: len(reads) > len(DAYS))
+    billed.wait_until_idle()
+    assert close_each_day(billed, "beta") == [amounts_of(CALLS[day], RATES)["beta"] for day in DAYS]
+
+
+def test_a_period_with_too_many_calls_is_refused_and_shorter_ones_close(billed, monkeypatch):
+    monkeypatch.setattr(own_state, "STATEMENT_CALLS_MAX", 8)
+    review = billed.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{DAYS[0]}..{DAY}")
+    assert [(each["text"], each["hint"], each["accept"]) for each in review["obstacles"]] == [
+        (
+            "this period has 9 answered calls, and a statement can have at most 8",
+            "Close shorter periods, e.g. one week at a time",
+            "",
+        )
+    ]
+    assert close_each_day(billed, "beta") == [amounts_of(CALLS[day])["beta"] for day in DAYS]
