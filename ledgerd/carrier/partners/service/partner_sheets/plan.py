@@ -15,6 +15,7 @@ import msgspec
 from ledger.errors import ConfigError, FieldError
 from ledger.texts import Setting
 from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.base.tables.dates import DateOrder
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.journal.own_steps import OwnTerms, in_name_order
 from ledgerd.carrier.billing.terms.entered_terms import parse_day
@@ -26,6 +27,7 @@ from ledgerd.carrier.partners.own_partners import add_partner_without_rates, che
 from ledgerd.carrier.partners.service.partner_sheets.products import find_doubtful_products
 from ledgerd.carrier.partners.service.partner_sheets.sheet_cells import (
     TRUNK_SETTINGS,
+    find_date_order,
     parse_terms,
     parse_trunk_cells,
     short_name_of,
@@ -96,8 +98,9 @@ def plan_sheet(carrier: Carrier, sheet: Sheet) -> SheetPlan:
     for row in sheet.rows:
         with _noting_problem(plan, row.number):
             by_partner[short_name_of(row.cells)].append(row)
+    order = find_date_order(row.cells.get("first_day", "") for row in sheet.rows)
     for partner, rows in by_partner.items():
-        problems_before, stated = len(plan.problems), _read_stated_terms(plan, rows)
+        problems_before, stated = len(plan.problems), _read_stated_terms(plan, rows, order)
         if len(plan.problems) == problems_before:
             with _noting_problem(plan, rows[0].number):
                 plan.partners.append(_plan_partner(carrier, partner, stated))
@@ -147,12 +150,12 @@ def _note_problem(plan: SheetPlan, row: int, error: ConfigError | FieldError) ->
     plan.problems.append(SheetProblem(row, COLUMNS.get(setting, ("",))[0], error.summary()))
 
 
-def _read_stated_terms(plan: SheetPlan, rows: Sequence[SheetRow]) -> dict[str, str]:
+def _read_stated_terms(plan: SheetPlan, rows: Sequence[SheetRow], order: DateOrder) -> dict[str, str]:
     """Return the terms in a partner's rows. Further rows may repeat them, or leave them empty."""
     stated: dict[str, str] = {}
     for row in rows:
         with _noting_problem(plan, row.number):
-            for setting, value in parse_terms(row.cells).items():
+            for setting, value in parse_terms(row.cells, order).items():
                 if stated.setdefault(setting, value).casefold() != value.casefold():
                     what = "an earlier row of this partner has another value"
                     raise ConfigError(what, where=Setting(setting), expected=stated[setting], actual=value)

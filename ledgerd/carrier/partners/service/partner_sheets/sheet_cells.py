@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, TypeVar
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.base.tables.column_names import normalize_column_name
-from ledgerd.base.tables.dates import parse_date
+from ledgerd.base.tables.dates import DateOrder, is_year_first, parse_date
 from ledgerd.carrier.billing.terms.entered_terms import parse_billing_zone, parse_day
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.installation.contacts import parse_recipients
@@ -28,6 +28,7 @@ from ledgerd.rating.periods import format_day
 T = TypeVar("T")
 SHORT_NAME_CHARACTERS_MAX: Final = 32
 PAYMENT_DAYS_MAX: Final = 366
+MONTHS: Final = 12
 TRUNK_SETTINGS: Final = frozenset({"name", "direction", "product", "address", "port", "tech_prefix", "number_format"})
 _CYCLES: Final = {
     **dict.fromkeys(("month", "monthly"), "month"),
@@ -40,6 +41,9 @@ _DIRECTIONS: Final[dict[str, Direction]] = {
     **dict.fromkeys(("incoming", "inbound", "customer"), INCOMING),
     **dict.fromkeys(("outgoing", "outbound", "supplier", "vendor"), OUTGOING),
 }
+_ZERO_FRACTION: Final = re.compile(r"\A([0-9]+)[.,]00?\Z")
+"""Matches a whole number as spreadsheets may write it. With three zeros, it may be a thousand."""
+_DATE_IN_EITHER_ORDER: Final = re.compile(r"([0-9]{1,2})[-/]([0-9]{1,2})[-/]([0-9]{2,4})\b")
 _PLAIN_LETTERS: Final = str.maketrans({"ł": "l", "ø": "o", "đ": "d", "ð": "d", "æ": "ae", "œ": "oe", "þ": "th"})
 """Latin letters that Unicode does not decompose."""
 
@@ -59,9 +63,19 @@ def short_name_of(cells: Mapping[str, str]) -> str:
     return name
 
 
-def parse_terms(cells: Mapping[str, str]) -> dict[str, str]:
-    """Return the name and the terms that a row states, each in one spelling."""
-    return {setting: parse(cells[setting]) for setting, parse in _TERM_PARSERS.items() if setting in cells}
+def find_date_order(texts: Iterable[str]) -> DateOrder:
+    """Return the order of day and month that some dates show; empty if none shows it, or they contradict each other."""
+    orders = set[DateOrder]()
+    for date in filter(None, map(_DATE_IN_EITHER_ORDER.match, texts)):
+        if not is_year_first(*date.groups()) and max(int(date[1]), int(date[2])) > MONTHS:
+            orders.add("dmy" if int(date[1]) > MONTHS else "mdy")
+    return orders.pop() if len(orders) == 1 else ""
+
+
+def parse_terms(cells: Mapping[str, str], order: DateOrder = "") -> dict[str, str]:
+    """Return the name and the terms that a row states, each in one spelling. order: of the sheet's dates."""
+    parsers = _TERM_PARSERS | {"first_day": lambda text: _parse_first_day(text, order)}
+    return {setting: parse(cells[setting]) for setting, parse in parsers.items() if setting in cells}
 
 
 def parse_trunk_cells(partner: str, cells: Mapping[str, str]) -> TrunkDeclaration:
@@ -73,7 +87,7 @@ def parse_trunk_cells(partner: str, cells: Mapping[str, str]) -> TrunkDeclaratio
         product=cells.get("product", "").lower(),
         address=re.findall(r"[^\s,;]+", cells.get("address", "")),
         port=_parse_number(cells.get("port", "0"), "port", PORT_MAX),
-        tech_prefix=cells.get("tech_prefix", ""),
+        tech_prefix=_without_fraction(cells.get("tech_prefix", "")),
         number_format=normalize_format(number_format) or number_format,
     )
 
@@ -84,7 +98,12 @@ def _choose(choices: Mapping[str, T], text: str, setting: str, expected: str) ->
     return choices[word]
 
 
+def _without_fraction(text: str) -> str:
+    return _ZERO_FRACTION.sub(r"\1", text)
+
+
 def _parse_number(text: str, setting: str, most: int) -> int:
+    text = _without_fraction(text)
     if not re.fullmatch("[0-9]{1,5}", text) or int(text) > most:
         raise ConfigError("invalid number", where=Setting(setting), expected=f"0 to {most}", actual=text)
     return int(text)
@@ -98,12 +117,13 @@ def _parse_name(text: str) -> str:
 
 
 def _parse_payment_days(text: str) -> str:
-    days = re.fullmatch(r"(?:net *)?([0-9]+)(?: *days)?", text, re.IGNORECASE)
+    days = re.fullmatch(r"(?:net *)?([0-9.,]+)(?: *days)?", text, re.IGNORECASE)
     return str(_parse_number(days[1] if days else text, "payment_days", PAYMENT_DAYS_MAX))
 
 
-def _parse_first_day(text: str) -> str:
-    parsed = parse_date(f"{text} 00:00", "first_day") or parse_date(text, "first_day")
+def _parse_first_day(text: str, order: DateOrder) -> str:
+    order = order if _DATE_IN_EITHER_ORDER.match(text) else ""
+    parsed = parse_date(f"{text} 00:00", "first_day", order) or parse_date(text, "first_day", order)
     return format_day(parse_day(text if parsed is None else str(parsed.time.date()), Setting("first_day")))
 
 
@@ -116,6 +136,5 @@ _TERM_PARSERS: Final[dict[str, Callable[[str], str]]] = {
     "cycle": lambda text: _choose(_CYCLES, text, "cycle", "month, half-month, week or day"),
     "billing_timezone": lambda text: parse_billing_zone(ProposedTerms(billing_timezone=text)),
     "payment_days": _parse_payment_days,
-    "first_day": _parse_first_day,
-    "call_rounding": lambda text: str(parse_rounding_option(text)),
+    "call_rounding": lambda text: str(parse_rounding_option(_without_fraction(text))),
 }

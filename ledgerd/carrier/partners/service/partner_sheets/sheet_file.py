@@ -6,6 +6,7 @@ Source: docs/settle/many-partners.md, "Add partners from a spreadsheet".
 from __future__ import annotations
 
 import csv
+import re
 from collections.abc import Sequence
 from functools import partial
 from itertools import islice
@@ -23,6 +24,10 @@ from ledgerd.base.tables.workbooks import unescape_formula
 ROWS_MAX: Final = 1_000
 TEXT_BYTES_MAX: Final = 1 << 20
 _TITLE_ROWS_MAX: Final = 20
+_TOTAL: Final = re.compile(
+    r"(?:grand |sub ?)?(?:totals?|sum|summe|gesamt)[\W\d]*(?:(?:partner|row|trunk)s?)?[\W\d]*",
+    re.IGNORECASE,
+)
 COLUMNS: Final = {
     "partner": ("Partner", "Partner name", "Name", "Company", "Carrier"),
     "short_name": ("Short name",),
@@ -101,6 +106,12 @@ def _read_table(table: Path, name: str) -> Sheet | None:
     return None
 
 
+def _is_total(cells: Sequence[str], row: SheetRow) -> bool:
+    """Return whether a row has only a label such as Total, and figures. A partner of that name has more."""
+    words = [cell for cell in cells if cell[:1].isalpha()]
+    return len(words) == 1 and _TOTAL.fullmatch(words[0]) is not None and "." not in row.cells.get("address", "")
+
+
 def _read_rows(
     header: Sequence[str], settings: Sequence[str], rows: Sequence[tuple[int, Sequence[str]]], name: str
 ) -> Sheet:
@@ -113,7 +124,10 @@ def _read_rows(
     sheet, unused = Sheet([], []), set[int]()
     for number, cells in filled:
         known = {setting: unescape_formula(cell) for setting, cell in zip(settings, cells, strict=False) if setting}
-        sheet.rows.append(SheetRow(number, {setting: cell for setting, cell in known.items() if cell}))
+        row = SheetRow(number, {setting: cell for setting, cell in known.items() if cell})
+        if _is_total(cells, row):
+            continue
+        sheet.rows.append(row)
         unused.update(place for place, cell in enumerate(cells) if cell and not any(settings[place : place + 1]))
     for place in sorted(unused):
         title = "".join(header[place : place + 1])

@@ -1,5 +1,7 @@
 """From a spreadsheet of partners to their accounts and trunks."""
 
+from datetime import UTC, datetime
+
 import pytest
 import xlsxwriter
 from msgspec.structs import replace
@@ -161,3 +163,21 @@ def test_a_product_that_resembles_a_more_common_or_known_one_is_a_warning(carrie
         (2, "the product “premuim” may be a misspelling of “premium”"),
         (9, "the product “silvr” may be a misspelling of “silver”"),
     ]
+
+
+def test_decimal_zeros_and_a_row_of_totals_are_accepted(carrier):
+    rows = [
+        "Partner,Currency,Payment days,Rounding,IP,Port,Tech prefix",
+        "Total,EUR,14.0,2.0,203.0.113.7,5060.0,9901.0",
+    ]
+    plan = plan_of(carrier, "\n".join([*rows, "Total: 1 partner,,14.0,,,,"]))
+    assert (plan.problems, terms_in(plan)) == ([], [("total", "Total", "EUR", "month", "UTC", 14, "2")])
+    assert [(each.trunk.port, each.trunk.tech_prefix) for each in plan.trunks] == [(5060, "9901")]
+
+
+@pytest.mark.parametrize(("form", "day"), [("15/01/{}", "{}-02-01"), ("01/15/{}", "{}-01-02"), ("{}-01-15", "")])
+def test_other_rows_show_the_order_of_day_and_month(carrier, form, day):
+    year = datetime.now(UTC).year
+    plan = plan_of(carrier, f"Partner,Currency,First day\nbeta,EUR,01/02/{year}\ngamma,EUR,{form.format(year)}\n")
+    days = {each.partner: each.first_day for each in plan.partners}
+    assert (days.get("beta", ""), len(plan.problems)) == (day.format(year), not day)
