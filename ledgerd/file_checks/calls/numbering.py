@@ -5,6 +5,7 @@ Each way to read them is scored against the world's numbering plans and against 
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
@@ -49,6 +50,10 @@ COUNTRIES: Final = tuple(map(str, (
 """The countries that are tried first. Of several that fit equally well, the earlier one is taken."""
 USUAL_LENGTHS_MAX: Final = 4
 """In a plan with more lengths than this, such as Germany's, nearly any number is valid."""
+LENGTHENED_DIGITS_MAX: Final = 2
+"""Countries have lengthened their numbers by up to this many digits, as Côte d'Ivoire and Benin did."""
+_WITH_MOBILE_PREFIX: Final = re.compile(r"52(?:01|04[45])[0-9]{10}|549?(?=[0-9]{12}$)[0-9]{2,4}15[0-9]+")
+"""Mexican and Argentine numbers that still have the digits with which they were dialled within the country."""
 
 
 def country_of(number: int) -> str:
@@ -393,7 +398,8 @@ class NumberEvidence:
             and gain.plan.read(gain.group[0]) != result
         )
         alternatives = [Alternative(f"the prefix is {rival}", {"strip_prefix": (rival,)}) for rival in rivals]
-        if len(best.group) < CERTAIN_NUMBERS or _may_be_country_code(best.prefix, best.group):
+        may_be_whole = _may_be_country_code(best.prefix, best.group) or all(map(_may_be_former_number, best.group))
+        if len(best.group) < CERTAIN_NUMBERS or may_be_whole:
             alternatives.append(Alternative("they have no prefix", {"strip_prefix": (NONE,)}))
         evidence = "" if alternatives else "they fit no numbering plan with the prefix"
         return Guess(TECH_PREFIX, reading, tuple(alternatives[-RIVALS_MAX:]), evidence, strip.options)
@@ -421,6 +427,16 @@ def _may_be_country_code(prefix: str, numbers: Sequence[str]) -> bool:
     """Return whether a prefix may begin numbers with one digit more than their country's plan knows of."""
     country = country_of(int(prefix[:3])) if prefix[0] != "0" else ""
     return bool(country) and max(map(len, numbers)) <= len(country) + max(national_lengths(country)) + 1
+
+
+def _may_be_former_number(digits: str) -> bool:
+    """Return whether digits begin with a country code, and have a length that its numbers may once have had."""
+    country = country_of(int(digits[:3])) if digits[0] != "0" else ""
+    if not country:
+        return False
+    lengths = national_lengths(country)
+    is_near = min(lengths) - LENGTHENED_DIGITS_MAX <= len(digits) - len(country) <= max(lengths) + 1
+    return is_near or _WITH_MOBILE_PREFIX.fullmatch(digits) is not None
 
 
 def _countries_after(prefix: str, numbers: Sequence[str]) -> Sequence[str]:

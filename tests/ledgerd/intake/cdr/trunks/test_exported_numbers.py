@@ -86,6 +86,13 @@ def test_prefix_that_may_be_a_country_code_is_a_question(tmp_path):
     assert "tech prefix" in numbers_by_trunk(tmp_path, written, Choices(country="1"))[0]
 
 
+@pytest.mark.parametrize("start", ["22507", "23777", "966131", "520455538"], ids=["CI", "CM", "SA", "MX"])
+def test_country_code_of_a_former_number_is_not_silently_cut(tmp_path, start):
+    written = [f"{start}{234567 + 10477 * n}"[: 15 if start.startswith("52") else 11] for n in range(12)]
+    choices = Choices(country="44" if start in {"23777", "520455538"} else "1")
+    assert "tech prefix" in numbers_by_trunk(tmp_path, written, choices)[0]
+
+
 def test_guessed_prefix_does_not_override_a_declared_format(tmp_path):
     numbers = [f"{start}{100 + 7 * n}" for n, start in enumerate(["442079461", "33612345", "525551234"] * 4)]
     written, read = [f"77{number}" for number in numbers], [f"+{number}" for number in numbers]
