@@ -53,8 +53,8 @@ def sample_export(
     saved = watches.get(name, {}).get("profile")
     path = Path(saved or folder.absolute() / f"{name}.profile.toml")
     choices = (read_profile(path) if saved and path.exists() else Profile()).with_options(answers)
-    defaults = {"timezone": choices.timezone or zone, "country": choices.country or settings.get("region", "")}
-    with _open_export(file, add_options(choices, defaults)) as export:
+    defaults = {"country": choices.country or settings.get("region", "")}
+    with _open_in_zone(file, add_options(choices, defaults), zone) as export:
         if questions := open_questions(file, export):
             asked = Text(_ask(questions[0]), *(Text(". ", _ask(guess)) for guess in questions[1:]))
             hint = asked.with_setting_renamed("ours_columns", "columns")
@@ -67,7 +67,7 @@ def sample_export(
         if prefixes := export.file.numbering.plan.prefixes:
             notes.append(f"the prefix {' or '.join(prefixes)} is removed from called numbers")
         if not export.file.is_zoned:
-            notes.append(f"time zone: timestamps are read as {defaults['timezone']}. To change it, use --timezone")
+            notes.append(f"time zone: timestamps are read as {export.choices.timezone}. To change it, use --timezone")
     documents = [document._replace(line=row.number) for row, document in zip(rows, to_documents(rows), strict=True)]
     watch = {name: {"source": EXPORT, **table, "profile": str(path)}}
     connected = replace(source, watch=watch, notes=(*notes, f"later files are read with the profile {path}"))
@@ -90,6 +90,15 @@ def _find_export(source: CallSource) -> tuple[Path, Path, dict[str, str]]:
             suffix = Path(largest.name if folder == directory else re.sub(r"\.[0-9]+$", "", largest.name)).suffix
             return largest, directory, {"directory": str(directory), "pattern": f"*{suffix}"}
     raise ConfigError("the directory contains no export yet", where=str(directory), hint="Add one, and retry")
+
+
+def _open_in_zone(file: Path, choices: Choices, zone: str) -> ExportFile:
+    """Open an export. zone: applies unless the user has chosen one, or a switch's records state theirs."""
+    export = _open_export(file, add_options(choices, {"timezone": choices.timezone or zone}))
+    if choices.timezone or export.file.switch is None or export.file.switch.minutes_west is None:
+        return export
+    export.close()
+    return _open_export(file, choices)
 
 
 def _open_export(file: Path, choices: Choices) -> ExportFile:

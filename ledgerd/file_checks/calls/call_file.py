@@ -27,6 +27,7 @@ from ledgerd.file_checks.calls.full_numbers import find_completed
 from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
 from ledgerd.file_checks.calls.platform_files import COLUMNS
 from ledgerd.file_checks.calls.switch_files import open_source
+from ledgerd.file_checks.calls.switch_records import ZONE_COLUMN
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
 
 if TYPE_CHECKING:
@@ -159,7 +160,13 @@ class CallFile:
     @property
     def is_zoned(self) -> bool:
         """Return whether the file says in which time zone its times are."""
-        return is_named_utc(self._main_time) or all(moment.is_zoned for moment in self._main_time.moments())
+        is_named = self.uses_stated_zone or is_named_utc(self._main_time)
+        return is_named or all(moment.is_zoned for moment in self._main_time.moments())
+
+    @property
+    def uses_stated_zone(self) -> bool:
+        """Return whether a switch's records state their time zone, and the user has not chosen one."""
+        return self.switch is not None and self.switch.minutes_west is not None and not self.own.timezone
 
     def _find_date_orders(self) -> dict[str, list[date]]:
         column = self._main_time
@@ -186,9 +193,11 @@ class CallFile:
             return "CAST(NULL AS BIGINT)"
         if field not in self._time_sql:
             zone = "UTC" if is_named_utc(column) else self.own.timezone
-            self._time_sql[field] = time_column_sql(
-                column.sql, column.time_cells, self.sample.distinct, column.date_order, zone
-            )
+            time = time_column_sql(column.sql, column.time_cells, self.sample.distinct, column.date_order, zone)
+            if self.switch and self.uses_stated_zone and not any(moment.is_zoned for moment in column.moments()):
+                west = self.sample.columns[self.sheet.names.index(ZONE_COLUMN)].sql
+                time = f"({time} + coalesce(CAST({west} AS BIGINT), {self.switch.minutes_west}) * {MINUTE_MS})"
+            self._time_sql[field] = time
         return self._time_sql[field]
 
     def learn_other_time_formats(self) -> bool:

@@ -53,6 +53,7 @@ EMPTY_ANSWERS_MIN: Final = 3
 EMPTY_ANSWERS_SHARE: Final = 0.05
 """Fewer calls than both of these may really end within a second of their answer."""
 WITHOUT_NUMBER: Final = "without a called number"
+CUT_NUMBER: Final = "whose called number Excel has cut to 15 digits or fewer (export the calls as CSV instead)"
 NOT_A_CALL: Final = "with neither a time nor a called number"
 """Such rows are totals, titles or repeated headers."""
 
@@ -162,6 +163,7 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         "is_timed_out": " OR ".join(causes) or "FALSE",
         "trunks": trunks_sql(trunk_columns(file)),
         "is_time_invalid": _is_time_invalid_sql(file),
+        "is_number_cut": f"CASE WHEN called_digits IS NULL THEN regexp_matches({columns['called'].sql}, '[0-9]') END",
         "is_talk_invalid": _is_talk_invalid_sql(file),
     }
     if has_callers:
@@ -277,8 +279,8 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
     is_last_call = f"rowid = (SELECT max(rowid) FROM {name}_text) AND coalesce(start_read, answer_read, end_read) > 0"
     why = f"""CASE WHEN {is_last_call if file.sheet.ends_within_row() else "FALSE"} THEN 'at which the file is cut off'
         WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
-        WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN '{WITHOUT_NUMBER}'
-        WHEN is_talk_invalid THEN 'with an invalid duration' END"""
+        WHEN is_time_invalid THEN 'without a valid time' WHEN is_number_cut THEN '{CUT_NUMBER}'
+        WHEN number IS NULL THEN '{WITHOUT_NUMBER}' WHEN is_talk_invalid THEN 'with an invalid duration' END"""
     # Two files that have nothing but extensions can still be compared.
     has_external = db.execute(f"SELECT max(number) >= {10**EXTENSION_DIGITS_MAX} FROM {name}").fetchone() == (True,)
     is_internal = (
@@ -298,7 +300,8 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
             WHERE kind IS NOT NULL
         )
         SELECT row, kind, why, CASE WHEN why = '{NOT_A_CALL}' THEN 0 ELSE (talk_ms + 999) // 1000 END AS seconds,
-            CASE WHEN why = '{WITHOUT_NUMBER}' THEN coalesce(answer_ms, start_ms) END AS numberless_call_ms,
+            CASE WHEN why IN ('{WITHOUT_NUMBER}', '{CUT_NUMBER}') THEN coalesce(answer_ms, start_ms) END
+                AS numberless_call_ms,
             least(start_ms, answer_ms) AS begun_ms
         FROM {name} JOIN excluded USING (row);
         DELETE FROM {name} WHERE row IN (SELECT row FROM {name}_excluded)

@@ -105,8 +105,9 @@ def _unreadable_rows(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
     name = side.file.name
     # A row whose time or duration is invalid may be a call of average length.
     calls, total = files.first_row(f"SELECT count(*), coalesce(sum(seconds), 0) FROM {name}_price")
+    has_duration = "seconds > 0 OR why LIKE '%called number%'"
     seconds, count, first = files.first_row(f"""
-        SELECT sum(CASE WHEN seconds > 0 OR why LIKE '%number' THEN seconds ELSE {total / max(calls, 1)} END), count(*),
+        SELECT sum(CASE WHEN {has_duration} THEN seconds ELSE {total / max(calls, 1)} END), count(*),
             min(row) FROM {name}_excluded WHERE kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}'""")
     (others,) = files.first_row(f"SELECT count(*) FROM {name}_excluded WHERE why = '{NOT_A_CALL}'")
     if (seconds or 0) > MATERIAL_SHARE * total:

@@ -45,6 +45,8 @@ class Switch(NamedTuple):
     layout: Layout
     ignored: int = 0
     """The number of lines that describe no finished call."""
+    minutes_west: int | None = None
+    """By how much the first record's times are behind UTC; None if the records do not say."""
 
     @property
     def remark(self) -> str:
@@ -173,4 +175,5 @@ def _open_with(switch: Switch, files: Sequence[Path], folder: Path) -> OpenTable
         error.replace_hint(_WITHOUT_PROFILE)
         raise
     sheet = open_table(table, CALL_COLUMNS, folder, layout.column_names())
-    return OpenTable(replace(sheet, name=name), switch=switch._replace(ignored=counts.ignored))
+    switch = switch._replace(ignored=counts.ignored, minutes_west=counts.minutes_west)
+    return OpenTable(replace(sheet, name=name), switch=switch)

@@ -18,6 +18,9 @@ from ledgerd.file_checks.verdict.layouts import CellReference, Layout, RecordTyp
 
 UNREAD_COLUMN: Final = "Unread record"
 """Has the beginning of a line that fits no record type."""
+ZONE_COLUMN: Final = "Minutes west of UTC"
+"""Is not stored with a row, so that rows stay the same as those that earlier releases imported."""
+MINUTES_WEST_MAX: Final = 14 * 60
 UNREAD_CHARACTERS: Final = 400
 UNFIT_SHARE_MAX: Final = 0.1
 """With more records that fit no type, the profile is wrong for the file."""
@@ -50,10 +53,11 @@ class _RecordReader:
         return len(self._tests), f"at least {least} cells" if len(cells) < least else f"at most {most} cells"
 
     def convert(self, cells: Sequence[str]) -> list[str]:
-        return [
-            "".join([piece if isinstance(piece, str) else _first_value(cells, piece) for piece in template]).strip()
-            for template in self._templates
-        ]
+        return [_fill(template, cells) for template in self._templates]
+
+
+def _fill(template: Iterable[str | tuple[CellReference, ...]], cells: Sequence[str]) -> str:
+    return "".join([piece if isinstance(piece, str) else _first_value(cells, piece) for piece in template]).strip()
 
 
 def _first_value(cells: Sequence[str], references: Iterable[CellReference]) -> str:
@@ -72,6 +76,8 @@ class RecordCounts(NamedTuple):
     calls: int
     ignored: int
     unfit: int
+    minutes_west: int | None
+    """Of the first record that states its time zone."""
 
 
 class RecordConverter:
@@ -82,6 +88,7 @@ class RecordConverter:
         self._layout, self._ignored = layout, _compile(layout.ignored)
         self._readers = [_RecordReader(layout, record) for record in layout.records]
         self._names = layout.column_names()
+        self._minutes_west = parse_template(layout.minutes_west)
         self._words = [
             (self._names.index(name), _compile([pattern]), word)
             for name, words in layout.words.items()
@@ -102,24 +109,31 @@ class RecordConverter:
         """
         calls, ignored, unfit, first_misfit = 0, 0, 0, (0, "")
         unread = [_PLACEHOLDER_NUMBER if column == called_column else "" for column in self._names]
+        first_west = None
         with table.open("w", encoding="utf-8", newline="") as out:
             writer = csv.writer(out)
-            writer.writerow([*self._names, UNREAD_COLUMN])
+            writer.writerow([*self._names, UNREAD_COLUMN, ZONE_COLUMN])
             for number, line in _filled_lines(parts):
                 if self._is_ignored(line):
                     ignored += 1
                 elif (reader := self._reader_for(cells := self._split(line))) is not None:
                     calls += 1
-                    writer.writerow([*self._translate(reader.convert(cells)), ""])
+                    west = self._read_minutes_west(cells)
+                    first_west = west if first_west is None else first_west
+                    writer.writerow([*self._translate(reader.convert(cells)), "", west])
                 else:
                     first_misfit = first_misfit if unfit else (number, self._expected(cells))
                     unfit += 1
-                    writer.writerow([*unread, line[:UNREAD_CHARACTERS].replace("\r", " ")])
+                    writer.writerow([*unread, line[:UNREAD_CHARACTERS].replace("\r", " "), ""])
         if unfit > max(UNFIT_SHARE_MAX * (calls + unfit), 1 if calls else 0):
             number, expected = first_misfit
             problem = f"{unfit:,} of {calls + unfit:,} records do not fit the profile for {self._layout.title}"
             raise InputError(f"{problem}: line {number} should have {expected}", where=name)
-        return RecordCounts(calls, ignored, unfit)
+        return RecordCounts(calls, ignored, unfit, first_west)
+
+    def _read_minutes_west(self, cells: Sequence[str]) -> int | None:
+        text = _fill(self._minutes_west, cells)
+        return int(text) if re.fullmatch("[-+]?[0-9]{1,4}", text) and abs(int(text)) <= MINUTES_WEST_MAX else None
 
     def _is_ignored(self, line: str) -> bool:
         return self._ignored.match(line.replace('"', "")) is not None

@@ -23,6 +23,7 @@ from ledgerd.file_checks.calls.call_selection import DIRECTION, inbound_guesses,
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, PartialRecords, insert_integers
 from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, columns_by_side, find_side_columns, trunk_columns
+from ledgerd.file_checks.calls.switch_records import ZONE_COLUMN
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
@@ -103,8 +104,9 @@ class ExportFile(PricedFiles):
         self.file = self.sides["ours"].file
         self.side_columns = find_side_columns(self.file)
         self.details = DetailColumns(self.file)
+        names = tuple(name for name in self.file.sheet.names if name != ZONE_COLUMN)
         with path.open("rb") as stream:
-            self.export_id = make_export_id(self.file.sheet.names, file_digest(stream, "sha256").digest())
+            self.export_id = make_export_id(names, file_digest(stream, "sha256").digest())
         self._create_view()
 
     @property
@@ -116,7 +118,7 @@ class ExportFile(PricedFiles):
         file = opened["ours"]
         prefer_incoming_side(file)
         caller = file.columns["caller"].sql if "caller" in file.columns else "''"
-        cells = f"[{', '.join(column.sql for column in file.sample.columns)}]"
+        cells = f"[{', '.join('NULL' if each.name == ZONE_COLUMN else each.sql for each in file.sample.columns)}]"
         called = written = file.columns["called"].sql
         if "incoming_called" in file.own.columns:
             written = f"coalesce(nullif(trim({file.roles.named('incoming_called')[0].sql}), ''), {called})"

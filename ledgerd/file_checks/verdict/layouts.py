@@ -45,6 +45,8 @@ class Layout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
     """The columns that are the same for all `records`."""
     words: dict[str, dict[str, str]] = {}
     """For some columns, what replaces the values that match a pattern."""
+    minutes_west: str = ""
+    """By how many minutes a record's times are behind UTC, such as `{10}` or `0`. A chosen time zone overrides it."""
 
     def column_names(self) -> list[str]:
         """Return the columns of the table that the records become."""
@@ -55,7 +57,7 @@ class Layout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
         if bool(self.required) == bool(self.records):
             raise ConfigError("exactly one of required and records must be set", where=Setting("layout"))
         for record in self.records:
-            for template in (*self.cells.values(), *record.cells.values()):
+            for template in (self.minutes_west, *self.cells.values(), *record.cells.values()):
                 parse_template(template)
             for position in record.matches:
                 if not (position.isascii() and position.isdecimal() and 1 <= int(position[:9]) <= record.widths[0]):

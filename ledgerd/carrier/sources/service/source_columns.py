@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import timedelta, timezone
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
@@ -160,6 +161,11 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
     file = export.file
     if file.switch is not None:
         yield f"the file is {file.switch.remark}"
+    if file.switch is not None and (west := file.switch.minutes_west) is not None:
+        stated = f"the switch writes its times in {timezone(timedelta(minutes=-west))}"
+        yield (
+            stated if file.uses_stated_zone else f"{stated}, but they are read in the chosen zone, {file.own.timezone}"
+        )
     if file.offered_switch is not None and not export.choices.switch:
         title, setting = file.offered_switch.layout.title, Setting("switch", file.offered_switch.name)
         yield Text(f"the file fits the profile for {title}. To use it, choose ", setting)

@@ -100,6 +100,7 @@ def ribbon(rows):
             stop |= {21: row.sent, 31: route, 33: row.supplier, 34: TRUNKS[CUSTOMER], 42: 49 * packets, 52: signalling}
             stop |= {60: row.called, 65: packets, 68: trunk, 126: CUSTOMER, 226: 80}
             lines += [at_positions(170, start | {1: kind}) for kind in ("START", "INTERMEDIATE")]
+            lines += [at_positions(39, start | {1: kind}) for kind in ("EVENT", "RECORDING")]
             lines.append(at_positions(235, start | stop))
         else:
             failed = {1: "ATTEMPT", 10: clock, 12: Q850[row.code], 17: row.caller, 18: row.sent, 28: route}
@@ -126,10 +127,13 @@ def oracle(rows, width=175):
     return "\n".join(lines) + "\n"
 
 
-def sansay(rows):
+def sansay(rows, minutes_west=lambda _row: ""):
     lines = []
     for number, row in enumerate(rows):
-        times = {7: row.setup.ctime(), 8: row.answer.ctime() if row.answer else "NA", 9: row.end.ctime()}
+        behind = timedelta(minutes=minutes_west(row) or 0)
+        moments = {7: row.setup, 8: row.answer, 9: row.end}
+        times = {at: (moment - behind).ctime() if moment else "NA" for at, moment in moments.items()}
+        times[10] = minutes_west(row)
         cells = {1: f"{number:09}", 2: "V1.10", 3: "R", 4: "WithMedia", 5: f"181-{row.serial}", 12: row.code}
         cells |= {14: TRUNKS[CUSTOMER], 16: row.caller, 17: CUSTOMER, 18: row.called, 20: row.call_id}
         cells |= {26: 49 * row.seconds, 30: row.seconds, 31: 40, 32: 5, 33: TRUNKS[row.supplier], 37: row.sent}

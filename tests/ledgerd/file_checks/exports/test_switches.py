@@ -1,14 +1,16 @@
 """The files of known switches are read by their profiles, and other files ask where a guess could change an amount."""
 
 import gzip
+import re
 import zipfile
 from importlib.resources import files
 
 import pytest
+import xlsxwriter
 
 from ledger.errors import ConfigError
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
-from ledgerd.file_checks.exports.export_file import ExportFile
+from ledgerd.file_checks.exports.export_file import ExportFile, cells_of
 from ledgerd.file_checks.exports.questions import open_questions, settled_choices
 from ledgerd.file_checks.verdict.choices import SWITCHES, Choices, add_options
 from ledgerd.file_checks.verdict.profiles import Profile, format_profile, parse_profile, switch_profile
@@ -26,6 +28,7 @@ from tests.ledgerd.file_checks.exports.switch_kit import (
     ribbon,
     sansay,
     vos3000,
+    yeti,
 )
 
 ROWS = model()
@@ -177,3 +180,53 @@ def test_file_with_only_start_records_has_no_calls(saved):
     lines = [line for line in ribbon(ROWS).splitlines() if not line.startswith(("STOP", "ATTEMPT"))]
     with pytest.raises(ConfigError, match="contains no calls"):
         ExportFile(saved("\n".join(lines)), Choices(switch="ribbon"))
+
+
+def read_rows(path, choices):
+    with ExportFile(path, choices) as export:
+        return export.file.is_zoned, list(export.rows("imported"))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        ribbon(ROWS).replace(",GMT,", ",GMT-05:00-Eastern(US),"),
+        sansay(ROWS, lambda row: 240 if row.serial < 9 else 300),
+        sansay(ROWS, lambda row: -330),
+    ],
+    ids=["ribbon", "end of summer time", "east"],
+)
+def test_records_state_their_time_zone(saved, text):
+    is_zoned, rows = read_rows(saved(text), Choices())
+    assert is_zoned
+    assert [(row.call.setup_ms, row.call.end_ms) for row in rows] == [(ms(row.setup), ms(row.end)) for row in ROWS]
+
+
+def test_chosen_zone_overrides_the_records_and_leaves_their_cells_alone(saved):
+    path = saved(sansay(ROWS, lambda _: 300))
+    (_, stated), (_, chosen) = (read_rows(path, choices) for choices in (Choices(), IN_UTC))
+    assert stated[0].call.setup_ms - chosen[0].call.setup_ms == 300 * 60_000
+    cells = [cells_of(bytes(rows[0].document).decode()) for rows in (stated, chosen)]
+    assert cells[0] == cells[1]
+    assert "300" not in cells[0]
+    assert not read_rows(saved(sansay(ROWS)), Choices())[0]
+
+
+def test_yetis_rounded_duration_is_billed(saved):
+    lines = yeti(ROWS).splitlines()
+    # Each call ends 0.4 s later, which Yeti rounds down.
+    text = "\n".join([lines[0], *(re.sub(r"\+00(?=,[0-9]+,[tf],)", ".4+00", line) for line in lines[1:])])
+    assert text.count(".4+00") == len(ROWS)
+    assert questions_of(saved(text)) == ([], SECONDS)
+
+
+def test_number_that_excel_has_cut_is_rejected_with_that_cause(tmp_path):
+    header, *rows = (line.split(",") for line in vos3000(ROWS).splitlines())
+    rows[0][1] = rows[0][2] = 1.00200442079460e17
+    with xlsxwriter.Workbook(tmp_path / "calls.xlsx") as book:
+        sheet = book.add_worksheet()
+        for number, row in enumerate([header, *rows]):
+            sheet.write_row(number, 0, row)
+    (fault,) = (row.fault for row in read_rows(tmp_path / "calls.xlsx", IN_UTC)[1] if row.fault)
+    assert "Excel has cut to 15 digits" in fault
+    assert "CSV" in fault
