@@ -3,6 +3,7 @@
 import base64
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 
 import pytest
 
@@ -51,8 +52,7 @@ def alpha(tmp_path_factory):
 
 
 def test_amounts_failovers_and_quality_reach_the_traffic_page(alpha):
-    # The second file of a switch needs no time zone.
-    imports = {3: (ribbon, IN_UTC), 5: (ribbon, {}), 7: (sansay, IN_UTC)}
+    imports = {3: (ribbon, {}), 5: (ribbon, IN_UTC), 7: (partial(sansay, minutes_west=lambda _: -720), {})}
     rows = {age: [row._replace(serial=row.serial + 40 * age) for row in calls(age)][age:] for age in imports}
     for age, (write, choices) in imports.items():
         assert alpha.import_file(write(rows[age]), choices=choices)["is_imported"]
@@ -71,6 +71,13 @@ def test_amounts_failovers_and_quality_reach_the_traffic_page(alpha):
         }
         assert total["post_dial_ms"] == POST_DIAL_MS
         assert total["mos"][0]["mean"] == pytest.approx(4.02 if write is ribbon else 4.25, abs=0.05)
+
+
+def test_file_that_was_imported_in_another_zone_is_not_billed_again(alpha):
+    text = sansay([row._replace(serial=row.serial + 800) for row in calls(20)], lambda _: 300)
+    first = alpha.import_file(text, choices=IN_UTC)
+    assert "in UTC-05:00, but they are read in the chosen zone" in " ".join(first["source"]["notes"])
+    assert alpha.import_file(text)["reread"] == first["calls"] > 0
 
 
 def test_preview_compares_the_switchs_charges_by_day(alpha):

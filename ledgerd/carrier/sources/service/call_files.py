@@ -119,9 +119,10 @@ def _try_choices(job: ImportJob, choices: Choices, report: ImportReport, stack: 
         report.source.layout = report.platform
         return _Attempt(OpenCallFile(adapter, lambda _trunk: _platform_batches(path, adapter, report)), set())
     report.controls = _controls(*_EXPORT_SETTINGS)
-    defaults = {"timezone": choices.timezone or "UTC", "country": choices.country or job.region}
     try:
-        export = stack.enter_context(ExportFile(path, add_options(choices, defaults)))
+        export = stack.enter_context(
+            _open_export(path, add_options(choices, {"country": choices.country or job.region}))
+        )
     except ConfigError as error:
         describe_refused(path, choices, report)
         return _Attempt(error, set())
@@ -135,6 +136,15 @@ def _try_choices(job: ImportJob, choices: Choices, report: ImportReport, stack: 
     report.questions += [Question(page_text(guess.statement()), answers_to(guess, choices)) for guess in guesses]
     answers = (options for guess in guesses for options in (guess.confirm, *(o.options for o in guess.alternatives)))
     return _Attempt(OpenCallFile(export_adapter(), partial(_export_batches, export), export), set().union(*answers))
+
+
+def _open_export(path: Path, choices: Choices) -> ExportFile:
+    """Open an export. Without a chosen zone, a switch's records may state theirs, and a preset's file is in UTC."""
+    export = ExportFile(path, choices)
+    if choices.timezone or export.file.is_zoned or not export.file.is_from_platform:
+        return export
+    export.close()
+    return ExportFile(path, replace(choices, timezone="UTC"))
 
 
 def _controls(*fields: str) -> list[Control]:
