@@ -25,7 +25,7 @@ _KINDS = {"new": "new", "increase": "dearer", "decrease": "cheaper", "removed": 
 
 
 def show_previews(drafts: Sequence[DraftRates], carrier: Carrier | None) -> list[str]:
-    """Print the previews of decks, and return their warnings. carrier: None for a new partner, which has no calls."""
+    """Print the previews of decks, and return the warnings to confirm. carrier: None for a new partner."""
     warnings = []
     for draft in drafts:
         preview = build_preview(draft, _fetch_traffic(carrier, draft.upload.tariff) if carrier else RecentTraffic())
@@ -38,7 +38,7 @@ def show_previews(drafts: Sequence[DraftRates], carrier: Carrier | None) -> list
         for warning in preview.warnings:
             print_line(f"Warning: {warning}")
         print_line("")
-        warnings += preview.warnings
+        warnings += [text for text in preview.warnings if text not in draft.deck.price_list.warnings]
     return warnings
 
 

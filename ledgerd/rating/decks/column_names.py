@@ -19,15 +19,21 @@ _NO_SECONDS: Final = r"free|rate|rates|price|cost|charge|fee|pence|cents?|buy\w*
 NEW_WORDS: Final = r"(?:new|revised|updated|neuer?|nouveau|nuev[oa])"
 _REGION: Final = r"(?:eea|eer|eu|europe)\b"
 _OUTSIDE: Final = "non|not|outside|extra|ex|out of"
+_ENDING: Final = r"delet|remov|terminat|withdraw|ceas|cancel|clos(?:e|ing|ure)|deactivat|disabl|inactiv|loesch|lösch"
+DELETION_NAME: Final = re.compile(rf"\b(?:{_ENDING})")
+"""Finds the name of a date that is the first day without a code, and not its last day."""
 _FOLLOW: Final = re.compile(r"\b(?:follow\w*|subsequent|additional|thereafter|after|folge\w*)\b")
 FOLLOW_FIELDS: Final = {field: f"follow_{field}" for field in ("rate", "day", "evening", "weekend")}
 """For a field of rates, the field of the rate that replaces it after the minimum duration. Only the user names one."""
-
+_PLAIN_ENDS: Final = """effectiveto effectiveuntil effectiveend validto validuntil validtill stopdate end enddate endson
+    to todate until expiry expires expirydate expirationdate discontinuedate gueltigbis gultigbis"""
+PLAIN_END_COLUMNS: Final = ColumnVocabulary("a rate deck", parse_column_names(f"valid_to: {_PLAIN_ENDS}"), (), {})
+"""The names that leave no doubt that a column has end dates."""
 
 DECK_COLUMNS: Final = ColumnVocabulary(
     "a rate deck",
     parse_column_names(
-        """
+        f"""
         prefix: prefix prefixes dialcode dialcodes dialingcode diallingcode dialprefix dialingprefix code codes areacode
             areacodes citycode citycodes destinationcode destinationcodes breakout breakouts breakoutcode npanxx
             npanxxx nxx lrnprefix lrn dialpattern destinationprefix destinationprefixes digits numberingplan vorwahl
@@ -66,8 +72,9 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         valid_from: effectivefrom effective effectivedate effectivedatetime effectivestart validfrom validity
             start effectivedateutc startdate startson from fromdate date activefrom activationdate gueltigab
             gultigab valablede
-        valid_to: effectiveto effectiveuntil effectiveend validto validuntil validtill stopdate end enddate
-            endson to todate until expiry expires expirydate expirationdate discontinuedate gueltigbis gultigbis
+        valid_to: {_PLAIN_ENDS}
+            expiration expired validthru validthrough activeto activeuntil activetill effectivetill deletion deleted
+            removal removed discontinued ablaufdatum enddatum löschdatum datedefin fechafin fechadefin datafine
         from_time: effectivetime efftime starttime fromtime validfromtime activationtime time uhrzeit
         to_time: endtime expirytime expirationtime totime validtotime
         timezone: timezone tz zeitzone utcoffset gmtoffset
@@ -83,7 +90,9 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         next_increment: nextrecurringincrement newrecurringincrement
         status: change changes changetype ratechange action status state rejectcalls blocked forbidden enabled active
             changeindicator indicator ratechanges ratestatus codestatus codechange changestatus
-            discontinued availability direction
+            discontinued availability direction enable isenabled isactive rateenabled rateactive codeactive aktiv
+            actif activo disabled disable isdisabled inactive isinactive deleted isdeleted removed expired
+            isblocked barred
         origin: origin originname origingroup originzone originregion origination callerorigin source category
             network comment comments remarks note notes
         origin_prefix: originprefix originprefixes originationprefix originationprefixes origincode origincodes
@@ -110,7 +119,12 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             rf"{_NO_RATE}|rate unit|price unit",
         ),
         "next_rate": name_patterns(rf"{NEW_WORDS} (?:\w+ )?(?:rate|price|cost|tarif|preis|prix|precio)", _NO_PRICE),
-        "valid_from": name_patterns(r"eff(?:ective)? (?:date|from)|valid from", r"end|to|until|old|previous"),
+        "valid_from": name_patterns(r"eff(?:ective)? (?:date|from)|valid from", r"end|to|until|old|previous|delet\w*"),
+        "valid_to": name_patterns(
+            rf"(?:(?:{_ENDING}|expir|discontinu)\w*|exp|del|end|stop) (?:eff\w* )?(?:date\w*|day|on|at|from)\b|"
+            rf"date (?:of )?(?:{_ENDING}|expir|end\b)|valid (?:to|till|until)\b|expir(?:y|ation)$",
+            r"old|prev\w*|former|current|contract|agreement|notice",
+        ),
         "from_time": name_patterns(r"eff(?:ective)? time\b", r"end|zone|date"),
         "minimum": name_patterns(
             r"(?:min\w*|initial|init|first|1st) (?:\w+ )?(?:dur|time|sec|inc|interval|period|block|pulse|step|bill)",

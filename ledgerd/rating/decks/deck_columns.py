@@ -16,10 +16,12 @@ from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledgerd.base.tables.amounts import CURRENCY, CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import find_columns, guess_columns, split_column_name
-from ledgerd.rating.decks.column_names import DECK_COLUMNS, is_follow_name
+from ledgerd.rating.decks.calling_codes import calling_codes
+from ledgerd.rating.decks.column_names import DECK_COLUMNS, PLAIN_END_COLUMNS, is_follow_name
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.increments import parse_durations
 from ledgerd.rating.decks.price_conditions import CONDITION_KINDS, CONDITION_WORDS, FALLBACK_CONDITIONS
+from ledgerd.rating.decks.row_validity import is_date_or_open
 
 NO_COLUMN: Final = "none"
 """As in ``--price-columns fee=none``: the deck has no column for this field."""
@@ -35,6 +37,11 @@ _MONEY_OR_MISTAKE: Final = re.compile(rf"{_MONEY.pattern}|[0-9OoIl]+[.,][0-9OoIl
 _DECIMAL: Final = re.compile(r"[.,](?:[0-9]{2}|[1-9])")
 _PREFIXES: Final = re.compile(r"[+'(]?[0-9][0-9 ,;/|()+-]*(?:\.0)?|[0-9]+ to [0-9]+")
 _DATE: Final = re.compile(r"[0-9]{1,4}([./-])(?:[0-9]{1,2}|[A-Za-z]{3})\1[0-9]{2,4}(?:[ T].*)?")
+_AREA_NAME: Final = re.compile(
+    r"(?:(?:city|area) )*(?:city|area|ndc|breakouts?|sub|national destination) ?(?:codes?|prefix\w*)?(?: s)?|"
+    "ortsvorwahl"
+)
+_CODE_NAME: Final = re.compile(r"code|prefix|dial|\b(?:idd|ndc|npa|nxx|digits)\b|vorwahl")
 _CHANGE: Final = re.compile(
     r"(?:in|de)creased?|no change|unchanged|new(?: code)?|deleted?|removed?|closed|blocked", re.IGNORECASE
 )
@@ -101,6 +108,7 @@ class DeckColumns:
                 )
                 actual = ", ".join(filter(None, names))
                 raise InputError(f"no {what} column found", where=where, actual=actual, hint=hint)
+        self._choose_area_code()
         self._choose_country_code()
         self._choose_increments()
         self._choose_fee()
@@ -154,6 +162,7 @@ class DeckColumns:
             self._keep(field, lambda column: self._share(column, parse_durations))
         self._keep("country", lambda column: self._share(column, re.compile(r"\+?[0-9]{1,4}(\.0+)?").fullmatch) == 1)
         self._keep("valid_from", lambda column: self._share(column, _CLOCK.match) < FITTING_SHARE)
+        self._keep("valid_to", self._may_have_ends)
         for date, time in (("valid_from", "from_time"), ("valid_to", "to_time")):
             dated = [column for column in self.candidates.get(time, ()) if self._share(column, _DATE.fullmatch)]
             if dated and date not in self._given:
@@ -163,6 +172,12 @@ class DeckColumns:
                 self.candidates.pop(time, None)
         # "Price/min" is a rate, and not a minimum.
         self._keep("minimum_charge", lambda column: [column] != self.candidates.get("rate", [])[:1])
+
+    def _may_have_ends(self, column: int) -> bool:
+        """Return whether a column has only dates, or a name so plain that any other cell is reported as a mistake."""
+        is_first = column == guess_columns(self._names, DECK_COLUMNS)["valid_to"][0]
+        is_plain = is_first and guess_columns([self._names[column]], PLAIN_END_COLUMNS)
+        return bool(is_plain) or all(map(is_date_or_open, self._cells[column]))
 
     # -- prefixes ------------------------------------------------------------------------------------------------------
 
@@ -192,6 +207,24 @@ class DeckColumns:
             codes = tuple(code for cell in row if cell[:1].isalpha() for code in country_codes_of(cell))
             agreeing += _digits(row[column]).startswith(codes)
         return agreeing / len(self._rows)
+
+    def _choose_area_code(self) -> None:
+        """Join a column of area codes to one of country codes, even if that is simply called Prefix or Code."""
+        areas = [
+            column
+            for column, name in enumerate(self._names)
+            if _AREA_NAME.fullmatch(split_column_name(name)) and self._share(column, _PREFIXES.match) > 1 / 2
+        ]
+        if not areas or not self._given.isdisjoint({"prefix", "country"}):
+            return
+        area, prefixes = areas[0], self.candidates["prefix"]
+        if area == prefixes[0] and "country" in self.candidates:
+            return
+        named = [column for column in self._unclaimed(_PREFIXES.fullmatch) if is_code_name(self._names[column])]
+        leads = [*prefixes, *(column for column in named if self._agreement(column) >= 1 / 2)]
+        lead = next((column for column in leads if column not in areas), None)
+        if lead is not None and _are_country_codes([(row[lead], row[area]) for row in self._rows]):
+            self.candidates |= {"country": [lead], "prefix": [area]}
 
     def _choose_country_code(self) -> None:
         """Decide whether a prefix is in two columns, the country code and the area code."""
@@ -356,6 +389,22 @@ class DeckColumns:
 
 def _digits(cell: str) -> str:
     return re.sub(r"\.0$|\D", "", cell).removeprefix("00")
+
+
+def _are_country_codes(pairs: Sequence[tuple[str, str]]) -> bool:
+    """Return whether the cells beside area codes are mostly country codes, and none includes its area code already."""
+    if any(re.search(r"[0-9] ?[,;/|] ?[0-9]", cell) for cell, _ in pairs):
+        return False
+    codes = [(_digits(cell), _digits(area)) for cell, area in pairs if _digits(area)]
+    # Decks also count codes such as 1876 or 8816 as a country's.
+    others = [(code, area) for code, area in codes if code not in calling_codes()]
+    return 2 * len(others) <= len(codes) and not any(code.endswith(area) for code, area in others)
+
+
+def is_code_name(name: str) -> bool:
+    """Return whether a column's name suggests dial codes or a part of them."""
+    words = split_column_name(name)
+    return bool(_CODE_NAME.search(words) or _AREA_NAME.fullmatch(words))
 
 
 def is_unnamed(name: str) -> bool:

@@ -24,11 +24,11 @@ from ledgerd.rating.decks.deck_guesses import (
     time_guesses,
 )
 from ledgerd.rating.decks.further_rates import FurtherRates
-from ledgerd.rating.decks.named_columns import find_idle_columns
 from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.price_list_reader import PriceListReader
 from ledgerd.rating.decks.row_places import find_lines
 from ledgerd.rating.decks.row_validity import DateOptions
+from ledgerd.rating.decks.unused_columns import find_idle_columns, warn_of_unused_columns
 from ledgerd.rating.decks.unused_terms import UnusedTerms
 
 if TYPE_CHECKING:
@@ -56,6 +56,8 @@ class DeckSheet(NamedTuple):
     unit_note: str
     idle_columns: dict[str, str]
     """The fields whose named columns have no effect, each with the cause."""
+    warnings: list[str]
+    """Those of the notes that are about unused columns of dates or codes."""
 
 
 def load_sheet(
@@ -104,6 +106,8 @@ def load_sheet(
     rates = FurtherRates(db, reader, columns, choices.price_columns).guesses(accounted)
     doubts |= {column: guess for column, guess in rates if column not in doubts or guess.alternatives}
     notes: list[str | Text] = [*row_notes, *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys())]
+    asked = columns.doubted | doubts.keys()
+    warnings = list(warn_of_unused_columns(db, sheet, rows, candidates=columns.candidates, asked=asked))
     terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM deck_row WHERE part = {number}")
     seconds = {value for row in terms.fetchall() for value in row}
     noted = apply_noted_increments(db, reader.stated, number, reading.file)
@@ -111,12 +115,19 @@ def load_sheet(
         db.execute(f"""UPDATE deck_row SET minimum_s = {increment.minimum_s}, increment_s = {increment.step_s},
             has_increment = TRUE WHERE part = {number} AND starts_with(prefix, '{prefix}')""")
     claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
-    comments = unused.read_comments(db, rows, claimed | columns.doubted | doubts.keys())
+    comments = unused.read_comments(db, rows, claimed | asked)
     figures = [*origins, *noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
     on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
     guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
     return DeckSheet(
-        reader, reading, guesses=guesses, notes=notes, unused=figures, unit_note=unit_note, idle_columns=idle
+        reader,
+        reading,
+        guesses=guesses,
+        notes=[*notes, *warnings],
+        unused=figures,
+        unit_note=unit_note,
+        idle_columns=idle,
+        warnings=warnings,
     )
 
 

@@ -44,7 +44,6 @@ from ledgerd.rating.decks.deck_guesses import (
 from ledgerd.rating.decks.deck_rows import check_rows, sample_prefixes
 from ledgerd.rating.decks.deck_sheet import DeckSheet
 from ledgerd.rating.decks.increments import CallRounding
-from ledgerd.rating.decks.named_columns import refuse_idle_columns
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
 from ledgerd.rating.decks.prefix_ranges import RANGE_DIGITS_MAX
 from ledgerd.rating.decks.price_conditions import (
@@ -66,6 +65,7 @@ from ledgerd.rating.decks.price_table import create_price_list_table
 from ledgerd.rating.decks.reverse_charging import check_reverse_charging
 from ledgerd.rating.decks.row_validity import DateOptions
 from ledgerd.rating.decks.stated_terms import AMENDMENT, NoteReading
+from ledgerd.rating.decks.unused_columns import refuse_idle_columns
 from ledgerd.rating.decks.workbook.workbook_reader import WorkbookReading, read_workbook
 
 if TYPE_CHECKING:
@@ -83,6 +83,7 @@ class PriceList:
         currency: empty if neither the list nor the user names one.
         lengths: the different lengths of the prefixes, the longest first.
         notes: possible problems, one sentence each.
+        warnings: those of the notes that are about unused columns of dates or codes.
         read: a description of the columns that were used, for each file.
         conditions: all conditions that prices have, such as ``weekend``.
         region: callers from this region meet the condition ``inside``.
@@ -132,6 +133,7 @@ class PriceList:
     readings: tuple[FileReading, ...] = ()
     stated_rounding: CallRounding | None = None
     has_rounding_column: bool = False
+    warnings: tuple[str, ...] = ()
     unapplied: tuple[str, ...] = ()
     scope: str = ""
     scope_evidence: str = ""
@@ -198,7 +200,6 @@ def read_deck(
     guesses = [guess for number, reader in enumerate(readers) for guess in check_reverse_charging(db, reader, number)]
     notes = [*check_rows(db, [reader.sheet for reader in readers]), *(n for deck in decks for n in deck.notes)]
     guesses += _collect_guesses(db, decks, currency, has_unit=terms.unit is not None)
-    guesses = _unconfirmed(guesses, choices.confirm_note)
     uses_default_increment = any(reader.uses_default_increment for reader in readers)
     if terms.increment and not uses_default_increment:
         notes.append(Text(Setting("increment"), " is ignored because the rate deck specifies its own increments"))
@@ -213,13 +214,14 @@ def read_deck(
         currency=currency,
         lengths=tuple(sorted(lengths, reverse=True)),
         notes=tuple(notes),
+        warnings=tuple(warning for deck in decks for warning in deck.warnings),
         read=tuple(deck.reading.sentence() for deck in decks),
         conditions=conditions,
         region=region,
         region_codes=inside_codes,
         origin_sheets=files_read[-1].origin_sheets,
         has_more_terms=bool(has_more_terms),
-        guesses=tuple(guesses),
+        guesses=tuple(_unconfirmed(guesses, choices.confirm_note)),
         is_by_lrn=any(map(is_rated_by_lrn, readers)),
         is_by_dialled_number=any(map(is_rated_by_dialled_number, readers)),
         has_grace=bool(has_grace),

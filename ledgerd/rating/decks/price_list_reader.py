@@ -280,10 +280,15 @@ class PriceListReader:
         self._db.execute(f"""INSERT INTO deck_row
                 SELECT * REPLACE ('prior' AS action, 0 AS from_ms, from_ms AS until_ms) FROM deck_row WHERE {closing};
             UPDATE deck_row SET rate = NULL, first_rate = NULL WHERE {closing}""")
+        # That of a disabled row never applies. The row closes its code, unless another one has a rate for it.
+        self._db.execute(f"""UPDATE deck_row own SET until_ms = 0 WHERE action = 'disable' AND EXISTS (
+                FROM deck_row other WHERE other.action = 'rate' AND other.part = {number} AND other.prefix = own.prefix
+                    AND other.condition = own.condition AND other.until_ms > own.from_ms);
+            UPDATE deck_row SET action = 'close', rate = NULL, first_rate = NULL WHERE action = 'disable'""")
 
     def _codes_sql(self, more: str = "") -> str:
         """Return a query with a row for each prefix or range: ``line``, ``first``, ``last``, and ``more``."""
-        country = "''" if self._country is None else f"regexp_replace(c{self._country}, '\\.0+$|[^0-9]', '', 'g')"
+        country = "''" if self._country is None else f"regexp_replace(c{self._country}, '^00|\\.0+$|[^0-9]', '', 'g')"
         # 44.0 is how a spreadsheet writes a prefix.
         begin = "regexp_replace(split_part(code, '-', 1), '^00|\\.0{1,2}$|[^0-9]', '', 'g')"
         low = f"CASE WHEN {is_plain_number_sql('code')} THEN code ELSE {begin} END"
@@ -519,6 +524,8 @@ class PriceListReader:
             for fact in _DESCRIBED_FIELDS
             if fact in self._found
         ]
+        further_ends = self._found.get("valid_to", [])[1:]
+        columns += [ColumnReading("valid_to", "valid to", self.sheet.names[place]) for place in further_ends]
         if self.increment and {"minimum", "increment"}.isdisjoint(self._found):
             columns.append(ColumnReading("increment", "increment", "", str(self.increment)))
         return tuple(dict.fromkeys(columns))
@@ -668,10 +675,12 @@ class PriceListReader:
         # The date in a title matters once there is an earlier rate, in this file or in another.
         stated_ms = validity.effective_ms
         start = f"coalesce({validity.start_sql}, {stated_ms if number or has_two_rates else 0})"
-        action = f"CASE WHEN {is_closed} THEN 'close' WHEN {is_blocked} THEN 'block' ELSE 'rate' END"
+        action = f"""CASE WHEN {validity.is_disabled_sql()} THEN 'disable' WHEN {is_closed} THEN 'close'
+            WHEN {is_blocked} THEN 'block' ELSE 'rate' END"""
         closing = f"coalesce({validity.end_sql}, {validity.start_sql}, {stated_ms})"
-        from_ms = f"CASE WHEN action = 'close' THEN {closing} ELSE {start} END"
-        until_ms = f"coalesce(CASE WHEN action <> 'close' THEN {validity.end_sql} END, {FOREVER_MS})"
+        disabling = f"coalesce({validity.start_sql}, {stated_ms})"
+        from_ms = f"CASE action WHEN 'close' THEN {closing} WHEN 'disable' THEN {disabling} ELSE {start} END"
+        until_ms = f"coalesce(CASE WHEN action NOT IN ('close', 'disable') THEN {validity.end_sql} END, {FOREVER_MS})"
         if has_two_rates:
             has_next = f"{self._amount_sql('next_rate')} IS NOT NULL AND ({start} > 0 OR {self._has_new_rate()})"
             changes = f"({has_next} OR {is_blocked}) AND NOT {is_closed}"

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.tables.cell_lookup import NO_VALUE, lookup_sql
 from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.time_columns import (
@@ -21,6 +22,8 @@ from ledgerd.base.tables.time_columns import (
     format_utc,
     read_time,
 )
+from ledgerd.rating.decks.column_names import DELETION_NAME
+from ledgerd.rating.decks.price_conditions import CONDITION_KINDS
 from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.rating.decks.zone_names import describe_zone, find_zone
 
@@ -36,9 +39,11 @@ STATUSES_MAX: Final = 20
 """A column with more different texts than this contains comments."""
 
 _NO_DATE: Final = re.compile(rf"{NO_TIME}|asap|now|immediate.*|current|sofort|open|.*\b9999\b.*", re.IGNORECASE)
+_NO_TIME_SQL: Final = "CAST(NULL AS BIGINT)"
 _SUBJECT: Final = "((new|code change) ?[-:,/] ?)?((code|prefix|destination|rate|to be|pending) )*"
+_DISABLED: Final = "ina[ck]tive?|not active|disabled?|deactivated|off"
 _CLOSED: Final = (
-    f"{_SUBJECT}(del|delet.*|remov.*|discontinu.*|withdrawn|clos(e|ed|ing|ure)( .*)?|expired|inactive|disabled|"
+    f"{_SUBJECT}(del|delet.*|remov.*|discontinu.*|withdrawn|clos(e|ed|ing|ure)( .*)?|expired|{_DISABLED}|"
     "terminated|cancell?ed|ceased|gelöscht)"
 )
 _BLOCKED: Final = (
@@ -52,7 +57,8 @@ _HARMLESS: Final = re.compile(
 )
 _MAY_END: Final = re.compile(r"\b(?:block|delet|remov|clos|barred|discontinu)")
 _INCREASED: Final = ".*increas.*|inc|i|up"
-_YES: Final = "('true', 'yes', 't', 'y', '1')"
+_YES: Final = ("true", "yes", "t", "y", "x", "1", "1.0", "ja", "wahr", "oui", "vrai", "si", "sí")
+_NO: Final = ("false", "no", "f", "n", "0", "0.0", "nein", "falsch", "non", "faux", "falso")
 
 
 class DateOptions(NamedTuple):
@@ -110,21 +116,45 @@ class RowValidity:
 
     def is_blocked_sql(self) -> str:
         """Return the SQL condition that calls to a row's code are not carried."""
-        flags = [f"{cell} IN {_YES}" for cell, name in self._statuses() if re.search("reject|block|forbid", name)]
+        flags = [
+            f"{cell} IN {_YES}" for cell, name in self._statuses() if re.search("reject|block|forbid|barred", name)
+        ]
         return self._says_sql(_BLOCKED, flags)
 
     def is_closed_sql(self) -> str:
         """Return the SQL condition that a row removes its code."""
         flags = []
         for cell, name in self._statuses():
-            if "discontinu" in name:
+            if re.search("discontinu|deleted|removed|expired", name):
                 flags.append(f"{cell} IN {_YES}")
-            elif re.search("enabled|active", name):
-                flags.append(f"{cell} IN ('false', 'no', 'f', 'n', '0')")
             elif name.startswith("action"):
                 # Under any other heading, D is a decrease.
                 flags.append(f"{cell} = 'd'")
-        return self._says_sql(_CLOSED, flags)
+        for column in filter(self._is_deletion, self._columns.get("valid_to", ())):
+            # Such a row only announces the deletion: it has no rate, or no time in which that would apply.
+            deleted = self._end_times[column]
+            flags.append(f"{deleted} <= {self.start_sql} OR ({deleted} > 0 AND NOT {self._has_rate_sql()})")
+        return self._says_sql(_CLOSED, [*flags, *self._disabled_flags()])
+
+    def _has_rate_sql(self) -> str:
+        fields = ("rate", "next_rate", *(name for kind in CONDITION_KINDS for name in kind))
+        return f"regexp_matches(concat({', '.join(map(self._cell, fields))}), '[0-9]')"
+
+    def _disabled_flags(self) -> Iterator[str]:
+        for cell, name in self._statuses():
+            if re.search("disable|inactive", name):
+                yield f"{cell} IN {_YES}"
+            elif re.search("enable|a[ck]ti[vf]", name):
+                yield f"{cell} IN {_NO}"
+            elif name in {"status", "state"}:
+                yield f"{cell} = 'false'"
+
+    def is_disabled_sql(self) -> str:
+        """Return the SQL condition that a row is switched off although it has not expired, so it prices no call."""
+        flags = [f"({flag} AND {self.end_sql} IS NULL)" for flag in self._disabled_flags()]
+        if "valid_to" in self._columns:
+            flags.append(f"({self._says_sql(_DISABLED, list(self._disabled_flags()))} AND {self.end_sql} > {now_ms()})")
+        return f"coalesce({' OR '.join(['FALSE', *flags])}, FALSE)"
 
     def is_inbound_sql(self) -> str:
         """Return the SQL condition that a row prices received calls."""
@@ -183,7 +213,7 @@ class RowValidity:
     @cached_property
     def start_sql(self) -> str:
         """Return the SQL of the time at which a row takes effect; null if it has none."""
-        own = self._time_sql("valid_from", "from_time")
+        own = self._time_sql(self._columns["valid_from"][0]) if "valid_from" in self._columns else _NO_TIME_SQL
         if "status" in self._columns and (later := self._read_stated_date(self._stated.increase_dates, "increases")):
             return f"coalesce({own}, CASE WHEN {self._says_sql(_INCREASED)} THEN {later} END)"
         return own
@@ -191,18 +221,26 @@ class RowValidity:
     @cached_property
     def end_sql(self) -> str:
         """Return the SQL of the time at which a row expires; null if it has none."""
-        return self._time_sql("valid_to", "to_time")
+        return f"least({', '.join([_NO_TIME_SQL, *self._end_times.values()])})"
 
-    def _time_sql(self, date_field: str, time_field: str) -> str:
-        if date_field not in self._columns:
-            return "CAST(NULL AS BIGINT)"
-        column = self._sheet.names[self._columns[date_field][0]]
+    @cached_property
+    def _end_times(self) -> dict[int, str]:
+        """The SQL of each column of end dates. A deck may have a deletion date beside an expiry date."""
+        return {column: self._time_sql(column, is_end=True) for column in self._columns.get("valid_to", ())}
+
+    def _is_deletion(self, column: int) -> bool:
+        return DELETION_NAME.search(split_column_name(self._sheet.names[column])) is not None
+
+    def _time_sql(self, place: int, *, is_end: bool = False) -> str:
+        column = self._sheet.names[place]
         where = f"{self._sheet.name}, column {column}"
 
         def place_of(row: int) -> str:
             return describe_lines(self._db, self._sheet, row + self._sheet.head_lines + 1, column=column)
 
-        cells = ", ".join(map(self._cell, (date_field, time_field, "timezone")))
+        has_clock = not is_end or place == self._columns["valid_to"][0]
+        clock_sql = self._cell("to_time" if is_end else "from_time") if has_clock else "''"
+        cells = f"coalesce(trim(c{place}), ''), {clock_sql}, {self._cell('timezone')}"
         key = f"concat_ws('|', {cells})"
         rows = self._db.execute(f"""SELECT min(rowid), {key}, [{cells}] FROM price_list_text
             WHERE regexp_matches({self._cell("country")} || {self._cell("prefix")}, '[0-9]')
@@ -212,14 +250,17 @@ class RowValidity:
         order = self._choose_order([date for _, _, (date, _, _) in rows], where)
         times = {}
         for row, text, (date, clock, zone) in rows:
-            if _NO_DATE.fullmatch(date):
+            # A column such as Deleted may have flags instead of dates.
+            if _NO_DATE.fullmatch(date) or (
+                place in self._columns.get("status", ()) and read_time(date, order) is None
+            ):
                 continue
             moment = _read_moment(date, clock, order)
             if moment is None:
                 raise InputError("invalid date", place_of(row), "e.g. 2026-12-31", f"{date} {clock}".strip())
             if zone and not (find_zone(zone) or self._options.zone):
                 raise InputError("unknown time zone", place_of(row), "e.g. UTC+8 or Asia/Singapore", zone)
-            if date_field == "valid_to":
+            if is_end and not self._is_deletion(place):
                 moment = _end_of(moment)
             times[text] = moment.utc_ms(find_zone(zone) or self.applied_zone)
         return lookup_sql(key, times)
@@ -238,11 +279,24 @@ class RowValidity:
         error, time_range = AmbiguousDateError(where, example, orders), self._options.time_range
         if "intrastate" in self._columns or (time_range and error.is_outside_period(*time_range())):
             return MONTH_FIRST if MONTH_FIRST in orders else next(iter(orders))
+        if len(shared := orders.keys() & find_date_orders(self._dates_of_all_columns()).keys()) == 1:
+            return shared.pop()
         raise error
+
+    def _dates_of_all_columns(self) -> list[str]:
+        columns = [*self._columns.get("valid_from", ())[:1], *self._columns.get("valid_to", ())]
+        cells = ", ".join(["''", *(f"c{column}" for column in columns)])
+        query = f"SELECT DISTINCT unnest([{cells}]) FROM price_list_text LIMIT {DATES_MAX}"
+        return [cell for (cell,) in self._db.execute(query).fetchall() if cell]
 
     def describe_zone(self) -> str:
         """Return the zone of the dates, for the description of their column; empty if none is stated."""
         return f"in {describe_zone(self.applied_zone)}" if self.applied_zone and "timezone" not in self._columns else ""
+
+
+def is_date_or_open(cell: str) -> bool:
+    """Return whether a cell has a date, or says that there is none."""
+    return bool(_NO_DATE.fullmatch(cell) or read_time(cell, DAY_FIRST) or read_time(cell, MONTH_FIRST))
 
 
 def _read_moment(date: str, clock: str, order: str) -> Moment | None:

@@ -38,7 +38,7 @@ def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
     changes, has_split_codes = _compare(draft, effects)
     remarks = [
         *deck.readings[0].remarks,
-        *deck.notes,
+        *(note for note in deck.notes if note not in deck.warnings),
         *(f"{guess.reading}, because {guess.evidence}" for guess in deck.guesses if guess.evidence),
         *(f"{column.label}: {column.format}" for column in deck.readings[0].columns if not column.column),
         deck.describe_assumed_unit(upload.terms.currency),
@@ -59,7 +59,7 @@ def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
         samples=effects.samples(),
         changes=changes,
         cost=effects.cost,
-        warnings=effects.warnings(),
+        warnings=[*effects.warnings(), *deck.warnings],
     )
 
 

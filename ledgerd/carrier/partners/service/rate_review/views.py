@@ -99,7 +99,7 @@ class DeckPreview(Struct, frozen=True):
     changes: CodeChanges
     cost: TrafficCost
     warnings: list[str]
-    """Implausible results, which have to be confirmed."""
+    """Implausible results, which have to be confirmed, and unused columns of dates or codes, which need not be."""
 
 
 class DeckReview(Struct, frozen=True):

@@ -31,3 +31,17 @@ def test_commands_and_routes_store_a_plain_deck_and_its_period_closes(tmp_path):
         alpha.wait_until_idle()
         alpha.deliver(CALLS, "live")
         assert abs(alpha.close_day("beta")["beta"] - PER_SECOND) <= Decimal("0.005")
+
+
+def test_unused_column_of_dates_is_a_warning_that_needs_no_confirmation(tmp_path):
+    text = "prefix,rate,increment,Valid from,Review\n44,0.06,1/1,2020-01-15,2020-03-02\n447,0.18,1/1,2020-01-15,\n"
+    warning = "the dates in column Review, such as 2020-03-02, are not used"
+    (path := tmp_path / "deck.csv").write_text(text)
+    with virtual_carrier(tmp_path, kind=Carrier) as alpha:
+        alpha.add_partners()
+        output = " ".join(alpha.command("rates", "change", "beta", "--from", DAY, "--prices", path).split())
+        assert f"Warning: {warning}" in output
+        assert "This is upload 2" in output
+        asked = {"file": upload(text), "direction": "outgoing", "first_day": str(DAY)}
+        assert alpha.request("POST", "/v1/partners/gamma/rates/preview", asked)["preview"]["warnings"] == [warning]
+        alpha.request("POST", "/v1/partners/gamma/rates", {"first_day": str(DAY), "their_prices": upload(text)})

@@ -1,21 +1,33 @@
-"""Refuses a column that the user has named for a rate deck if it would have no effect."""
+"""Finds the columns of a deck that have no effect. One that the user named is refused; dates or codes get a warning.
+
+Source: docs/settle/rate-decks.md, "Columns".
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.time_columns import MONTH_FIRST, read_time
 from ledgerd.rating.decks.column_names import FOLLOW_FIELDS
 from ledgerd.rating.decks.deck_choices import DeckChoices
-from ledgerd.rating.decks.deck_columns import NO_COLUMN
+from ledgerd.rating.decks.deck_columns import NO_COLUMN, is_code_name, is_unnamed
 from ledgerd.rating.decks.increments import parse_durations
 from ledgerd.rating.decks.price_conditions import CONDITION_KINDS
 
 if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from ledgerd.base.tables.table_file import TableFile
     from ledgerd.rating.decks.price_list_reader import PriceListReader
 
+EXAMPLE_CHARACTERS: Final = 30
+_NUMBER: Final = re.compile(r"[0-9]+(?:[.,][0-9]+)?")
+_CODES: Final = re.compile(r"\+?[0-9][0-9 ,;/|-]*")
 _CONDITIONS: Final = frozenset(name for kind in CONDITION_KINDS for name in kind)
 _FOLLOWED: Final = {follow: field for field, follow in FOLLOW_FIELDS.items()}
 _DATES: Final = {"from_time": ("valid_from",), "to_time": ("valid_to",), "timezone": ("valid_from", "valid_to")}
@@ -76,3 +88,52 @@ def _term_cause(reader: PriceListReader, field: str, choices: DeckChoices) -> st
 
 def _has_figures(reader: PriceListReader, field: str) -> bool:
     return any(re.search("[1-9]", cell) for cell in reader.cells_of(field))
+
+
+def warn_of_unused_columns(
+    db: DuckDBPyConnection,
+    sheet: TableFile,
+    rows: Sequence[Sequence[str]],
+    *,
+    candidates: Mapping[str, Sequence[int]],
+    asked: Collection[int],
+) -> Iterator[str]:
+    """Yield a sentence for each unused column of dates or codes.
+
+    rows: a sample. asked: the columns that a question is about.
+    """
+    used = {*asked, *candidates.get("valid_to", ()), *(found[0] for found in candidates.values())}
+    cells = {
+        place: [row[place] for row in rows if row[place]] for place in range(len(sheet.names)) if place not in used
+    }
+    # Only a few rows of a long deck may have a date.
+    if empty := [place for place, values in cells.items() if not values and not is_unnamed(sheet.names[place])]:
+        firsts = ", ".join(f"min(nullif(trim(c{place}), ''))" for place in empty)
+        (found,) = db.execute(f"SELECT {firsts} FROM {sheet.rows_sql()}").fetchall()
+        cells |= {place: [cell] for place, cell in zip(empty, found, strict=True) if cell}
+    code_columns = [candidates[field][0] for field in ("country", "prefix") if field in candidates]
+    for place, values in cells.items():
+        name = sheet.names[place]
+        column = name if is_unnamed(name) else f"column {name}"
+        if date := next(filter(_is_date, values), ""):
+            yield f"the dates in {column}, such as {date[:EXAMPLE_CHARACTERS]}, are not used"
+        elif is_code_name(name) and (code := _find_further_code(rows, place, code_columns)):
+            yield f"the codes in {column}, such as {code[:EXAMPLE_CHARACTERS]}, are not used"
+    for place in candidates.get("status", ()):
+        # Switches differ in whether 0 or 1 means active.
+        is_status = split_column_name(sheet.names[place]) in {"status", "state"}
+        if is_status and {row[place] for row in rows} >= {"0", "1"}:
+            yield f"the values 0 and 1 in column {sheet.names[place]} are not used, so all rows apply"
+
+
+def _is_date(cell: str) -> bool:
+    return not _NUMBER.fullmatch(cell) and bool(read_time(cell) or read_time(cell, MONTH_FIRST))
+
+
+def _find_further_code(rows: Sequence[Sequence[str]], place: int, code_columns: Sequence[int]) -> str:
+    """Return a cell whose digits are not part of the code that is applied in its row; empty if there is none."""
+    for row in rows:
+        applied = re.sub(r"\D", "", "".join(row[column] for column in code_columns))
+        if _CODES.fullmatch(row[place]) and re.sub(r"\D", "", row[place]).lstrip("0") not in applied:
+            return row[place]
+    return ""
