@@ -18,6 +18,7 @@ from ledgerd.intake.agent.inputs.watched_files import WatchedFolder, parse_file_
 from ledgerd.intake.agent.inputs.watches import DocumentSample
 from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
 from ledgerd.intake.config.options import read_toml
+from tests.ledgerd.file_checks.exports.switch_kit import model, sansay
 
 pytestmark = pytest.mark.slow
 NOW = datetime.now(UTC)
@@ -124,3 +125,12 @@ def test_ringing_that_is_accepted_is_saved_in_the_profile(tmp_path):
     assert "--ringing billed" in str(connect(file, "--duration-unit", "seconds").exception)
     assert connect(file, "--duration-unit", "seconds", "--ringing", "billed").exit_code == 0
     assert read_toml(tmp_path / "calls.profile.toml")["ringing"] == "billed"
+
+
+async def test_watch_reads_a_switchs_records_in_the_zone_that_they_state(tmp_path):
+    rows = model(NOW.replace(microsecond=0) - timedelta(2))
+    (place := tmp_path / "calls").mkdir()
+    (place / "1.cdr").write_text(sansay(rows, lambda _: 300))
+    assert connect(place).exit_code == 0
+    calls = await Watching(WatchedFolder, tmp_path).new_calls()
+    assert [call.setup_ms for call in calls] == [1000 * int(row.setup.timestamp()) for row in rows]
