@@ -133,6 +133,8 @@ class RecordConverter:
 
     def _read_minutes_west(self, cells: Sequence[str]) -> int | None:
         text = _fill(self._minutes_west, cells)
+        if text.upper() in {"GMT", "UTC"}:
+            return 0
         return int(text) if re.fullmatch("[-+]?[0-9]{1,4}", text) and abs(int(text)) <= MINUTES_WEST_MAX else None
 
     def _is_ignored(self, line: str) -> bool:

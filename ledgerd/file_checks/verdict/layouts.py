@@ -46,7 +46,7 @@ class Layout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
     words: dict[str, dict[str, str]] = {}
     """For some columns, what replaces the values that match a pattern."""
     minutes_west: str = ""
-    """By how many minutes a record's times are behind UTC, such as `{10}` or `0`. A chosen time zone overrides it."""
+    """By how many minutes a record's times are behind UTC, such as `{10}`; `GMT` is 0. A chosen zone overrides it."""
 
     def column_names(self) -> list[str]:
         """Return the columns of the table that the records become."""

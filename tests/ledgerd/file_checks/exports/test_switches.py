@@ -190,7 +190,7 @@ def read_rows(path, choices):
 @pytest.mark.parametrize(
     "text",
     [
-        ribbon(ROWS).replace(",GMT,", ",GMT-05:00-Eastern(US),"),
+        ribbon(ROWS),
         sansay(ROWS, lambda row: 240 if row.serial < 9 else 300),
         sansay(ROWS, lambda row: -330),
     ],
@@ -200,6 +200,11 @@ def test_records_state_their_time_zone(saved, text):
     is_zoned, rows = read_rows(saved(text), Choices())
     assert is_zoned
     assert [(row.call.setup_ms, row.call.end_ms) for row in rows] == [(ms(row.setup), ms(row.end)) for row in ROWS]
+
+
+def test_ribbon_node_in_another_zone_needs_a_chosen_one(saved):
+    is_zoned, _ = read_rows(saved(ribbon(ROWS).replace(",GMT,", ",GMT-05:00-Eastern(US),")), Choices())
+    assert not is_zoned
 
 
 def test_chosen_zone_overrides_the_records_and_leaves_their_cells_alone(saved):
