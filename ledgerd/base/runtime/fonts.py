@@ -1,32 +1,47 @@
-"""Finds fonts on this machine for texts in any script.
+"""Finds fonts for texts in any script, and adds them to a PDF.
 
-PDF readers have Latin letters themselves. The program contains no fonts for other scripts, because they would be larger
-than itself.
+PDF readers have Western European letters themselves, and a dependency has a font for most other alphabets. Chinese,
+Japanese, Korean and some other scripts need an installed font.
 """
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache
+from io import BytesIO
+from itertools import chain
 from pathlib import Path
-from typing import Final, NamedTuple
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
 
+if TYPE_CHECKING:
+    from fpdf import FPDF
+
 LATIN: Final = frozenset(chr(code) for code in (*range(0x20, 0x7F), *range(0xA0, 0x100)))
 """Letters that PDF readers can show without a font in the file."""
-FONT_PACKAGES: Final = "fonts-dejavu-core, fonts-noto-core or fonts-noto-cjk"
+FONT_PACKAGES: Final = "fonts-noto-core or fonts-noto-cjk"
 FONT_EXTENSIONS: Final = frozenset({".ttf", ".otf", ".ttc"})
+FAMILY: Final = "text"
+"""The name of a document's first font. It is bold only if it is the bundled one."""
+_BUNDLED_STYLES: Final = {"": "figo", "B": "figbo"}
 
 
 class Font(NamedTuple):
     """A font in a file."""
 
-    path: Path
+    path: Path | None
+    """None for the bundled font."""
     number: int
     """Position in a file with several fonts."""
+
+
+BUNDLED: Final = Font(None, 0)
 
 
 def font_folders() -> list[Path]:
@@ -41,8 +56,7 @@ def font_folders() -> list[Path]:
 def find_fonts(text: str, user_fonts: Iterable[Path] = (), folders: Iterable[Path] | None = None) -> list[Font]:
     """Return fonts that together have all letters of a text; none if it has only Latin letters.
 
-    user_fonts: the user's font files, which are searched before those of the system. Raises ConfigError if a letter is
-    in none of the fonts.
+    user_fonts: the user's font files, which are searched first. Raises ConfigError if a letter is in none of the fonts.
     """
     found, missing = cover_text(text, user_fonts, folders)
     if not missing:
@@ -69,13 +83,53 @@ def cover_text(
     if letters_of_text <= LATIN:
         return [], set()
     wanted, found = set(map(ord, letters_of_text)), list[Font]()
-    for font, letters in _read_fonts([*user_fonts, *_font_files(font_folders() if folders is None else folders)]):
+    installed = _font_files(font_folders() if folders is None else folders)
+    for font, letters in chain(_read_fonts(user_fonts), [(BUNDLED, _bundled_letters())], _read_fonts(installed)):
         if wanted & letters:
             found.append(font)
             wanted -= letters
         if not wanted:
             break
     return found, set(map(chr, wanted))
+
+
+def warn_of_missing_font(text: str) -> list[str]:
+    """Return a warning if documents cannot show a name or address."""
+    _, missing = cover_text(text)
+    letters = "".join(sorted(missing))[:20]
+    advice = f"Ask your operator to install {FONT_PACKAGES}, or use Latin letters."
+    return [f"Statements cannot show “{letters}”, because no installed font supports them. {advice}"] if missing else []
+
+
+@contextmanager
+def open_pdf(fonts: Sequence[Font]) -> Iterator[FPDF]:
+    """Yield an empty A4 document. The first font is its FAMILY, and the others supply the letters that it lacks."""
+    from fpdf import FPDF
+    from pymupdf_fonts import myfont
+
+    file = FPDF(format="A4")
+    # By default, {nb} in any text is replaced by the number of pages.
+    file.alias_nb_pages("")
+    families = [f"{FAMILY}{number or ''}" for number in range(len(fonts))]
+    # The library reads fonts only from files, and does so until the document is complete.
+    with TemporaryDirectory(prefix="ledgerd-fonts-") as folder:
+        for family, font in zip(families, fonts, strict=True):
+            if font.path is not None:
+                file.add_font(family, fname=font.path, collection_font_number=font.number)
+                continue
+            for style, name in _BUNDLED_STYLES.items():
+                (path := Path(folder, f"{name}.ttf")).write_bytes(myfont(name))
+                file.add_font(family, style, path)
+        file.set_fallback_fonts(families[1:], exact_match=False)
+        yield file
+
+
+@cache
+def _bundled_letters() -> set[int]:
+    from fontTools.ttLib import TTFont
+    from pymupdf_fonts import myfont
+
+    return set(TTFont(BytesIO(myfont(_BUNDLED_STYLES[""])), lazy=True).getBestCmap())
 
 
 def _font_files(folders: Iterable[Path]) -> Iterator[Path]:

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from fpdf import FPDF, FontFace
 
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.runtime.fonts import LATIN, cover_text, find_fonts
+from ledgerd.base.runtime.fonts import FAMILY, cover_text, open_pdf
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Line
 from ledgerd.file_checks.web.controls import capitalise
 from ledgerd.file_checks.web.findings import describe_reasons, format_amount, format_minutes, total_seconds
@@ -134,18 +134,22 @@ def _table_rows(checked: CheckedFiles) -> list[list[str]]:
 
 def render_letter(letter: Letter) -> bytes:
     """Return a letter as a PDF. A character that no installed font has is written as its code, such as [U+4E2D]."""
-    page = FPDF(format="A4")
-    # By default, {nb} in any text is replaced by the number of pages.
-    page.alias_nb_pages("")
+    whole = _printable(
+        "".join([*letter[:4], *letter.opening, *letter.closing, *(cell for row in letter.rows for cell in row)])
+    )
+    fonts, missing = cover_text(whole)
+    codes = {ord(character): f"[U+{ord(character):04X}]" for character in missing}
+    with open_pdf(fonts) as page:
+        page.set_text_shaping(use_shaping_engine=bool(fonts))
+        _write_letter(page, letter, FAMILY if fonts else "helvetica", codes)
+        return bytes(page.output())
+
+
+def _write_letter(page: FPDF, letter: Letter, family: str, codes: dict[int, str]) -> None:
     page.set_margins(22, 20)
     page.set_auto_page_break(auto=True, margin=18)
     page.set_title(letter.subject)
     page.add_page()
-    whole = _printable(
-        "".join([*letter[:4], *letter.opening, *letter.closing, *(cell for row in letter.rows for cell in row)])
-    )
-    codes = {ord(character): f"[U+{ord(character):04X}]" for character in cover_text(whole)[1] - LATIN}
-    family = _choose_font(page, whole.translate(codes))
 
     def write(text: str, *, size: int = 10, style: str = "", align: str = "L", gap: float = 3) -> None:
         page.set_font(family, style, size)
@@ -166,24 +170,10 @@ def render_letter(letter: Letter) -> bytes:
     for paragraph in letter.closing[:-1]:
         write(paragraph)
     write(letter.closing[-1], size=8, gap=0)
-    return bytes(page.output())
 
 
 def _printable(text: str) -> str:
     return "".join(letter if letter.isprintable() or letter == "\n" else " " for letter in text.translate(_PLAIN))
-
-
-def _choose_font(page: FPDF, text: str) -> str:
-    """Load fonts that have all characters of a text, and return the family to write in."""
-    fonts = find_fonts(text)
-    if not fonts:
-        return "helvetica"
-    for number, font in enumerate(fonts):
-        for style in ("", "B"):
-            page.add_font(f"text{number}", style, font.path, collection_font_number=font.number)
-    page.set_fallback_fonts([f"text{number}" for number in range(1, len(fonts))])
-    page.set_text_shaping(use_shaping_engine=True)
-    return "text0"
 
 
 def _write_table(page: FPDF, rows: list[list[str]]) -> None:
