@@ -6,10 +6,10 @@ Source: docs/settle/own-statements.md, "The PDF".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
-from functools import partial
+from functools import cache, partial
 from typing import Final, NamedTuple
 
 import msgspec
@@ -51,6 +51,8 @@ class Charge(NamedTuple):
     calls: int
     seconds: int
     amount: str
+    added_seconds: int = 0
+    """As in ``ChargeSums``."""
 
 
 class DestinationCharge(msgspec.Struct, frozen=True):
@@ -71,12 +73,15 @@ class ChargeSums:
     calls: int = 0
     seconds: int = 0
     units: int = 0
+    added_seconds: int = 0
+    """The billed seconds less the actual ones. Release 1.4 did not store this."""
 
-    def add(self, calls: int, seconds: int, units: int) -> None:
+    def add(self, calls: int, seconds: int, units: int, added_seconds: int = 0) -> None:
         """Add some calls. units: their price in 10^-4 of the currency."""
         self.calls += calls
         self.seconds += seconds
         self.units += units
+        self.added_seconds += added_seconds
 
 
 def read_closed_charges(journal: OwnJournal | None, review: StatementReview) -> list[Charge] | None:
@@ -100,7 +105,7 @@ def round_charges(sums: Mapping[ChargeKey, ChargeSums], review: StatementReview)
             keys.sort(key=lambda key: key.destination == NOT_ITEMISED)
             amounts = round_by_destination([(key.destination, sums[key].units) for key in keys], line.amount)
             charges += [
-                Charge(key, sums[key].calls, sums[key].seconds, amount)
+                Charge(key, sums[key].calls, sums[key].seconds, amount, sums[key].added_seconds)
                 for key, amount in zip(keys, amounts, strict=True)
             ]
     return charges
@@ -127,19 +132,16 @@ def sum_shared_calls(account: AccountState, sent: SentStatement) -> dict[ChargeK
     """Return the totals of a statement on a chain, from the present calls. They add up to its exact amounts."""
     own, partner = account.members[account.own], account.partner
     used = UsedRates(own, partner, partial(account_rates, account.terms))
-    by_rate_id = defaultdict[ChargeKey, ChargeSums](ChargeSums)
+    sums = defaultdict[ChargeKey, ChargeSums](ChargeSums)
     for batch in iter_counted_calls(account.tables, partner, sent.days, account.own, sent.basis):
         rate_ids = used.identify([call for call, _ in batch])
+        rates = {row["id"]: {name: str(value) for name, value in row.items()} for row in used.list_rows()}
         for call, count in batch:
-            rate_id = next(map(str, rate_ids.get(call.record, ())), "")
-            key = ChargeKey(
-                own if call.is_incoming else partner, call.currency, call.product, call.destination, rate_id
-            )
-            by_rate_id[key].add(count, count * call.seconds, count * (call.units or 0))
-    rates = {str(row["id"]): str(row["rate"]) for row in used.list_rows()}
-    sums = defaultdict[ChargeKey, ChargeSums](ChargeSums)
-    for key, part in by_rate_id.items():
-        sums[key._replace(rate=rates.get(key.rate, ""))].add(part.calls, part.seconds, part.units)
+            rate = next((rates[rate_id] for rate_id in rate_ids.get(call.record, ())), {})
+            charged_by = own if call.is_incoming else partner
+            key = ChargeKey(charged_by, call.currency, call.product, call.destination, rate.get("rate", ""))
+            added = _added_seconds(rate, call.seconds)
+            sums[key].add(count, count * call.seconds, count * (call.units or 0), count * added)
     for entry in (entry for entry in sent.entries if entry.causes == Cause.CALLS):
         names = account.members[entry.charged_by], entry.currency
         rest = ChargeSums(entry.calls, entry.seconds, entry.amount)
@@ -151,19 +153,28 @@ def sum_shared_calls(account: AccountState, sent: SentStatement) -> dict[ChargeK
 
 
 def _sum_rows(rows: Iterable[files.Row], rates: Mapping[str, files.Row]) -> dict[ChargeKey, ChargeSums]:
-    by_rate = defaultdict[tuple[str, str, str, str], ChargeSums](ChargeSums)
+    @cache
+    def find_rate(charged_by: str, currency: str, destination: str, rate_ids: str) -> tuple[ChargeKey, files.Row]:
+        # Several rates have the same price for these calls.
+        rate = next((rates[rate_id] for rate_id in rate_ids.split()), {})
+        product, name = map(unescape_formula, (rate.get("product", ""), destination or rate.get("prefix", "")))
+        return ChargeKey(charged_by, currency, product, name, rate.get("rate", "")), rate
+
+    sums = defaultdict[ChargeKey, ChargeSums](ChargeSums)
     for row in rows:
         # Release 1.2.0 did not store the rates.
-        sums = by_rate[row["charged_by"], row["currency"], row["destination"], row.get("rate_ids", "")]
-        sums.add(row["kind"] != files.ADJUSTMENT, int(row["seconds"]), to_call_units(Decimal(row["price"] or 0)))
-    by_key = defaultdict[ChargeKey, ChargeSums](ChargeSums)
-    for (charged_by, currency, destination, rate_ids), part in by_rate.items():
-        # Several rates have the same price for these calls.
-        rate = next(_rates_in(rate_ids, rates), defaultdict(str))
-        product, name = map(unescape_formula, (rate["product"], destination or rate["prefix"]))
-        by_key[ChargeKey(charged_by, currency, product, name, rate["rate"])].add(part.calls, part.seconds, part.units)
-    return by_key
+        key, rate = find_rate(row["charged_by"], row["currency"], row["destination"], row.get("rate_ids", ""))
+        seconds, units = int(row["seconds"]), to_call_units(Decimal(row["price"] or 0))
+        sums[key].add(row["kind"] != files.ADJUSTMENT, seconds, units, _added_seconds(rate, seconds))
+    return dict(sums)
 
 
-def _rates_in(rate_ids: str, rates: Mapping[str, files.Row]) -> Iterator[files.Row]:
-    return (rates[rate_id] for rate_id in rate_ids.split())
+def _added_seconds(rate: files.Row, seconds: int) -> int:
+    """Return the seconds that a rate bills for a call, less its duration. rate: empty if it is unknown."""
+    if not rate:
+        return 0
+    minimum_s, included_s = int(rate["minimum_s"]), int(rate["included_s"])
+    if seconds < int(rate["grace_s"]) or (included_s and seconds <= included_s):
+        return -seconds
+    rest_s = max(seconds - included_s - minimum_s, 0)
+    return minimum_s + rest_s + -rest_s % int(rate["increment_s"]) - seconds
