@@ -1,4 +1,4 @@
-"""Writes a statement as a PDF: the amount to pay, its lines, the calls that are not in it, and who signed it.
+"""Writes a statement as a PDF: the amount to pay, its lines, the account, the calls by rate, and how to verify it.
 
 Source: docs/settle/own-statements.md and docs/settle/balances.md, "The PDF".
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
-from decimal import Decimal
+from decimal import ROUND_HALF_UP, Decimal
 from itertools import groupby
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -19,11 +19,10 @@ from ledger.errors import ConfigError
 from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, MISSING_CALLS, Payment, StatementReview
 from ledgerd.carrier.statements.booked_amounts import ENTRY, AccountRow, BookedStatement
 from ledgerd.carrier.statements.closed_charges import NOT_ITEMISED, Charge
-from ledgerd.carrier.statements.files.pdf_page import GOOD, INK, SOFT, WARN, Column, Page
+from ledgerd.carrier.statements.files.pdf_page import GOOD, INK, SOFT, WARN, WIDTH_MM, Column, Page, open_page
 from ledgerd.carrier.statements.files.statement_rows import (
     SignedRow,
     comparison_texts,
-    describe_payments,
     describe_state,
     line_rows,
     minutes_of,
@@ -36,8 +35,9 @@ CHARGE_ROWS_MAX: Final = 1_000
 _PARTIES: Final[Sequence[Column]] = ((87, "L"), (87, "L"))
 _LINES: Final[Sequence[Column]] = ((72, "L"), (40, "L"), (16, "R"), (20, "R"), (26, "R"))
 _ACCOUNT: Final[Sequence[Column]] = ((24, "L"), (122, "L"), (28, "R"))
-_CHARGES: Final[Sequence[Column]] = ((26, "L"), (56, "L"), (18, "R"), (22, "R"), (26, "R"), (26, "R"))
-_CHARGES_OF_ONE_PRODUCT: Final[Sequence[Column]] = ((82, "L"), *_CHARGES[2:])
+_PRODUCT: Final[Column] = (24, "L")
+_FIGURES: Final[Sequence[Column]] = ((14, "R"), (19, "R"), (23, "R"), (24, "R"))
+_AMOUNT: Final[Column] = (22, "R")
 _SIGNATURES: Final[Sequence[Column]] = ((34, "L"), (40, "L"), (100, "L"))
 _PAYER_AND_PAYEE: Final = re.compile(r"(\S+) pays (\S+)")
 
@@ -78,17 +78,31 @@ def render_balance_pdf(
         *(row.text for rows in booked.accounts.values() for row in rows),
         *(text for charge in details.charges for text in charge.key),
     ]
-    page = Page(names.values(), texts, user_fonts)
-    page.file.set_creation_date(datetime.fromisoformat(review.last_day).replace(tzinfo=UTC))
-    parties = " and ".join(map(booked.title_of, sorted(names)))
-    page.file.set_title(f"Statement between {parties}, {review.first_day} to {review.last_day}")
-    _write_head(page, booked, names, details.number)
+    label = f"Statement {details.number or review.period}"
+    with open_page(names.values(), texts, user_fonts, label) as page:
+        page.file.set_creation_date(datetime.fromisoformat(review.last_day).replace(tzinfo=UTC))
+        parties = " and ".join(map(booked.title_of, sorted(names)))
+        page.file.set_title(f"Statement between {parties}, {review.first_day} to {review.last_day}")
+        page.begin([] if review.state == "draft" else _describe_proof(booked, signatures, chain_id))
+        _write_head(page, booked, names, details.number)
+        _write_summary(page, review, details._replace(booked=booked))
+        if signatures and not review.is_own_records:
+            _write_signatures(page, [_with_titles(row, booked) for row in signatures])
+        if details.charges and page.file.page_no() == 1:
+            page.begin()
+        for (charged_by, _), charges in groupby(
+            details.charges, lambda charge: (charge.key.charged_by, charge.key.currency)
+        ):
+            _write_charges(page, booked.title_of(charged_by), list(charges))
+        return bytes(page.file.output())
+
+
+def _write_summary(page: Page, review: StatementReview, details: PdfDetails) -> None:
+    booked = details.booked
     for payment in booked.review.payments:
-        is_prepaid = Decimal(booked.amounts_due.get(payment.currency, payment.amount)) < Decimal(payment.amount)
-        _write_payment(page, booked, payment, is_prepaid=is_prepaid)
+        _write_payment(page, booked, payment, details.number)
     if any(Decimal(payment.amount) for payment in booked.review.payments):
-        due = f"{_describe_due(booked, details.number)}. " if booked.due_date else ""
-        page.row([f"{due}Amounts exclude tax; this is not a tax invoice."])
+        page.row(["Amounts exclude tax; this is not a tax invoice."], size=8, colour=SOFT)
     for text in comparison_texts(_titled(review, booked)):
         page.row([f"{text}."], colour=WARN)
     for currency, rows in booked.accounts.items():
@@ -97,19 +111,6 @@ def render_balance_pdf(
     if details.quality:
         page.heading("Quality and emissions")
         page.row(["\n".join(details.quality)])
-    has_entries = any(line.causes == [ENTRY] for line in booked.review.lines)
-    if signatures:
-        _write_signatures(page, [_with_titles(row, booked, has_entries=has_entries) for row in signatures])
-    if review.state != "draft":
-        _write_verification(page, _titled(review, booked), has_entries=has_entries)
-        page.row([f"Digest {review.digest}\nChain {chain_id.hex()}"], size=8, colour=SOFT)
-    if details.charges and page.file.page_no() == 1:
-        page.file.add_page()
-    for (charged_by, _), charges in groupby(
-        details.charges, lambda charge: (charge.key.charged_by, charge.key.currency)
-    ):
-        _write_charges(page, booked.title_of(charged_by), list(charges))
-    return bytes(page.file.output())
 
 
 def _titled(review: StatementReview, booked: BookedStatement) -> StatementReview:
@@ -122,30 +123,22 @@ def _titled(review: StatementReview, booked: BookedStatement) -> StatementReview
     return replace(review, made_by=title_of(review.made_by), payments=payments, our_payments=our_payments)
 
 
-def _with_titles(row: SignedRow, booked: BookedStatement, *, has_entries: bool) -> SignedRow:
-    """Return a signature with the companies' names. It does not cover the entries from the books."""
+def _with_titles(row: SignedRow, booked: BookedStatement) -> SignedRow:
     amount = _PAYER_AND_PAYEE.sub(lambda match: " pays ".join(map(booked.title_of, match.groups())), row.amount)
-    return row._replace(
-        member=booked.title_of(row.member), amount=f"{amount} for the calls" if amount and has_entries else amount
-    )
-
-
-def _describe_due(booked: BookedStatement, number: str) -> str:
-    """Return what is still to be paid, and by when."""
-    terms = f"by {booked.due_date}, with the reference {number}" if number else f"by {booked.due_date}"
-    if all(Decimal(booked.amounts_due[each.currency]) == Decimal(each.amount) for each in booked.review.payments):
-        return f"Payment is due {terms}"
-    left = [f"{Decimal(amount):,} {currency}" for currency, amount in booked.amounts_due.items() if Decimal(amount)]
-    if not left:
-        return "No payment is due: this amount has been deducted from the credit on the account"
-    return f"After deducting the credit on the account, {' and '.join(left)} is due {terms}"
+    return row._replace(member=booked.title_of(row.member), amount=amount)
 
 
 def _write_head(page: Page, booked: BookedStatement, names: Mapping[str, str], number: str) -> None:
     review = booked.review
     page.row([f"Interconnect statement {number}".strip()], size=20, is_bold=True)
-    page.row([f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"], colour=SOFT)
-    page.row([describe_state(_titled(review, booked))], is_bold=True, colour=GOOD if review.state == "agreed" else WARN)
+    dates = f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"
+    signed_ms = max((signature.time_ms or 0 for signature in review.signatures), default=0)
+    if review.state == "agreed" and signed_ms:
+        dates = f"Issued on {datetime.fromtimestamp(signed_ms // 1000, UTC):%Y-%m-%d}. {dates}"
+    page.row([dates], size=10)
+    if review.state != "agreed" or not review.is_own_records:
+        colour = GOOD if review.state == "agreed" else WARN
+        page.row([describe_state(_titled(review, booked))], is_bold=True, colour=colour)
     for obstacle in review.obstacles if review.state == "agreed" else ():
         warning = obstacle.hint if obstacle.code == "supersedes" else "Do not pay"
         page.row([f"{warning}: {obstacle.text}."], is_bold=True, colour=WARN)
@@ -168,25 +161,24 @@ def _without_name(address: str, names: Collection[str]) -> str:
     return rest if first_line in names else address
 
 
-def _write_verification(page: Page, review: StatementReview, *, has_entries: bool) -> None:
-    page.heading("Verification")
-    if not review.is_own_records:
-        text = (
-            f"Each carrier has this statement in its own ledgerd. To verify it, open the statement for {review.period} "
-            "there, and compare its lines and its digest. The signatures cover the amount to pay and its lines. "
-            "Everything else comes from the records of the carrier that produced this PDF."
-        )
-        page.row([text])
-        return
+def _describe_proof(booked: BookedStatement, signatures: Sequence[SignedRow], chain_id: bytes) -> list[str]:
+    """Return the footer of the first page. It has no amount, which a reader could mistake for the one to pay."""
+    review, issuer = booked.review, booked.title_of(booked.review.made_by)
     text = (
-        f"{review.made_by} can give you this statement as a signed ZIP file with every call. To check its signature "
-        "and prices, drop the file on ledgerd's offline verification page, or give it to ledger-verify."
+        f"Each carrier has this statement in its own ledgerd. To verify it, open the statement for {review.period} "
+        "there, and compare its lines and its digest. The signatures cover the total and its lines. "
+        "Everything else comes from the records of the carrier that produced this PDF."
     )
-    if has_entries:
-        payable = [payment for payment in review.payments if Decimal(payment.amount)]
-        outcome = describe_payments(payable) if payable else "there is nothing to pay"
-        text += f" That check covers the calls alone, for which {outcome}."
-    page.row([text])
+    if review.is_own_records:
+        closed = (" ".join(filter(None, [_format_time(row), row.actor and f"by {row.actor}"])) for row in signatures)
+        text = (
+            f"Based on the records of {issuer} alone. Closed (UTC): {'; '.join(closed)}. "
+            f"{issuer} can give you this statement as a signed ZIP file with every call. To check its signature "
+            "and prices, drop the file on ledgerd's offline verification page, or give it to ledger-verify."
+        )
+        if any(line.causes == [ENTRY] for line in review.lines):
+            text += " That check covers the calls, but not fees and notes."
+    return [text, f"Digest {review.digest}", f"Chain {chain_id.hex()}"]
 
 
 def _write_account(page: Page, partner: str, currency: str, rows: Sequence[AccountRow]) -> None:
@@ -199,29 +191,47 @@ def _write_account(page: Page, partner: str, currency: str, rows: Sequence[Accou
 
 
 def _write_charges(page: Page, charged_by: str, charges: Sequence[Charge]) -> None:
-    """Write what one carrier charges for the period's calls in one currency."""
+    """Write what one carrier charges for the period's calls in one currency. Each row multiplies out."""
 
-    def write(names: tuple[str, str], rate: str, parts: Sequence[Charge], *, is_total: bool = False) -> None:
-        calls, seconds = sum(part.calls for part in parts), sum(part.seconds for part in parts)
-        amount = sum(Decimal(part.amount) for part in parts)
-        cells = [*names, f"{calls:,}", f"{minutes_of(seconds):,}", rate, f"{amount:,}"]
-        page.row(cells[skipped:], columns, size=8, is_bold=is_total, has_rule=not is_total, header=header)
+    def write(product: str, name: str, parts: Sequence[Charge], *, rate: str = "", is_total: bool = False) -> None:
+        seconds = sum(part.seconds for part in parts)
+        billed = _billed_minutes(seconds + sum(part.added_seconds for part in parts))
+        figures = [f"{sum(part.calls for part in parts):,}", f"{minutes_of(seconds):,}", f"{billed:,}", rate]
+        other = [f"{sum(map(_other_charges, parts)):,}"] * has_other
+        cells = [*[product] * has_products, name, *figures, *other, f"{sum(Decimal(part.amount) for part in parts):,}"]
+        page.row(cells, columns, size=8, is_bold=is_total, has_rule=not is_total, header=header)
 
-    first = charges[0].key
     has_products = any(charge.key.product for charge in charges)
-    skipped, columns = (0, _CHARGES) if has_products else (1, _CHARGES_OF_ONE_PRODUCT)
-    header = ["Product", "Destination", "Calls", "Minutes", "Rate per minute", f"Amount, {first.currency}"][skipped:]
+    # The total's cents are divided among the rows, so each may be off by one in its last place.
+    has_other = any(abs(_other_charges(each)).as_tuple().digits not in {(0,), (1,)} for each in charges)
+    before, after = [_PRODUCT] * has_products, [*_FIGURES, *[_AMOUNT] * (1 + has_other)]
+    columns: list[Column] = [*before, (WIDTH_MM - sum(width for width, _ in before + after), "L"), *after]
+    header = [*["Product"] * has_products, "Destination", "Calls", "Minutes", "Billed minutes", "Rate per minute"]
+    header += [*["Other"] * has_other, f"Amount, {charges[0].key.currency}"]
     smallest = set(sorted(charges, key=lambda charge: -Decimal(charge.amount))[CHARGE_ROWS_MAX:])
+    note = "Each call is rounded up to its billing increment. An amount is the billed minutes times the rate"
+    note += ", plus other charges: connection fees, minimum charges and rounding." if has_other else ", rounded."
     page.heading(f"Calls charged by {charged_by}")
-    page.row(["Amounts include any billing increments, connection fees and minimum charges."], size=8, colour=SOFT)
+    page.row([note], size=8, colour=SOFT)
     page.row(header, columns, size=8, colour=SOFT, has_rule=True)
     for charge in charges:
         if charge not in smallest:
             product = charge.key.product or ("" if charge.key.destination == NOT_ITEMISED else "Default")
-            write((product, charge.key.destination or "Unknown destination"), charge.key.rate, [charge])
+            write(product, charge.key.destination or "Unknown destination", [charge], rate=charge.key.rate)
     if smallest:
-        write(("", f"{len(smallest):,} further destinations and rates"), "", list(smallest))
-    write(("Total", "") if has_products else ("", "Total"), "", charges, is_total=True)
+        write("", f"{len(smallest):,} further destinations and rates", list(smallest))
+    write("Total", "" if has_products else "Total", charges, is_total=True)
+
+
+def _billed_minutes(seconds: int) -> Decimal:
+    return (Decimal(seconds) / 60).quantize(Decimal("0.01"), ROUND_HALF_UP)
+
+
+def _other_charges(charge: Charge) -> Decimal:
+    """Return the part of an amount that its printed minutes and rate do not give; 0 if it has no rate."""
+    amount, minutes = Decimal(charge.amount), _billed_minutes(charge.seconds + charge.added_seconds)
+    for_minutes = minutes * Decimal(charge.key.rate) if charge.key.rate else amount
+    return amount - for_minutes.quantize(amount, ROUND_HALF_UP)
 
 
 def normalize_name_and_address(text: str) -> str:
@@ -250,28 +260,32 @@ def _write_gaps(page: Page, review: StatementReview) -> None:
         page.row([text[:1].upper() + text[1:]], colour=WARN if left_out else INK)
 
 
-def _write_payment(page: Page, booked: BookedStatement, payment: Payment, *, is_prepaid: bool) -> None:
+def _write_payment(page: Page, booked: BookedStatement, payment: Payment, number: str) -> None:
     """Write the amount to pay in one currency, and the lines that add up to it."""
-    amount = Decimal(payment.amount)
-    payer, payee = booked.title_of(payment.pays), booked.title_of(payment.to)
-    who = f"{payee} charges {payer}" if is_prepaid else f"{payer} pays {payee}"
-    page.heading(who if amount else "Nothing to pay")
-    page.row([f"{amount:,} {payment.currency}"], size=20, is_bold=True)
+    total, due = Decimal(payment.amount), Decimal(booked.amounts_due.get(payment.currency, payment.amount))
+    page.heading(f"{booked.title_of(payment.pays)} pays {booked.title_of(payment.to)}" if due else "Nothing to pay")
+    page.row([f"{due:,} {payment.currency}"], size=20, is_bold=True)
+    if due and booked.due_date:
+        reference = f", with the reference {number}" if number else ""
+        page.row([f"Payment is due by {booked.due_date}{reference}."], size=10)
+    elif total and not due:
+        page.row(["No payment is due: the total has been deducted from the credit on the account."], size=10)
+    page.file.ln(2)
     header = ["Line", "Charged by", "Calls", "Minutes", f"Amount, {payment.currency}"]
     page.row(header, _LINES, size=8, colour=SOFT, has_rule=True)
     for line, signed in line_rows(booked.review, payment):
         counts = [f"{line.calls:,}", f"{minutes_of(line.seconds):,}"] if line.calls or line.seconds else ["", ""]
         page.row([line.text, booked.title_of(line.charged_by), *counts, f"{signed:,}"], _LINES, has_rule=True)
-    page.row(["Total", "", "", "", f"{amount:,}"], _LINES, is_bold=True)
+    page.row(["Total", "", "", "", f"{total:,}"], _LINES, is_bold=total == due)
+    if total != due:
+        page.row(["Less credit on the account", "", "", "", f"{due - total:,}"], _LINES, has_rule=True)
+        page.row(["Amount to pay", "", "", "", f"{due:,}"], _LINES, is_bold=True)
 
 
 def _write_signatures(page: Page, signatures: Sequence[SignedRow]) -> None:
     page.heading("Signatures")
     page.row(["Time, UTC", "Signed by", "Step"], _SIGNATURES, size=8, colour=SOFT, has_rule=True)
     for row in signatures:
-        time = (
-            f"{datetime.fromtimestamp(row.time_ms // 1000, UTC):%Y-%m-%d %H:%M:%S}" if row.time_ms else "not recorded"
-        )
         step = "\n".join(
             [
                 f"{row.step}: {row.amount}" if row.amount else row.step,
@@ -279,4 +293,8 @@ def _write_signatures(page: Page, signatures: Sequence[SignedRow]) -> None:
             ]
         )
         who = f"{row.actor}\nfor {row.member}" if row.actor else row.member
-        page.row([time, who, step], _SIGNATURES, has_rule=True)
+        page.row([_format_time(row), who, step], _SIGNATURES, has_rule=True)
+
+
+def _format_time(row: SignedRow) -> str:
+    return f"{datetime.fromtimestamp(row.time_ms // 1000, UTC):%Y-%m-%d %H:%M:%S}" if row.time_ms else "not recorded"

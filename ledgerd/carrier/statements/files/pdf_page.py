@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, Literal, cast
+from typing import TYPE_CHECKING, Final, Literal, cast
 
-from ledger.errors import ConfigError
-from ledgerd.base.runtime.fonts import LATIN, find_fonts
+from ledgerd.base.runtime.fonts import BUNDLED, FAMILY, LATIN, cover_text, find_fonts, open_pdf
+
+if TYPE_CHECKING:
+    from fpdf import FPDF
 
 MARGIN_MM: Final = 18
 WIDTH_MM: Final = 174
@@ -16,13 +19,30 @@ LINE_HEIGHT: Final = 0.48
 PADDING_MM: Final = 1.4
 GAP_MM: Final = 3
 """The distance that text which is aligned left keeps from the next column."""
-FONT_PREFIX: Final = "names"
-"""Prefix for fonts that are used for text in other scripts than Latin."""
+FOOT_MM: Final = 10
+"""The distance of a footer from the lower edge."""
+FOOTER_SIZE: Final = 7
 INK, SOFT, RULE, GOOD, WARN = (23, 32, 43), (86, 97, 110), (205, 208, 203), (11, 93, 76), (160, 33, 29)
 
 Column = tuple[float, Literal["L", "R"]]
 """Width in mm, and alignment."""
 _FULL: Final[Sequence[Column]] = ((WIDTH_MM, "L"),)
+
+
+@contextmanager
+def open_page(names: Iterable[str], texts: Iterable[str], user_fonts: Sequence[Path], label: str) -> Iterator[Page]:
+    """Yield a document without pages. Raises ConfigError if no font has the letters of the names.
+
+    texts: all others that users have written. They must not prevent the document, and are escaped instead.
+    label: the footer of each page, with its number.
+    """
+    required, optional = ("".join(sorted(text for text in own if not _is_latin(text))) for own in (names, texts))
+    find_fonts(required, user_fonts)
+    unprintable = {char for char in optional if not char.isprintable()} - LATIN - {"\n"}
+    fonts, missing = cover_text(required + "".join(set(optional) - unprintable), user_fonts)
+    escapes = {ord(char): char.encode("unicode_escape").decode() for char in unprintable | missing}
+    with open_pdf(fonts) as file:
+        yield Page(file, escapes, label, has_bundled_font=fonts[:1] == [BUNDLED])
 
 
 class Page:
@@ -32,36 +52,31 @@ class Page:
         file: the document.
     """
 
-    def __init__(self, names: Iterable[str], texts: Iterable[str], user_fonts: Sequence[Path]) -> None:
-        """Find the fonts. Raises ConfigError if none has the letters of the names.
-
-        texts: all others that users have written. They must not prevent the document, and are escaped instead.
-        """
-        from fpdf import FPDF
-
-        required, optional = ("".join(sorted(text for text in own if not _is_latin(text))) for own in (names, texts))
-        self._escapes = {ord(char): _escape(char) for char in set(optional) - LATIN if not char.isprintable()}
-        self._escapes.pop(ord("\n"), None)
-        try:
-            fonts = find_fonts(required + optional.translate(self._escapes), user_fonts)
-        except ConfigError:
-            fonts = find_fonts(required, user_fonts)
-            self._escapes = {ord(char): _escape(char) for char in set(optional) - LATIN - {"\n", *required}}
-        self.file = file = FPDF(format="A4")
-        # By default, {nb} in any text is replaced by the number of pages.
-        file.alias_nb_pages("")
+    def __init__(self, file: FPDF, escapes: dict[int, str], label: str, *, has_bundled_font: bool) -> None:
+        self.file, self._escapes, self._label, self._has_bundled_font = file, escapes, label, has_bundled_font
         file.set_margins(MARGIN_MM, MARGIN_MM)
         file.c_margin = 0
         file.set_draw_color(*RULE)
+
+    def begin(self, small_print: Sequence[str] = ()) -> None:
+        """Begin a page, and write its footer."""
+        file = self.file
         file.add_page()
-        for number, font in enumerate(fonts):
-            file.add_font(f"{FONT_PREFIX}{number}", fname=font.path, collection_font_number=font.number)
+        file.set_auto_page_break(auto=False)
+        text = "\n".join([*small_print, f"{self._label}, page {file.page_no()}"]).translate(self._escapes)
+        lines_mm = sum(self._write(line, _FULL[0], FOOTER_SIZE, is_dry=True) for line in text.split("\n"))
+        height_mm = FOOT_MM + 2 * PADDING_MM + lines_mm
+        file.set_y(-height_mm)
+        file.line(MARGIN_MM, file.get_y(), MARGIN_MM + WIDTH_MM, file.get_y())
+        self.row([text], size=FOOTER_SIZE, colour=SOFT)
+        file.set_auto_page_break(auto=True, margin=height_mm + GAP_MM)
+        file.set_y(MARGIN_MM)
 
     def heading(self, text: str) -> None:
         """Write a heading, on a new page if little would fit below it."""
         self.file.ln(6)
         if self.file.will_page_break(24):
-            self.file.add_page()
+            self.begin()
         self.row([text], size=11, is_bold=True)
 
     def row(
@@ -79,26 +94,19 @@ class Page:
 
         header: written before them if they need a new page.
         """
-        file, line_mm = self.file, size * LINE_HEIGHT
+        file = self.file
 
         def write(text: str, column: Column, *, is_dry: bool) -> float:
-            self._use_font(text, size, is_bold=is_bold)
             width_mm, align = column
             width_mm -= GAP_MM if align == "L" and len(columns) > 1 else 0
-            # Breaking a text into lines takes far longer than writing it.
-            if _is_latin(text) and file.get_string_width(text) <= width_mm:
-                if not is_dry:
-                    file.cell(width_mm, line_mm, text, align=align, new_x="LEFT", new_y="NEXT")
-                return line_mm
-            lines = file.multi_cell(width_mm, line_mm, text, align=align, dry_run=is_dry, output="LINES", new_x="LEFT")
-            return line_mm * len(cast("list[str]", lines))
+            return self._write(text, (width_mm, align), size, is_bold=is_bold, is_dry=is_dry)
 
         texts = [cell.translate(self._escapes).split("\n") for cell in cells]
         height_mm = 2 * PADDING_MM + max(
             sum(write(text, column, is_dry=True) for text in cell) for cell, column in zip(texts, columns, strict=True)
         )
         if file.will_page_break(height_mm):
-            file.add_page()
+            self.begin()
             if header:
                 self.row(header, columns, size=8, colour=SOFT, has_rule=True)
         top_mm, left_mm = file.get_y(), float(MARGIN_MM)
@@ -112,21 +120,22 @@ class Page:
         if has_rule:
             file.line(MARGIN_MM, file.get_y(), MARGIN_MM + WIDTH_MM, file.get_y())
 
-    def _use_font(self, text: str, size: int, *, is_bold: bool) -> None:
-        file = self.file
-        if _is_latin(text):
-            file.set_text_shaping(use_shaping_engine=False)
-            file.set_font("helvetica", style="B" if is_bold else "", size=size)
+    def _write(self, text: str, column: Column, size: int, *, is_bold: bool = False, is_dry: bool) -> float:
+        """Write or only measure a text without line breaks; return its height."""
+        file, (width_mm, align), line_mm, is_latin = self.file, column, size * LINE_HEIGHT, _is_latin(text)
+        file.set_text_shaping(use_shaping_engine=not is_latin)
+        if is_latin or self._has_bundled_font:
+            file.set_font(FAMILY if self._has_bundled_font else "helvetica", style="B" if is_bold else "", size=size)
         else:
-            first, *others = (name for name in file.fonts if name.startswith(FONT_PREFIX))
-            file.set_font(first, size=size)
-            file.set_fallback_fonts(others)
-            file.set_text_shaping(use_shaping_engine=True)
+            file.set_font(FAMILY, size=size)
+        # Breaking a text into lines takes far longer than writing it.
+        if is_latin and file.get_string_width(text) <= width_mm:
+            if not is_dry:
+                file.cell(width_mm, line_mm, text, align=align, new_x="LEFT", new_y="NEXT")
+            return line_mm
+        lines = file.multi_cell(width_mm, line_mm, text, align=align, dry_run=is_dry, output="LINES", new_x="LEFT")
+        return line_mm * len(cast("list[str]", lines))
 
 
 def _is_latin(text: str) -> bool:
     return set(text) - {"\n"} <= LATIN
-
-
-def _escape(char: str) -> str:
-    return char.encode("unicode_escape").decode()

@@ -11,6 +11,8 @@ from decimal import Decimal
 from io import BytesIO
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from ledgerd.base.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.postings.lines import count_calls
@@ -19,7 +21,7 @@ from ledgerd.carrier.billing.sums.billing_totals import line_amounts, read_desti
 from ledgerd.carrier.billing.sums.difference_totals import PeriodBalance, read_balances_by_partner
 from ledgerd.carrier.billing.sums.overview import CallQuery, read_differences
 from ledgerd.carrier.statements.account_log import AccountLog
-from ledgerd.carrier.statements.booked_amounts import add_booked_amounts
+from ledgerd.carrier.statements.booked_amounts import BookedStatement, add_booked_amounts
 from ledgerd.carrier.statements.closed_charges import DestinationCharge
 from ledgerd.carrier.statements.files.statement_rows import (
     SignedRow,
@@ -28,6 +30,7 @@ from ledgerd.carrier.statements.files.statement_rows import (
     describe_state,
     line_rows,
     minutes_of,
+    read_number,
 )
 from ledgerd.carrier.statements.shared_particulars import read_closed_destinations
 from ledgerd.rating.periods import Days
@@ -40,7 +43,10 @@ CURRENT: Final = "current records"
 CURRENT_AFTER_CLOSING: Final = "current records, which may differ from the signed statement"
 CLOSED: Final = "closed statement"
 AGREED: Final = "statement agreed by both carriers"
-LINES: Final = ("partner", "period", "state", "line", "charged_by", "calls", "minutes", "amount", "currency")
+LINES: Final = (
+    *("partner", "period", "state", "line", "charged_by", "calls", "minutes", "amount", "currency"),
+    "statement",
+)
 SIGNATURES: Final = ("partner", "time_utc", "member", "signed_by", "step", "amount", "overrides", "digest")
 SignedStatement = tuple[StatementReview, Sequence[SignedRow]]
 BALANCE: Final = ("partner", "currency", "", "by your records", "by the partner's", "difference")
@@ -65,16 +71,20 @@ def render_period_workbook(
 
     balances, file = read_balances_by_partner(tables, days, partner), BytesIO()
     is_own_records = any(review.is_own_records for review, _ in statements)
-    booked = [add_booked_amounts(review, log.journal_of(review.partner)).review for review, _ in statements]
+    with_books = [add_booked_amounts(review, log.journal_of(review.partner)) for review, _ in statements]
+    booked = [each.review for each in with_books]
+    titles = {name: title for each in with_books for name, title in each.titles.items()}
+    numbers = {each.partner: read_number(log.journal_of(each.partner), each.partner, each) for each in booked}
     charges = {review.partner: read_closed_destinations(log, review) for review, _ in statements}
     closed = {name: own for name, own in charges.items() if own is not None}
     agreed = {review.partner for review in booked if review.state == "agreed"}
     stated = {review.partner: review for review in booked if review.partner in agreed or _has_own_adjustments(review)}
     with xlsxwriter.Workbook(file, {**TEXT_STAYS_TEXT, "remove_timezone": True, "in_memory": True}) as book:
         if statements:
-            write_sheet(book, "Amount to pay", LINES, (row for review in booked for row in _line_rows(review)))
+            lines = _with_cell(LINES[:-1], (row for each in with_books for row in _line_rows(each)), numbers, "")
+            write_sheet(book, "Amount to pay", LINES, _with_titles(LINES, lines, titles))
             book.worksheets()[0].set_column(3, 3, 50)
-            write_sheet(book, "Signatures", SIGNATURES, _signature_rows(statements))
+            write_sheet(book, "Signatures", SIGNATURES, _with_titles(SIGNATURES, _signature_rows(statements), titles))
         balance_rows, statement_rows = list[Sequence[Any]](), list[Sequence[Any]]()
         for name in sorted({*stated, *(balance.partner for balance in balances)}):
             if name in stated:
@@ -94,18 +104,28 @@ def render_period_workbook(
             bases = dict.fromkeys(agreed, CURRENT_AFTER_CLOSING)
             bases |= dict.fromkeys(fixed, CLOSED if is_own_records else AGREED)
             shown = _without_partner_cells(columns, rows) if is_own_records else rows
-            write_sheet(book, title, (*columns, "basis"), _with_basis(columns, shown, bases))
+            heads = (*columns, "basis")
+            write_sheet(book, title, heads, _with_titles(heads, _with_cell(columns, shown, bases, CURRENT), titles))
             book.worksheets()[-1].set_column(len(columns), len(columns), len(CURRENT_AFTER_CLOSING))
     return file.getvalue()
 
 
-def _with_basis(
-    columns: Sequence[str], rows: Iterable[Sequence[Any]], bases: Mapping[str, str]
+def _with_cell(
+    columns: Sequence[str], rows: Iterable[Sequence[Any]], texts: Mapping[str, str], default: str
 ) -> Iterable[Sequence[Any]]:
-    """Yield rows with a further cell that says where their figures come from. bases: by partner."""
+    """Yield rows with a cell after the last column. texts: by partner."""
     place = columns.index("partner")
     for row in rows:
-        yield *row, *[None] * (len(columns) - len(row)), bases.get(row[place], CURRENT)
+        yield *row, *[None] * (len(columns) - len(row)), texts.get(row[place], default)
+
+
+def _with_titles(
+    columns: Sequence[str], rows: Iterable[Sequence[Any]], titles: Mapping[str, str]
+) -> Iterable[Sequence[Any]]:
+    """Yield rows with the partners' display names."""
+    places = {place for place, name in enumerate(columns) if name in {"partner", "charged_by"}}
+    for row in rows:
+        yield [titles.get(cell, cell) if place in places else cell for place, cell in enumerate(row)]
 
 
 def _without_partner_cells(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> Iterable[Sequence[Any]]:
@@ -115,15 +135,17 @@ def _without_partner_cells(columns: Sequence[str], rows: Iterable[Sequence[Any]]
         yield [None if name in omitted else cell for name, cell in zip(columns, row, strict=False)]
 
 
-def _line_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
+def _line_rows(booked: BookedStatement) -> Iterable[Sequence[Any]]:
     """Yield the rows that the PDF of a statement has: its lines, the total in each currency, and the gaps."""
+    review = booked.review
     names = review.partner, review.period, describe_state(review)
     for payment in review.payments:
+        titled = replace(payment, pays=booked.title_of(payment.pays), to=booked.title_of(payment.to))
         for line, amount in line_rows(review, payment):
             yield *names, line.text, line.charged_by, line.calls, float(minutes_of(line.seconds)), amount, line.currency
         yield (
             *names,
-            f"Total: {describe_payments([payment])}",
+            f"Total: {describe_payments([titled])}",
             None,
             None,
             None,

@@ -13,14 +13,10 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Final, NamedTuple, TextIO
 
-import msgspec
-
-from ledgerd.audit.statements.files import ClosedStatement
 from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.carrier.billing.journal.logged_steps import home_of_account
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
-from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
 from ledgerd.carrier.billing.postings.views import BilledCalls, Payment, PostedCall, StatementReview
 from ledgerd.carrier.billing.sums.period_quality import describe_period_quality
 from ledgerd.carrier.books.books_file import BooksFile
@@ -28,10 +24,10 @@ from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.carrier.statements.account_views import read_history
 from ledgerd.carrier.statements.booked_amounts import BookedStatement, add_booked_amounts, add_shared_account
 from ledgerd.carrier.statements.closed_charges import read_closed_charges, round_charges
-from ledgerd.carrier.statements.closed_files import read_closed_statement
 from ledgerd.carrier.statements.files.balance_pdf import PdfDetails, render_balance_pdf
 from ledgerd.carrier.statements.files.statement_rows import (
     SignedRow,
+    read_number,
     signed_amount,
 )
 from ledgerd.carrier.statements.issuer_keys import issuer_chain_id
@@ -62,12 +58,12 @@ def render_statement_pdf(
     """
     journal, members = log.journal_of(review.partner), (log.member_id, review.partner)
     if journal is None:
-        present = read_addresses(home_of_settlement(log.folder), members)
+        home = home_of_settlement(log.folder)
         details, kept = _read_shared_details(log, tables, review)
     else:
-        present = read_addresses(home_of_account(journal.path.parent), members)
+        home = home_of_account(journal.path.parent)
         details, kept = _read_own_details(journal, tables, review)
-    names = {**present, **kept, **names}
+    names = {**read_addresses(home, set(members) - {*kept, *names}), **kept, **names}
     both = {member: names.get(member, member) for member in members}
     chain_id = issuer_chain_id(journal, log.signer.chain_id)
     return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts, details=details)
@@ -78,11 +74,9 @@ def _read_own_details(
 ) -> tuple[PdfDetails, Mapping[str, str]]:
     """Return the details of an own account's statement, and the addresses that its closing has kept."""
     closing = next((each for each in journal.closings if each.digest.hex() == review.digest), None)
-    closed = read_closed_statement(journal, review.digest) if review.state == "agreed" else None
-    number = f"{review.partner}-{msgspec.json.decode(closed, type=ClosedStatement).number:04}" if closed else ""
     details = PdfDetails(
         booked=add_booked_amounts(review, journal),
-        number=number,
+        number=read_number(journal, review.partner, review),
         charges=read_closed_charges(journal, review) or [],
         quality=_read_quality(tables, review) if closing is None or closing.quality is None else closing.quality,
     )
@@ -97,8 +91,7 @@ def _read_shared_details(
     if (home := home_of_settlement(log.folder)) is not None:
         history = read_history(log, review.partner, tables)
         booked = add_shared_account(review, BooksFile(home).read(), history, list_signings(log.folder, history))
-    # Both carriers derive the same number, also after they have moved to another chain.
-    number = f"{review.last_day.replace('-', '')}-{review.digest[:ID_DIGITS_SHOWN]}" if is_agreed else ""
+    number = read_number(None, review.partner, review)
     if (kept := read_particulars(log.folder, review.digest)) is None:
         return PdfDetails(booked, number, [], [] if is_agreed else _read_quality(tables, review)), {}
     return PdfDetails(booked, number, round_charges(dict(kept.charges), review), kept.quality), kept.addresses

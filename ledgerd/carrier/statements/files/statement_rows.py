@@ -6,7 +6,13 @@ from collections.abc import Iterable
 from decimal import ROUND_HALF_UP, Decimal
 from typing import Final, NamedTuple
 
-from ledgerd.carrier.billing.postings.views import Line, Payment, StatementReview
+import msgspec
+
+from ledgerd.audit.statements.files import ClosedStatement
+from ledgerd.carrier.billing.journal.own_journal import OwnJournal
+from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
+from ledgerd.carrier.billing.postings.views import AccountPeriod, Line, Payment, StatementReview
+from ledgerd.carrier.statements.closed_files import read_closed_statement
 
 STATES: Final = {
     "draft": "Draft: not sent",
@@ -34,6 +40,17 @@ class SignedRow(NamedTuple):
     step: str
     amount: str
     overrides: list[str]
+
+
+def read_number(journal: OwnJournal | None, partner: str, statement: StatementReview | AccountPeriod) -> str:
+    """Return a statement's number; empty until it is agreed, and if release 1.2.0 closed it. Raises StoreError."""
+    if statement.state != "agreed":
+        return ""
+    if journal is None:
+        # Both carriers derive the same number, also after they have moved to another chain.
+        return f"{statement.last_day.replace('-', '')}-{statement.digest[:ID_DIGITS_SHOWN]}"
+    closed = read_closed_statement(journal, statement.digest)
+    return f"{partner}-{msgspec.json.decode(closed, type=ClosedStatement).number:04}" if closed else ""
 
 
 def describe_state(review: StatementReview) -> str:

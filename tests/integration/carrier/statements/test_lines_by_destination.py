@@ -55,15 +55,16 @@ class Traffic:
         for prefix, duration in calls:
             counts[self.names[prefix], self.rates[prefix]] += 1
             seconds[self.names[prefix], self.rates[prefix]] += duration
-        rows = re.findall(r"^(Area \d|\d{6}) (\d+) (\d+\.\d) (0\.\d+) (\d+\.\d\d)$", pdf, re.MULTILINE)
-        assert sorted((name, Decimal(rate)) for name, _, _, rate, _ in rows) == sorted(counts)
-        for name, count, minutes, rate, amount in rows:
+        rows = re.findall(r"^(Area \d|\d{6}) (\d+) (\d+\.\d) (\d+\.\d\d) (0\.\d+) (\d+\.\d\d)$", pdf, re.MULTILINE)
+        assert sorted((name, Decimal(rate)) for name, *_, rate, _ in rows) == sorted(counts)
+        for name, count, minutes, billed, rate, amount in rows:
             key = name, Decimal(rate)
             exact_minutes = Decimal(seconds[key]) / 60
             assert (int(count), Decimal(minutes)) == (
                 counts[key],
                 exact_minutes.quantize(Decimal("0.1"), ROUND_HALF_UP),
             )
+            assert Decimal(billed) == exact_minutes.quantize(CENT, ROUND_HALF_UP)
             assert abs(Decimal(amount) - exact_minutes * Decimal(rate)) < CENT
             amounts[name] += Decimal(amount)
         assert amounts.total() == self.total(calls)

@@ -115,10 +115,14 @@ def rows_by_rate(calls):
         seconds[prefix] += call.talk_s
         cents[prefix] += CENTS_A_MINUTE["beta"][prefix] * math.ceil(call.talk_s / 60)
     rates = {prefix: rate / 100 for prefix, rate in CENTS_A_MINUTE["beta"].items()}
+    billed = {prefix: cents[prefix] / CENTS_A_MINUTE["beta"][prefix] for prefix in cents}
     # The deck names no destinations.
     names = {"44": "442", "447": "447"}
     minutes = {prefix: Decimal(total) / 60 for prefix, total in seconds.items()}
-    return {f"{names[key]} {counts[key]} {minutes[key]:.1f} {rates[key]} {cents[key] / 100:.2f}" for key in counts}
+    return {
+        f"{names[key]} {counts[key]} {minutes[key]:.1f} {billed[key]:.2f} {rates[key]} {cents[key] / 100:.2f}"
+        for key in counts
+    }
 
 
 def test_documents_and_books_agree_through_fees_late_calls_and_a_backdated_deck(alpha):
@@ -262,7 +266,8 @@ def test_the_payments_page_follows_the_statements_through_a_late_fee_and_credit_
     }
     pdf = alpha.pdf("beta", NEXT_DAY)
     assert f"Total {second:.2f}" in pdf
-    assert f"{second - credit:.2f} EUR is due by" in " ".join(pdf)
+    assert f"beta pays alpha {second - credit:.2f} EUR Payment is due by" in " ".join(pdf)
+    assert {f"Less credit on the account -{credit}.00", f"Amount to pay {second - credit:.2f}"} <= set(pdf)
     review = alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{NEXT_DAY}")
     assert sum(Decimal(line["amount"]) for line in review["lines"] + review["entry_lines"]) == second
 
@@ -306,7 +311,7 @@ def test_a_weekly_statement_has_the_due_date_of_its_monthly_fee_and_deducts_a_pr
     due = sunday + timedelta(10)
     assert alpha.due_dates("epsilon")[week] == ("150.00", str(due))
     assert month not in alpha.due_dates("epsilon")
-    assert f"50.00 EUR is due by {due}" in " ".join(alpha.pdf("epsilon", week))
+    assert f"alpha 50.00 EUR Payment is due by {due}" in " ".join(alpha.pdf("epsilon", week))
     assert "No payment is due" in " ".join(alpha.pdf("delta", week))
 
 
@@ -319,6 +324,9 @@ def test_a_statement_names_the_partner_even_if_its_address_does_not(alpha):
     lines = text_of(alpha.download("beta", f"statements/beta/{DAY}/pdf?theirs=1+High+Street")).splitlines()
     expected = {"From alpha To Müller Telekom", "1 High Street", "Müller Telekom pays alpha", "Total 150.00"}
     assert expected | {"Account of Müller Telekom"} <= set(lines)
+    sheets = alpha.sheets("beta", DAY)
+    assert {row[0] for name in ("Amount to pay", "Signatures", "Balance") for row in sheets[name]} == {"Müller Telekom"}
+    assert {row[-1] for row in sheets["Amount to pay"]} == {"beta-0001"}
 
 
 def test_a_closed_statement_keeps_its_names_addresses_and_quality(alpha):

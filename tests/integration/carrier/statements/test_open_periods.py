@@ -56,7 +56,7 @@ class Analyst(Bookkeeper):
             "lines": [(line["text"], line["amount"]) for line in review["lines"] + review["entry_lines"]],
             "page": (review["payments"], review["total"]),
             "total": [line for line in lines if line.startswith("Total ")][:1],
-            "due": re.findall(r"No payment is due|(?:[\d.]+ EUR is )?due by [\d-]+", " ".join(lines)),
+            "due": re.findall(r"No payment is due|[\d.]+ EUR Payment is due by [\d-]+", " ".join(lines)),
             "account": [line[11:] for line in lines[first : last + 1]],
             "workbook": ([row[7] for row in sheets["Amount to pay"]], sheets["Balance"][-1][3]),
         }
@@ -169,7 +169,7 @@ def test_drafts_have_the_figures_of_the_statements_that_are_closed_in_order(alph
     statements = [*(("beta", day) for day in days), *(("gamma", day) for day in days[:2])]
     drafts = {key: alpha.figures(*key) for key in statements}
     assert [drafts["beta", day]["account"][-1] for day in days[1:]] == ["Balance -15.00", "Balance 25.00"]
-    assert drafts["beta", days[2]]["due"] == [f"25.00 EUR is due by {days[2] + timedelta(30)}"]
+    assert drafts["beta", days[2]]["due"] == [f"25.00 EUR Payment is due by {days[2] + timedelta(30)}"]
     assert drafts["gamma", days[1]]["account"][-1] == f"Balance {-owed['gamma']:.2f}"
     alpha.close(days[-1])
     assert {key: alpha.figures(*key) for key in statements} == drafts

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError
-from ledgerd.base.runtime.fonts import Font, find_fonts
+from ledgerd.base.runtime.fonts import BUNDLED, Font, find_fonts, warn_of_missing_font
 from ledgerd.carrier.billing.formats.balance import balance_document, statement_entries
 from ledgerd.carrier.billing.postings.entries import Cause
 from ledgerd.carrier.billing.postings.lines import make_lines
@@ -64,13 +64,16 @@ def test_the_pdf_has_the_amount_its_lines_the_gaps_and_the_signatures() -> None:
     assert "0.10 EUR" in text_of(pdf)
 
 
-def test_a_statement_with_only_a_fee_has_nothing_to_pay_for_calls() -> None:
+def test_a_statement_with_a_fee_asks_for_one_amount() -> None:
     review = replace(REVIEW, is_own_records=True, made_by="alfa", partner="bravo", lines=[], gaps=[])
-    review = replace(review, payments=[Payment("bravo", "alfa", "0.00", "EUR")])
+    review = replace(review, payments=[Payment("bravo", "alfa", "388.38", "EUR")])
     fee = Line(review.period, [ENTRY], "1", "Rental", "alfa", "EUR", 0, 0, "150.00")
-    booked = BookedStatement(replace(review, lines=[fee], payments=[Payment("bravo", "alfa", "150.00", "EUR")]))
+    booked = BookedStatement(replace(review, lines=[fee], payments=[Payment("bravo", "alfa", "538.38", "EUR")]))
     text = " ".join(text_of(render({}, review, details=PdfDetails(booked, "", [], []))).split())
-    assert "That check covers the calls alone, for which there is nothing to pay." in text
+    assert re.findall(r"pays alfa [\d.]+ EUR", text) == ["pays alfa 538.38 EUR"]
+    assert "388.38" not in text
+    assert "Issued on 2027-01-01." in text
+    assert text.index("Total 538.38") < text.index("That check covers the calls, but not fees and notes. Digest")
 
 
 def test_a_line_lists_three_causes_with_a_comma() -> None:
@@ -103,12 +106,12 @@ def test_products_have_a_column_only_if_any_has_a_name() -> None:
     charges = [Charge(ChargeKey(member, "EUR", product, name, "0.5"), 1, 120, "1.00") for member, product, name in keys]
     lines = text_of(render({}, details=PdfDetails(BookedStatement(REVIEW), "", charges, []))).splitlines()
     assert [line for line in lines[lines.index("Calls charged by alfa") :] if line.endswith(("EUR", "1.00"))] == [
-        "Product Destination Calls Minutes Rate per minute Amount, EUR",
-        "Default France 1 2.0 0.5 1.00",
-        "Premium France 1 2.0 0.5 1.00",
-        "Destination Calls Minutes Rate per minute Amount, EUR",
-        "Unknown destination 1 2.0 0.5 1.00",
-        "Total 1 2.0 1.00",
+        "Product Destination Calls Minutes Billed minutes Rate per minute Amount, EUR",
+        "Default France 1 2.0 2.00 0.5 1.00",
+        "Premium France 1 2.0 2.00 0.5 1.00",
+        "Destination Calls Minutes Billed minutes Rate per minute Amount, EUR",
+        "Unknown destination 1 2.0 2.00 0.5 1.00",
+        "Total 1 2.0 2.00 1.00",
     ]
 
 
@@ -124,11 +127,11 @@ def test_a_signer_without_a_font_does_not_prevent_the_pdf() -> None:
 
 @pytest.fixture(name="cyrillic")
 def _cyrillic(tmp_path: Path) -> Path:
-    """Return a font with nothing but the letters of one name."""
+    """Return a font with nothing but the letters of two names."""
     from fontTools.fontBuilder import FontBuilder
     from fontTools.pens.ttGlyphPen import TTGlyphPen
 
-    letters = sorted(set("Связь"))
+    letters = sorted(set("Связь国"))
     names = [".notdef", "space", *(f"u{ord(letter):04X}" for letter in letters)]
     pen = TTGlyphPen(None)
     pen.moveTo((0, 0))
@@ -151,9 +154,19 @@ def _cyrillic(tmp_path: Path) -> Path:
     return folder
 
 
+def test_european_names_need_no_installed_font(monkeypatch) -> None:
+    monkeypatch.setattr("ledgerd.base.runtime.fonts.font_folders", list)
+    names = {"alfa": "Telekom Łódź Sp. z o.o.\nŞişli Ελλάδα", "bravo": "Связь\nViệt Nam"}
+    text = text_of(render(names))
+    assert all(line in text for name in names.values() for line in name.splitlines())
+    assert warn_of_missing_font("".join(names.values())) == []
+    assert "cannot show “信電”" in warn_of_missing_font("Łódź 電信")[0]
+
+
 def test_fonts_are_found_by_their_glyphs(cyrillic: Path) -> None:
     assert find_fonts("Bravo Télécom", folders=[cyrillic]) == []
-    assert find_fonts("Связь", folders=[cyrillic]) == [Font(cyrillic / "test.ttf", 0)]
+    assert find_fonts("Связь", [cyrillic / "test.ttf"]) == [Font(cyrillic / "test.ttf", 0)]
+    assert find_fonts("Связь 国", folders=[cyrillic]) == [BUNDLED, Font(cyrillic / "test.ttf", 0)]
     with pytest.raises(ConfigError, match="no installed font supports") as caught:
         find_fonts("Связь 電信", folders=[cyrillic])
     assert caught.value.actual == "信電"
