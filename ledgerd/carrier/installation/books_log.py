@@ -30,7 +30,7 @@ from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.node.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 
-EntryKind = Literal["record", "period", "conversion", "step", "loss", "activity"]
+EntryKind = Literal["record", "period", "conversion", "step", "loss", "activity", "contact"]
 T = TypeVar("T")
 _RESTORE_HINT: Final = f"Restore {BOOKS_LOG_FILE} and {BOOKS_HEAD_FILE} from the same backup"
 RESENT_ACTIVITY: Final = "Confirmed that the CDRs which the vault had lost were resent"

@@ -1,25 +1,37 @@
 """The file ``contacts.json``: the names and addresses on statements, and where each partner's statements are sent.
 
-Source: docs/settle/many-partners.md, "Send the statements".
+Changed bank details are the usual way to divert a payment, so the books have a keyed digest of each company's details.
+The file repeats it, because the file may be ahead of the books: it is written first, and a backup reads it last.
+
+Source: docs/spec/carrier-checkpoints.md, "Company details".
 """
 
 from __future__ import annotations
 
+import hmac
 import re
 from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, TypeVar
 
 import msgspec
 
-from ledger.errors import ConfigError, StoreError
+from ledger.errors import ConfigError, StoreDamaged, StoreError
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledger.texts import Setting
-from ledgerd.carrier.installation.directory import CONTACTS_FILE, Carrier, locked
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.carrier.installation.activity import present_actor
+from ledgerd.carrier.installation.books_log import LogContents, LogEntry, make_entry, open_books_log
+from ledgerd.carrier.installation.directory import CONTACTS_FILE, Carrier
 from ledgerd.carrier.installation.mail_server import MAIL_ADDRESS
+from ledgerd.intake.vault.key_files import derive_key
 
 T = TypeVar("T")
 RECIPIENTS_MAX: Final = 10
+CHANGED_HINT: Final = "Check them on the Company details page, and save them again"
 
 
 class Contact(msgspec.Struct, frozen=True):
@@ -29,6 +41,60 @@ class Contact(msgspec.Struct, frozen=True):
     """Its name, address and bank details, as statements show them."""
     email: tuple[str, ...] = ()
     """Who gets the partner's statements. The carrier's own addresses get a copy."""
+
+
+class ContactDigest(msgspec.Struct, frozen=True):
+    """Shows that a user has entered one version of a company's details."""
+
+    revision: int = 0
+    digest: str = ""
+
+
+class StoredContact(Contact, frozen=True):
+    """A company's details in the file. Those of release 1.4 have no digest."""
+
+    entered: ContactDigest = ContactDigest()
+
+
+@dataclass(frozen=True)
+class CompanyDetails:
+    """The file, and the latest digests in the books, both by name. secret: the carrier's."""
+
+    stored: Mapping[str, StoredContact]
+    recorded: Mapping[str, ContactDigest]
+    secret: bytes
+
+    def unchecked(self, name: str) -> Contact:
+        """Return a company's details as the file has them."""
+        stored = self.stored.get(name, Contact())
+        return Contact(stored.postal_address, stored.email)
+
+    def of(self, name: str) -> Contact:
+        """Return a company's details. Raises StoreError unless a user has entered them."""
+        if self.is_changed(name):
+            what = f"the company details of {name} were changed outside ledgerd"
+            raise StoreError(what, where=CONTACTS_FILE, hint=CHANGED_HINT)
+        return self.unchecked(name)
+
+    def is_changed(self, name: str) -> bool:
+        """Return whether details were edited, added, removed or put back to an earlier version."""
+        if not (latest := self.find_latest(name)).revision:
+            return bool(self.recorded) and self.unchecked(name) != Contact()
+        return latest != self.make_digest(name, self.unchecked(name), latest.revision)
+
+    def list_changed(self) -> list[str]:
+        """Return the companies whose details no user has entered."""
+        return sorted(filter(self.is_changed, {*self.stored, *self.recorded}))
+
+    def find_latest(self, name: str) -> ContactDigest:
+        """Return the digest in the books, unless the file has a later one."""
+        digests = self.recorded.get(name, ContactDigest()), self.stored.get(name, StoredContact()).entered
+        return max(digests, key=lambda each: each.revision)
+
+    def make_digest(self, name: str, contact: Contact, revision: int) -> ContactDigest:
+        """Return the digest of one version."""
+        data = msgspec.json.encode([name, revision, contact.postal_address, contact.email])
+        return ContactDigest(revision, hmac.digest(derive_key(self.secret, "contacts"), data, "sha256").hex())
 
 
 def parse_recipients(text: str) -> tuple[str, ...]:
@@ -43,15 +109,44 @@ def parse_recipients(text: str) -> tuple[str, ...]:
     return addresses
 
 
+def read_company_details(home: Path) -> CompanyDetails:
+    """Return the details of the carrier and its partners. home: the carrier's directory. Raises LedgerError."""
+    # The books are read first, so that they are never ahead. Their own damage is reported elsewhere.
+    books = LogContents()
+    with suppress(StoreDamaged):
+        books = open_books_log(home).read()
+    return _read_details(home, books)
+
+
+def _read_details(home: Path, books: LogContents) -> CompanyDetails:
+    recorded = {entry.partner: entry.decode(ContactDigest) for entry in books.entries if entry.kind == "contact"}
+    stored = read_by_name(home / CONTACTS_FILE, StoredContact)
+    return CompanyDetails(stored, recorded, read_secret(home / "secret") if stored or recorded else b"")
+
+
 def read_contacts(carrier: Carrier) -> dict[str, Contact]:
-    """Return the details of the carrier and its partners, by name. Raises StoreError."""
-    return read_by_name(carrier.contacts, Contact)
+    """Return the details that users have entered, by name. Raises LedgerError."""
+    details = read_company_details(carrier.path)
+    return {name: details.unchecked(name) for name in details.stored if not details.is_changed(name)}
 
 
 def save_contacts(carrier: Carrier, changed: Mapping[str, Contact]) -> None:
-    """Replace the details of some companies. Raises StoreError."""
-    with locked(carrier.invitations_path):
-        write_by_name(carrier.contacts, read_contacts(carrier) | dict(changed))
+    """Replace the details of some companies. If the books have no digests yet, add all. Raises LedgerError."""
+
+    def write(books: LogContents) -> list[LogEntry]:
+        details = replace(_read_details(carrier.path, books), secret=read_secret(carrier.secret))
+        earlier = {} if details.recorded else read_contacts(carrier)
+        stored, entries = dict(details.stored), []
+        for name, contact in {**earlier, **changed}.items():
+            digest = details.make_digest(name, contact, details.find_latest(name).revision + 1)
+            stored[name] = StoredContact(contact.postal_address, contact.email, digest)
+            entries.append(make_entry("contact", digest, actor=present_actor(), time_ms=now_ms(), partner=name))
+        if entries:
+            write_by_name(carrier.contacts, stored)
+        return entries
+
+    if changed or carrier.contacts.exists():
+        open_books_log(carrier.path).append(write)
 
 
 def read_by_name(path: Path, kind: type[T]) -> dict[str, T]:

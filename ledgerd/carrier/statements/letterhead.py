@@ -5,21 +5,26 @@ Source: docs/settle/own-statements.md, "The PDF".
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from pathlib import Path
 
+from ledger.errors import ConfigError, StoreError
 from ledgerd.carrier.billing.journal.own_journal import Listing, OwnJournal
-from ledgerd.carrier.installation.contacts import Contact, read_by_name
-from ledgerd.carrier.installation.directory import CONTACTS_FILE
+from ledgerd.carrier.installation.contacts import read_company_details
 
 
-def read_addresses(home: Path | None, members: Iterable[str]) -> dict[str, str]:
+def read_addresses(home: Path | None, members: Collection[str]) -> dict[str, str]:
     """Return the present name, address and bank details of the companies that have any. Raises StoreError.
 
     home: the carrier's directory; None outside a carrier.
     """
-    contacts = {} if home is None else read_by_name(home / CONTACTS_FILE, Contact)
-    return {member: text for member in members if (text := contacts.get(member, Contact()).postal_address)}
+    if home is None or not members:
+        return {}
+    try:
+        details = read_company_details(home)
+    except ConfigError as error:
+        raise StoreError.from_error(error) from None
+    return {member: text for member in members if (text := details.of(member).postal_address)}
 
 
 def read_title(journal: OwnJournal, digest: str) -> str:

@@ -12,10 +12,11 @@ import msgspec
 from aiohttp import web
 
 from ledgerd.base.http.routes import Content, Parameter, Route
+from ledgerd.base.runtime.fonts import warn_of_missing_font
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.books.service.money_routes import check_partner
 from ledgerd.carrier.installation.activity import record_activity
-from ledgerd.carrier.installation.contacts import Contact, parse_recipients, read_contacts, save_contacts
+from ledgerd.carrier.installation.contacts import Contact, parse_recipients, read_company_details, save_contacts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
@@ -27,6 +28,10 @@ class Contacts(msgspec.Struct, frozen=True):
 
     own: Contact
     partners: dict[str, Contact]
+    changed: list[str] = []
+    """The companies whose details were changed outside ledgerd. They are not used until they are saved again."""
+    warnings: list[str] = []
+    """After a change, set if no font has the letters of the new details."""
 
 
 class ContactChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -42,8 +47,9 @@ async def get_contacts(request: web.Request) -> Contacts:
     """Return the details of all companies that have any."""
     service = request.app[SERVICE]
     service.tokens.require(request, "settle-read")
-    contacts = await asyncio.to_thread(read_contacts, service.carrier)
-    return Contacts(contacts.pop(service.carrier.name, Contact()), contacts)
+    details, own = await asyncio.to_thread(read_company_details, service.carrier.path), service.carrier.name
+    partners = {name: details.unchecked(name) for name in details.stored if name != own}
+    return Contacts(details.unchecked(own), partners, details.list_changed())
 
 
 async def put_contact(request: web.Request) -> Contacts:
@@ -56,13 +62,14 @@ async def put_contact(request: web.Request) -> Contacts:
     with as_invalid_input():
         contact = Contact(normalize_name_and_address(asked.postal_address).strip(), parse_recipients(asked.email))
     await asyncio.to_thread(_save, service.carrier, name, contact)
-    return await get_contacts(request)
+    warnings = await asyncio.to_thread(warn_of_missing_font, contact.postal_address)
+    return msgspec.structs.replace(await get_contacts(request), warnings=warnings)
 
 
 def _save(carrier: Carrier, name: str, contact: Contact) -> None:
-    if read_contacts(carrier).get(name, Contact()) != contact:
+    details = read_company_details(carrier.path)
+    if details.unchecked(name) != contact or details.is_changed(name):
         save_contacts(carrier, {name: contact})
-        # Changed bank details are the usual way to divert a payment.
         record_activity(carrier, "books", "Changed the company details", "" if name == carrier.name else name)
 
 
