@@ -22,7 +22,7 @@ from ledgerd.carrier.billing.journal.logged_steps import check_no_account_is_los
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.installation.books_log import open_books_log
-from ledgerd.carrier.installation.contacts import read_contacts
+from ledgerd.carrier.installation.contacts import CHANGED_HINT, read_company_details
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.own_chains import account_names, keeps_own_accounts
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
@@ -67,6 +67,7 @@ def examine_files(carrier: Carrier) -> Iterator[Finding]:
             check_key_file_lengths(vault)
         except StoreDamaged as error:
             yield bad("files", str(error.where), error.summary(), error.hint)
+    yield from _check_contacts(carrier)
     yield from examine_accounts(carrier)
     yield from _check_link_keys(carrier.own_chain)
     yield from _check_watches(carrier)
@@ -89,6 +90,17 @@ def damaged_file(file: Path, error: LedgerError) -> Finding:
     return bad("files", str(file), f"{error.where}: {error.summary()}" if is_elsewhere else error.summary(), RESTORE)
 
 
+def _check_contacts(carrier: Carrier) -> Iterator[Finding]:
+    try:
+        # A secret that cannot be read has a finding of its own.
+        with suppress(ConfigError):
+            if changed := ", ".join(read_company_details(carrier.path).list_changed()):
+                what = f"the company details of {changed} were changed outside ledgerd"
+                yield bad("files", str(carrier.contacts), what, CHANGED_HINT)
+    except LedgerError as error:
+        yield damaged_file(carrier.contacts, error)
+
+
 def _checks_of_carrier(carrier: Carrier) -> _Checks:
     return {
         carrier.secret: partial(read_secret, carrier.secret),
@@ -100,7 +112,6 @@ def _checks_of_carrier(carrier: Carrier) -> _Checks:
         carrier.admin_token: partial(_check_token, carrier.admin_token, carrier.tokens),
         carrier.trunks: lambda: (read_trunks(carrier), read_declared_trunks(carrier)),
         carrier.books: BooksFile(carrier.path).read,
-        carrier.contacts: partial(read_contacts, carrier),
         carrier.agent_config: partial(_watch_names, carrier),
         carrier.spool / "FORMAT": partial(_check_spool_format, carrier.spool / "FORMAT"),
     }

@@ -12,13 +12,14 @@ import ssl
 import sys
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from aiohttp import web
 
+from ledger.errors import LedgerError
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.runtime.c_modules import log_missing_modules
@@ -36,6 +37,7 @@ from ledgerd.carrier.app.notifications import sending_notifications
 from ledgerd.carrier.app.peer_port import PeerPort
 from ledgerd.carrier.books.service.anchoring import anchoring
 from ledgerd.carrier.books.service.money_routes import MONEY
+from ledgerd.carrier.installation.contacts import save_contacts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.last_run import check_clock, keep_noting_run
 from ledgerd.carrier.overview import OVERVIEW
@@ -179,6 +181,9 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
         stack.push_async_callback(service.close)
         # The intake first: its lock tells a second service on this directory why it cannot start.
         await service.start()
+        # Company details of release 1.4 get their digests. The doctor and each closing report any damage.
+        with suppress(LedgerError):
+            await asyncio.to_thread(save_contacts, carrier, {})
         stack.callback(asyncio.create_task(service.measure_disk()).cancel)
         stack.callback(run_in_background(service.account_lag.run()).cancel)
         stack.callback(asyncio.create_task(keep_noting_run(carrier)).cancel)
