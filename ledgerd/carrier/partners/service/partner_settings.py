@@ -19,6 +19,7 @@ from ledger.texts import Setting
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.fonts import warn_of_missing_font
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.billing.journal.own_journal import JournalEntry, Listing
 from ledgerd.carrier.billing.journal.own_steps import in_name_order
@@ -79,6 +80,8 @@ class PartnerSettings(msgspec.Struct, frozen=True):
     """Of each call's price in the next period, e.g. `2-up`; empty if the decks differ."""
     payment_days: int | None
     """For the running period; null while the books are damaged."""
+    warnings: list[str] = []
+    """Set if no font has the letters of ``title``."""
 
 
 class PartnerChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -115,6 +118,7 @@ class _Partner:
         return PartnerSettings(
             partner=self._name,
             title=journal.listing.title,
+            warnings=warn_of_missing_font(journal.listing.title),
             is_archived=journal.listing.standing == "archived",
             currency=ours,
             their_currency=theirs,
