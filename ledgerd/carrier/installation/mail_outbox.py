@@ -73,6 +73,9 @@ class MailOutbox:
             self._log.warning("mail: outbox is damaged", file=str(path.replace(path.with_suffix(".damaged"))))
             self._state = OutboxState()
         self._refusals: dict[str, str] = {}
+        self._deferrals: dict[str, str] = {}
+        self._hurried = threading.Event()
+        """Ends the pause before a retry."""
         self._lock, self._woken, self._stopped = threading.Lock(), threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._run, name="mail", daemon=True)
         self._thread.start()
@@ -85,31 +88,38 @@ class MailOutbox:
     def add(self, key: str, subject: str, body: str, letter: Letter | None = None) -> None:
         """Store a message durably, unless one with this key was added before. Raises StoreError.
 
-        A letter replaces one that was refused, and goes to those who do not have that.
+        A letter replaces one that is still waiting, and goes to those who do not have that.
         """
         mail = Mail(_id_of(key), now_ms(), subject, body, letter)
         with self._lock:
             state = self._state
-            is_replacing = letter is not None and mail.id in self._refusals
-            if is_replacing or not (mail.id in state.sent or self.is_waiting(key)):
+            is_waiting = self.find_waiting(key) is not None
+            if mail.id not in state.sent and (letter is not None or not is_waiting):
                 state = replace(state, waiting=[*(other for other in state.waiting if other.id != mail.id), mail])
                 self._write(state)
                 self._state = state
                 self._refusals.pop(mail.id, None)
+                if self._deferrals.pop(mail.id, None):
+                    self._hurried.set()
         self._woken.set()
 
-    def is_waiting(self, key: str) -> bool:
-        """Return whether a message has yet to reach any of its recipients."""
+    def find_waiting(self, key: str) -> Mail | None:
+        """Return a message if it has yet to reach any of its recipients."""
         mail_id = _id_of(key)
-        return any(mail.id == mail_id for mail in self._state.waiting)
+        return next((mail for mail in self._state.waiting if mail.id == mail_id), None)
 
     def refusal_of(self, key: str) -> str:
         """Return why a message was refused permanently; empty if it was not."""
         return self._refusals.get(_id_of(key), "")
 
+    def deferral_of(self, key: str) -> str:
+        """Return why the last attempt to send a message failed, if it will be retried."""
+        return self._deferrals.get(_id_of(key), "")
+
     def close(self) -> None:
         """Stop, after waiting for the message that is being sent."""
         self._stopped.set()
+        self._hurried.set()
         self._woken.set()
         self._thread.join(TIMEOUT_S)
 
@@ -117,11 +127,12 @@ class MailOutbox:
         pause_s = RETRY_FIRST_S
         while True:
             self._woken.clear()
+            self._hurried.clear()
             if self._stopped.is_set():
                 return
             if problem := self._send_waiting():
                 self._log.warning("mail: sending failed", reason=problem, again_s=pause_s)
-                self._stopped.wait(pause_s)
+                self._hurried.wait(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
             else:
                 pause_s = RETRY_FIRST_S
@@ -138,6 +149,8 @@ class MailOutbox:
                 for mail in waiting:
                     if self._stopped.is_set():
                         break
+                    if mail not in self._state.waiting:
+                        continue
                     try:
                         refused |= self._send(connection, mail, refused)
                         lacking = self._find_lacking(mail)
@@ -151,13 +164,16 @@ class MailOutbox:
         except LedgerError as error:
             refusal = Refusal(error.sentence(), isinstance(error, PermanentMailError))
             refusals = {mail.id: refusals.get(mail.id, [refusal]) for mail in waiting}
-        for name, own in refusals.items():
-            if own and all(each.is_permanent for each in own):
-                self._refusals[name] = own[0].text
-                self._log.error("mail: sending failed", reason=self.failure)
-        temporary = next((each.text for own in refusals.values() for each in own if not each.is_permanent), "")
-        problem = temporary or self.failure
         with self._lock:
+            # A letter that was replaced meanwhile has other recipients.
+            unsent = {mail.id: refusals.get(mail.id, []) for mail in waiting if mail in self._state.waiting}
+            self._deferrals = {name: one.text for name, own in unsent.items() for one in own if not one.is_permanent}
+            for name, own in unsent.items():
+                if own and name not in self._deferrals:
+                    self._refusals[name] = own[0].text
+                    self._log.error("mail: sending failed", reason=self.failure)
+            temporary = next(iter(self._deferrals.values()), "")
+            problem = temporary or self.failure
             # A round that was cut short does not show that the problem is gone.
             if problem != self._state.problem and (problem or not self._stopped.is_set()):
                 self._update(replace(self._state, problem=problem))
@@ -175,7 +191,7 @@ class MailOutbox:
         added = [address for address in recipients if address not in refused]
         with self._lock:
             state = self._state
-            if {*accepted, *added} >= set(everyone):
+            if {*accepted, *added} >= set(everyone) and mail in state.waiting:
                 waiting = [other for other in state.waiting if other.id != mail.id]
                 others = {name: addresses for name, addresses in state.accepted.items() if name != mail.id}
                 self._update(OutboxState(waiting, others, [*state.sent, mail.id][-SENT_IDS_MAX:], state.problem))

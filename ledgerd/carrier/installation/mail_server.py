@@ -12,6 +12,7 @@ import ssl
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime
+from email.header import Header
 from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import format_datetime
@@ -127,19 +128,21 @@ class MailServer:
 
     def send(self, connection: smtplib.SMTP, mail: Mail, recipients: Sequence[str]) -> dict[str, Refusal]:
         """Send a message; return the reason for each recipient that was refused. Raises OSError."""
-        message = EmailMessage(SMTP.clone(cte_type="7bit"))
+        message = EmailMessage(SMTP.clone(cte_type="7bit", refold_source="none"))
         letter = mail.letter
-        message["From"] = self.settings.sender
-        message["To"] = ", ".join(letter.to if letter else self.settings.recipients)
+        # These are set raw, because the library would decode an encoded word in them, even to a line break.
+        message.set_raw("From", self.settings.sender)
+        message.set_raw("To", ",\n ".join(letter.to if letter else self.settings.recipients))
         subject = mail.subject if letter else f"[ledgerd {self._carrier.name}] {mail.subject}"
-        message["Subject"] = " ".join(subject.split())
+        charset = "us-ascii" if subject.isascii() and subject.isprintable() and "=?" not in subject else "utf-8"
+        message.set_raw("Subject", Header(" ".join(subject.split()), charset, header_name="Subject").encode())
         message["Date"] = format_datetime(datetime.fromtimestamp(mail.time_ms // 1000, UTC))
         message["Message-ID"] = f"<{mail.id}.{mail.time_ms:x}@{self.settings.sender.rpartition('@')[2]}>"
         message["Auto-Submitted"] = "auto-generated"
         message.set_content(mail.body)
         if letter is not None:
-            if letter.own_addresses:
-                message["Cc"] = message["Reply-To"] = ", ".join(letter.own_addresses)
+            for name in ("Cc", "Reply-To") if letter.own_addresses else ():
+                message.set_raw(name, ",\n ".join(letter.own_addresses))
             message.add_attachment(letter.attachment.data, "application", "pdf", filename=letter.attachment.name)
         try:
             refused = connection.sendmail(self.settings.sender, list(recipients), message.as_bytes())

@@ -15,6 +15,7 @@ const STATES = {
 };
 
 const send = (body, signal) => fetchJson("v1/statement-mails", { body, signal });
+const nameOf = (row) => row.title || row.partner;
 const isUnsent = (row) => ["ready", "refused"].includes(row.state);
 
 /** @param {string} own @param {any[]} chains As in the response to v1/chains. @param {AbortSignal} signal */
@@ -28,7 +29,7 @@ export function statementMailsForm(own, chains, signal) {
   /** @param {{first_day: string, last_day: string}} days */
   async function review(days, failures = []) {
     const { statements, problems } = await send({ ...days, is_preview: true }, signal);
-    const choices = new Map(statements.filter(isUnsent).map((row) => [row, h("input", { type: "checkbox", checked: !isPayable(row), "aria-label": `Send ${periodName(row.period)} to ${row.partner}` })]));
+    const choices = new Map(statements.filter(isUnsent).map((row) => [row, h("input", { type: "checkbox", checked: !isPayable(row), "aria-label": `Send ${periodName(row.period)} to ${nameOf(row)}` })]));
     const sendChosen = () => runForm(form, async () => {
       const failed = [];
       const chosen = [...choices.keys()].filter((row) => choices.get(row).checked);
@@ -36,12 +37,13 @@ export function statementMailsForm(own, chains, signal) {
       for (const [place, { partner, last_day: day }] of chosen.entries()) {
         setContent(form.querySelector("[data-status]"), h("p", { class: "soft" }, `Sending ${place + 1} of ${chosen.length}. Keep this tab open.`));
         const sent = await send({ partner, first_day: day, last_day: day });
-        failed.push(...sent.statements.filter((row) => row.state === "ready").map((row) => `${partner}: ${row.problem}`));
+        failed.push(...sent.statements.filter((row) => row.state === "ready").map((row) => `${nameOf(row)}: ${row.problem}`));
       }
       await review(days, failed);
     });
-    const rows = statements.map((row) => [choices.get(row) ?? emptyCell(), row.partner,
-      h("a", { href: `chains/${chainOf(row.partner)}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(row.payments, own),
+    const rows = statements.map((row) => [choices.get(row) ?? emptyCell(), nameOf(row),
+      [h("a", { href: `chains/${chainOf(row.partner)}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), h("span", { class: "second" }, row.number)],
+      paymentsText(row.payments, own),
       row.state === "sent" ? row.recipients.join(", ") : h("a", { href: viewUrl("details", { partner: row.partner }) }, row.recipients.join(", ") || "Add an address"),
       [tag(...STATES[row.state]), h("span", { class: "second" }, row.problem ? capitalised(row.problem) : row.time_ms && `${f.utcHour(row.time_ms)} UTC`)]]);
     setContent(result, [...problems, ...failures].map((text) => h("p", { class: "banner warn", role: "alert" }, text)),

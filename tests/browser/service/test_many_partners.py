@@ -180,7 +180,9 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
     await expect(mails.filter(has_text="not closed").get_by_role("cell").nth(3)).to_contain_text("nothing to pay")
     await expect(page.get_by_role("button", name="Send the selected")).to_have_count(0)
     await asyncio.to_thread(
-        until_equal, lambda: smtp.subjects("a@two.example"), [f"Statement from Alpha Carrier GmbH, {DAY} to {DAY}"]
+        until_equal,
+        lambda: smtp.subjects("a@two.example"),
+        [f"Statement two-0001 from Alpha Carrier GmbH, {DAY} to {DAY}"],
     )
 
     closed = await leave_during_a_closing(page, analyst)

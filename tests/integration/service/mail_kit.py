@@ -29,6 +29,7 @@ class SmtpServer:
         self.security, self.password, self.port = security, password, int(free_addresses(1)[0].rpartition(":")[2])
         self.pair = write_certificate(folder, hosts=["127.0.0.1"], file="smtp")
         self.received, self.logins, self.refused, self.filtered = [], [], set(), b"\0"
+        self.deferred = set()
         self._controller = None
         (folder / "password").write_text(f"{password}\n", "utf-8")
         self.settings = {
@@ -91,6 +92,8 @@ class SmtpServer:
     async def handle_RCPT(self, _server, session, envelope, address, _options):
         if not session.authenticated or address in self.refused:
             return "550 not allowed"
+        if address in self.deferred:
+            return "450 no such domain"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 

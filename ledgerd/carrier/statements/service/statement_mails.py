@@ -9,7 +9,10 @@ Source: docs/settle/many-partners.md, "Send the statements".
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextlib import suppress
 from datetime import date
+from functools import partial
 from threading import Lock
 from typing import Final, Literal
 
@@ -17,21 +20,24 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, StoreError
 from ledgerd.base.http.errors import ServiceDown
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.account_pages.page_requests import WebPageRequest
 from ledgerd.carrier.account_pages.page_service import PageService
+from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.billing.postings.views import AccountPeriod, Payment
 from ledgerd.carrier.books.service.money_routes import check_partner
 from ledgerd.carrier.installation.activity import record_activity
-from ledgerd.carrier.installation.contacts import Contact, read_by_name, read_contacts, write_by_name
+from ledgerd.carrier.installation.contacts import read_by_name, read_company_details, write_by_name
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
 from ledgerd.carrier.installation.mail_server import Attachment, Letter
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.statements.files.statement_rows import read_number
+from ledgerd.carrier.statements.letterhead import read_title
 from ledgerd.rating.periods import parse_period_days
 
 _SENDING: Final = Lock()
@@ -52,12 +58,19 @@ class StatementMail(msgspec.Struct, frozen=True, kw_only=True):
     """A period, and whether its statement has been sent."""
 
     partner: str
+    title: str = ""
+    """The partner's display name, if it has one."""
+    number: str = ""
+    """The statement's number, once the period is closed."""
     period: str
     last_day: str
     payments: list[Payment]
     """The amount to pay on the PDF, with adjustments, fees and notes."""
     state: Literal["open", "no_address", "ready", "waiting", "refused", "sent"]
-    """``open``: the period is not closed. ``waiting``: the mail server has not accepted the message yet."""
+    """``open``: the period is not closed. ``waiting``: the mail server has not accepted the message yet.
+
+    A waiting message is ``ready`` again once its addresses have been changed.
+    """
     recipients: tuple[str, ...]
     time_ms: int | None = None
     """When it was put into the outbox."""
@@ -82,9 +95,9 @@ class _Posted(msgspec.Struct, frozen=True):
 class _Mailer:
     """Lists and sends statements. Methods block, and raise LedgerError."""
 
-    def __init__(self, carrier: Carrier, pages: PageService, outbox: MailOutbox) -> None:
-        self._carrier, self._pages, self._outbox = carrier, pages, outbox
-        self._contacts, self._posted = read_contacts(carrier), read_by_name(carrier.statement_mails, _Posted)
+    def __init__(self, carrier: Carrier, pages: PageService, outbox: MailOutbox, accounts: OwnAccounts) -> None:
+        self._carrier, self._pages, self._outbox, self._accounts = carrier, pages, outbox, accounts
+        self._details, self._posted = read_company_details(carrier.path), read_by_name(carrier.statement_mails, _Posted)
 
     def answer(self, asked: MailRequest) -> StatementMails:
         overview = self._pages.read_chain_overview()
@@ -100,7 +113,7 @@ class _Mailer:
         return StatementMails(statements, problems)
 
     def _describe(self, partner: str, period: AccountPeriod) -> StatementMail:
-        recipients = self._contact(partner).email
+        recipients, copies = (self._details.unchecked(name).email for name in (partner, self._carrier.name))
         mail = StatementMail(
             partner=partner,
             period=period.period,
@@ -109,45 +122,55 @@ class _Mailer:
             state="open",
             recipients=recipients,
         )
+        # Sending reports any damage.
+        with suppress(StoreError):
+            journal = self._accounts.of(partner).journal
+            mail = replace(mail, title=journal.listing.title, number=read_number(journal, partner, period))
         if period.state != "agreed":
             return mail
         if (posted := self._posted.get(key := _key_of(period))) is None:
             return replace(mail, state="ready" if recipients else "no_address")
         if refusal := self._outbox.refusal_of(key):
             return replace(mail, state="refused" if recipients else "no_address", problem=refusal)
-        state = "waiting" if self._outbox.is_waiting(key) else "sent"
-        return replace(mail, state=state, recipients=posted.recipients, time_ms=posted.time_ms)
+        waiting = self._outbox.find_waiting(key)
+        if waiting and waiting.letter and (waiting.letter.to, waiting.letter.own_addresses) != (recipients, copies):
+            problem = f"it is still waiting to go to {', '.join((*waiting.letter.to, *waiting.letter.own_addresses))}"
+            return replace(mail, state="ready" if recipients else "no_address", problem=problem)
+        mail = replace(mail, recipients=posted.recipients, time_ms=posted.time_ms)
+        return replace(mail, state="waiting" if waiting else "sent", problem=self._outbox.deferral_of(key))
 
     def _send(self, mail: StatementMail, period: AccountPeriod) -> StatementMail:
-        own, key = self._contact(self._carrier.name), _key_of(period)
-        days = parse_period_days(period.period)
+        try:
+            own, theirs = self._details.of(self._carrier.name), self._details.of(mail.partner)
+        except StoreError as error:
+            return replace(mail, problem=error.summary())
+        key, days = _key_of(period), parse_period_days(period.period)
         response = self._pages.answer(WebPageRequest("file", mail.partner, days, file="balance"))
         if response.fault is not None:
             return replace(mail, problem=response.fault.what)
         issuer = own.postal_address.partition("\n")[0] or self._carrier.name
         covered = f"{period.first_day} to {period.last_day}"
+        title = read_title(self._accounts.of(mail.partner).journal, period.digest) or mail.partner
+        name = f"Statement {mail.number}".strip()
         body = (
-            f"Attached is the statement of {issuer} for the calls from {covered}.\n\n"
+            f"{name} from {issuer} to {title} is attached. It covers the calls from {covered}.\n\n"
             "It shows the amount to pay and the due date. The list of calls is available on request.\n"
         )
         pdf = Attachment(f"statement-{mail.partner}-{period.period}.pdf", response.file)
-        self._outbox.add(key, f"Statement from {issuer}, {covered}", body, Letter(mail.recipients, own.email, pdf))
+        self._outbox.add(key, f"{name} from {issuer}, {covered}", body, Letter(theirs.email, own.email, pdf))
         self._posted[key] = _Posted(now_ms(), mail.recipients)
         write_by_name(self._carrier.statement_mails, self._posted)
         record_activity(self._carrier, "books", f"Sent the statement for {period.period} by e-mail", mail.partner)
         return self._describe(mail.partner, period)
-
-    def _contact(self, name: str) -> Contact:
-        return self._contacts.get(name, Contact())
 
 
 def _key_of(period: AccountPeriod) -> str:
     return f"statement {period.digest}"
 
 
-def _answer(carrier: Carrier, pages: PageService, outbox: MailOutbox, asked: MailRequest) -> StatementMails:
+def _answer(make_mailer: Callable[[], _Mailer], asked: MailRequest) -> StatementMails:
     with _SENDING:
-        return _Mailer(carrier, pages, outbox).answer(asked)
+        return make_mailer().answer(asked)
 
 
 async def post_statement_mails(request: web.Request) -> StatementMails:
@@ -162,9 +185,10 @@ async def post_statement_mails(request: web.Request) -> StatementMails:
             raise ConfigError("no mail server is configured", hint="Ask your operator to set up e-mail")
     if (runner := service.chains.get(service.carrier.own_chain.name)) is None:
         return StatementMails([], [])
-    if (pages := runner.settlement.pages) is None:
+    if (pages := runner.settlement.pages) is None or runner.accounts is None:
         raise ServiceDown("the accounts are not available yet", hint="Retry in a few seconds")
-    return await asyncio.shield(asyncio.to_thread(_answer, service.carrier, pages, service.outbox, asked))
+    make_mailer = partial(_Mailer, service.carrier, pages, service.outbox, runner.accounts)
+    return await asyncio.shield(asyncio.to_thread(_answer, make_mailer, asked))
 
 
 STATEMENT_MAIL_ROUTE: Final = Route(

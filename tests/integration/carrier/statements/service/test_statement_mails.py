@@ -80,7 +80,18 @@ def test_each_partner_gets_its_own_statement_once(alpha, smtp):
     assert [payment["amount"] for payment in draft["payments"]] == ["154.00"]
 
     smtp.refused.add("misspelt@two.example")
+    smtp.deferred.add("b@oen.example")
+    one = {"postal_address": "One Ltd\n1 High Street", "email": "a@one.example, b@oen.example"}
+    alpha.request("PUT", "/v1/contacts/one", one)
+    alpha.request("POST", "/v1/partners/one/settings", {"title": "One Telecom"})
     states(alpha, is_preview=False)
+    only_one = DAYS | {"is_preview": True, "partner": "one"}
+    until(lambda: "450" in alpha.request("POST", "/v1/statement-mails", only_one)["statements"][0]["problem"])
+    assert states(alpha)["one"] == "waiting"
+    alpha.request("PUT", "/v1/contacts/one", one | {"email": "a@one.example, b@one.example"})
+    (row,) = alpha.request("POST", "/v1/statement-mails", only_one)["statements"]
+    assert (row["state"], row["title"], row["number"]) == ("ready", "One Telecom", "one-0001")
+    alpha.request("POST", "/v1/statement-mails", only_one | {"is_preview": False})
     until_equal(lambda: states(alpha), {"one": "sent", "two": "refused", "three": "no_address", "four": "open"})
     alpha.request("PUT", "/v1/contacts/two", {"email": "a@two.example"})
     alpha.request("POST", "/v1/partner-sheets", {"file": upload("Partner,E-mail\nthree,a@three.example\n")})
@@ -94,6 +105,7 @@ def test_each_partner_gets_its_own_statement_once(alpha, smtp):
     alpha.start()
     until_equal(lambda: states(alpha, is_preview=False), all_sent)
 
+    assert smtp.subjects("b@one.example") == [f"Statement one-0001 from Alpha GmbH, {REAL_DAY} to {REAL_DAY}"]
     sent = statements_in(smtp)
     amounts = {"a@one.example": [1], "b@one.example": [1], "a@two.example": [2], "a@three.example": [3]}
     for address, expected in (amounts | {FINANCE: [1, 2, 3]}).items():
