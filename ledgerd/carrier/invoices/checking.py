@@ -7,7 +7,7 @@ import dataclasses
 import secrets
 import tempfile
 from collections.abc import Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from hashlib import file_digest
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.cdr import read_records
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, StoreError
 from ledger.state.validation import record_keys
 from ledgerd.base.http.errors import NotFound, ServiceDown
 from ledgerd.base.runtime.clock import now_ms
@@ -50,6 +50,7 @@ from ledgerd.carrier.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.uploads.job_process import ShowProgress, run_in_process
+from ledgerd.carrier.statements.letterhead import read_addresses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import page_controls
 from ledgerd.file_checks.web.messages import Outcome, Question, WritePackage
@@ -230,6 +231,17 @@ def _logged_erasures(runner: ChainRunner, vault: Vault, partner: str) -> list[ob
         return [searched.erasure.logged_erasures() for searched in vaults]
 
 
+def _address_letter(runner: ChainRunner, partner: str) -> WritePackage:
+    """Return the names and addresses of the dispute letter. Damaged company details do not prevent a check."""
+    carrier, addresses = runner.chain.carrier, {}
+    with suppress(StoreError):
+        addresses = read_addresses(carrier.path, (carrier.name, partner))
+    title = runner.accounts.of(partner).journal.listing.title if runner.accounts else ""
+    address = addresses.get(partner, "")
+    supplier = address if address.startswith(title) else f"{title}\n{address}"
+    return WritePackage(sender=addresses.get(carrier.name, carrier.name), supplier=supplier or partner)
+
+
 def _prepare(
     runner: ChainRunner,
     request: CheckSettings,
@@ -266,7 +278,7 @@ def _prepare(
 
     zone = follower.billing_zones()[partner]
     choices = msgspec.structs.replace(choices, timezone=choices.timezone or zone, memory_mib=0)
-    letter = WritePackage(sender=runner.chain.carrier.name, supplier=partner)
+    letter = _address_letter(runner, partner)
     job = worker.Job(path.name, kind=request.kind, choices=choices, letter=letter, answers=request.answers)
     folder, period = path.parent, choices.checked().period
     if not period and request.kind != "invoice" and AccountCalls(follower.tables, partner, "").are_worth_narrowing:

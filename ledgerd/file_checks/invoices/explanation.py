@@ -96,7 +96,7 @@ class InvoiceStyle(NamedTuple):
 
     def precision(self, billed: LineSums, rate: Fraction) -> Fraction:
         """Return by how much the amount of some lines may differ because their amounts and minutes are rounded."""
-        return (Fraction(10 ** (CALL_PLACES - self.decimals), 2) + _cost(rate, self.step_s)) * billed.lines + 1
+        return (Fraction(10 ** (CALL_PLACES - self.decimals), 2) + cost_of(rate, self.step_s)) * billed.lines + 1
 
 
 def is_consistent(line: InvoiceLine, style: InvoiceStyle) -> bool:
@@ -104,7 +104,7 @@ def is_consistent(line: InvoiceLine, style: InvoiceStyle) -> bool:
     if not (line.seconds and line.rate):
         return True
     rate, billed = Fraction(line.rate), LineSums.from_lines([line])
-    cost = abs(_cost(rate, Fraction(line.seconds)))
+    cost = abs(cost_of(rate, Fraction(line.seconds)))
     return abs(abs(line.amount) - cost) <= style.precision(billed, abs(rate)) + cost * PRICE_TOLERANCE
 
 
@@ -167,11 +167,11 @@ def billed_seconds(billed: LineSums, our_calls: CallSums, style: InvoiceStyle) -
 def price_deviation(billed: LineSums, our_calls: CallSums, style: InvoiceStyle) -> tuple[Fraction, Fraction]:
     """Return by how much lines exceed what their own minutes cost at our calls' rates, and how precise that is."""
     rate, seconds = Fraction(our_calls.worth, our_calls.billed), billed_seconds(billed, our_calls, style)
-    fees = _average_fee(our_calls, rate) * (billed.calls or our_calls.calls)
-    cost = our_calls.price if seconds is None else fees + _cost(rate, seconds)
+    fees = average_fee(our_calls, rate) * (billed.calls or our_calls.calls)
+    cost = our_calls.price if seconds is None else fees + cost_of(rate, seconds)
     # The price of each call is rounded too.
     return Fraction(billed.amount - cost), style.precision(billed, rate) + abs(
-        _cost(rate, our_calls.billed) + _average_fee(our_calls, rate) * our_calls.calls - our_calls.price
+        cost_of(rate, our_calls.billed) + average_fee(our_calls, rate) * our_calls.calls - our_calls.price
     )
 
 
@@ -209,7 +209,7 @@ def explain_lines(
     # If other calls are billed than ours, and their rates vary, the average rate says nothing about the prices.
     is_comparable = len({price.rate for price in listed}) == 1 or not parts
     # Neither does the amount, if there are connection fees for an unknown number of calls.
-    is_comparable &= not (parts and billed.calls is None and _average_fee(our_calls, rate))
+    is_comparable &= not (parts and billed.calls is None and average_fee(our_calls, rate))
     if abs(rest) > precision and billed.seconds and not (style.is_opaque and billed.rate is None):
         prices = _explain_price(billed, our_calls, rate, listed, precision)
         parts += [part for part in prices if is_comparable or (part[0] == "price" and _has_other_rate(printed, listed))]
@@ -259,22 +259,23 @@ def round_amount(amount: int, decimals: int) -> int:
 _ExactReason = tuple[str, Fraction, str]
 
 
-def _cost(rate: Fraction, seconds: Fraction | int) -> Fraction:
+def cost_of(rate: Fraction, seconds: Fraction | int) -> Fraction:
+    """Return what some seconds cost at a price per minute."""
     return rate * Fraction(seconds) / Fraction(_UNITS)
 
 
 def connection_fees(calls: CallSums) -> int:
     """Return what calls cost in addition to their minutes."""
     rate = Fraction(calls.worth, calls.billed or 1)
-    return max(round(_average_fee(calls, rate) * calls.calls), 0)
+    return max(round(average_fee(calls, rate) * calls.calls), 0)
 
 
-def _average_fee(our_calls: CallSums, rate: Fraction) -> Fraction:
+def average_fee(our_calls: CallSums, rate: Fraction) -> Fraction:
     """Return the average cost of a call in addition to its minutes, in 10^-4 of the currency.
 
     Less than half a unit counts as 0, because rounding explains it.
     """
-    fee = (our_calls.price - _cost(rate, our_calls.billed)) / our_calls.calls
+    fee = (our_calls.price - cost_of(rate, our_calls.billed)) / our_calls.calls
     return fee if abs(fee) > Fraction(1, 2) else Fraction()
 
 
@@ -297,15 +298,15 @@ def _explain_minutes(
         same = [str(one) for one in fitting if our_calls.rounded[COMMON_INCREMENTS.index(one)] == seconds]
         own = " or ".join(sorted({f"{price.minimum_s}/{price.increment_s}" for price in listed}))
         text = f"calls are billed in {' or '.join(same)} increments instead of {own}"
-        parts.append(("rounding rule", _cost(rate, seconds - our_calls.billed), text))
+        parts.append(("rounding rule", cost_of(rate, seconds - our_calls.billed), text))
     more_s, more = billed.seconds - seconds, 0 if billed.calls is None else billed.calls - our_calls.calls
     minutes = f"{abs(float(more_s)) / 60:,.1f} {'more' if more_s > 0 else 'fewer'} minutes"
     if more:
         text = f"{format_count(abs(more), 'more call' if more > 0 else 'fewer call')} and {minutes}"
-        parts.append(("calls", _cost(rate, more_s) + _average_fee(our_calls, rate) * more, text))
+        parts.append(("calls", cost_of(rate, more_s) + average_fee(our_calls, rate) * more, text))
     elif abs(more_s) > style.step_s * billed.lines:
         text = "than in your records" if billed.calls is None else "for the same number of calls"
-        parts.append(("minutes", _cost(rate, more_s), f"{minutes} {text}"))
+        parts.append(("minutes", cost_of(rate, more_s), f"{minutes} {text}"))
     return parts
 
 
@@ -336,33 +337,33 @@ def _explain_price(
     """Return reasons that concern the price: another price per minute, or an amount that is not minutes times price."""
     assert billed.seconds is not None
     count = our_calls.calls if billed.calls is None else billed.calls
-    fees = _average_fee(our_calls, rate) * count
-    rest = billed.amount - fees - _cost(rate, billed.seconds)
+    fees = average_fee(our_calls, rate) * count
+    rest = billed.amount - fees - cost_of(rate, billed.seconds)
     is_one_price = len({price.rate for price in listed}) == 1
-    own = _describe_rate(rate if is_one_price else round(rate, 4 - RATE_PLACES))
+    own = describe_rate(rate if is_one_price else round(rate, 4 - RATE_PLACES))
     own += "" if is_one_price else " on average"
     if billed.rate is None:
         made = round((billed.amount - fees) * _UNITS / billed.seconds, 4 - RATE_PLACES)
-        return [("price", rest, f"billed at {_describe_rate(made)} on average; the deck rate is {own}")]
-    off = billed.amount - fees - _cost(billed.rate, billed.seconds)
+        return [("price", rest, f"billed at {describe_rate(made)} on average; the deck rate is {own}")]
+    off = billed.amount - fees - cost_of(billed.rate, billed.seconds)
     is_made = abs(off) <= precision + abs(billed.amount) * PRICE_TOLERANCE
     parts: list[_ExactReason] = []
     if abs(billed.rate - rate) > rate * PRICE_TOLERANCE or (is_made and billed.rate != rate):
         elsewhere = next((one for one in listed if abs(billed.rate - one.rate) <= one.rate * PRICE_TOLERANCE), None)
-        text = f"billed at {_describe_rate(billed.rate)}; the deck rate is {own}"
+        text = f"billed at {describe_rate(billed.rate)}; the deck rate is {own}"
         if elsewhere is not None and len(listed) > 1:
             text += (
                 f", and the billed rate applies {describe_condition(elsewhere.condition)}"
                 if elsewhere.condition
                 else ", and the billed rate applies at other times"
             )
-        parts.append(("price", rest if is_made else _cost(billed.rate - rate, billed.seconds), text))
+        parts.append(("price", rest if is_made else cost_of(billed.rate - rate, billed.seconds), text))
     if not is_made:
         parts.append(("sum", off, "the amount does not equal the invoiced minutes times the invoiced rate"))
     return parts
 
 
-def _describe_rate(rate: Fraction) -> str:
+def describe_rate(rate: Fraction) -> str:
     """Return a price per minute as text with at least four decimals."""
     text = f"{Decimal(round(rate)).scaleb(-RATE_PLACES):.8f}"
     whole, _, decimals = text.partition(".")

@@ -35,7 +35,7 @@ from ledgerd.file_checks.invoices.explanation import (
 from ledgerd.file_checks.invoices.fee_lines import explain_fees, group_usage_and_fees
 from ledgerd.file_checks.invoices.invoice_file import NAMED_MAX, UNKNOWN_LINE, InvoiceFile
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine, InvoiceTable
-from ledgerd.file_checks.invoices.line_groups import LineGroup
+from ledgerd.file_checks.invoices.line_groups import LineGroup, find_moved_minutes
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
 from ledgerd.file_checks.invoices.period_choice import OTHER_PERIOD_HINT, HourSums, choose_period, span_of
 from ledgerd.file_checks.invoices.totals import reconcile
@@ -342,6 +342,12 @@ class LineCheck:
             ]
         elif not group.is_listed and any(line.name for line in lines):
             reasons = [Reason("no price", amount, "the rate deck has no destination with this name")]
+        elif group.by_rate:
+            reasons, calls = find_moved_minutes(group.by_rate)
+            for part, sums in zip(group.by_rate, calls, strict=True):
+                reasons += explain_lines(
+                    part.lines, sums, _prices_of(part if part.calls else group, listed), self.style
+                )
         else:
             reasons = explain_lines(lines, known, _prices_of(group, listed), self.style)
         if self._base == "theirs":

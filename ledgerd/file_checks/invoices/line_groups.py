@@ -13,11 +13,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
 from itertools import pairwise
+from typing import Final
 
 from ledgerd.file_checks.invoices.call_sums import CallGroup, CallSums, party_key
-from ledgerd.file_checks.invoices.explanation import PRICE_TOLERANCE
+from ledgerd.file_checks.invoices.explanation import PRICE_TOLERANCE, LineSums, usage_lines
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.file_checks.invoices.moved_minutes import MovedMinutes, move_minutes
 from ledgerd.rating.decks.destination_names import country_codes_of, match_destination_names, parse_destination_name
+
+MOVED_RATES_MAX: Final = 6
+"""Lines with more rates are for many destinations, whose differences have nothing to do with each other."""
 
 
 @dataclass(slots=True)
@@ -28,11 +33,20 @@ class LineGroup:
     calls: list[CallGroup] = field(default_factory=list)
     is_listed: bool = True
     """Whether the calls of the lines can be found, by prefixes or by a destination that the price list has."""
+    by_rate: list[LineGroup] = field(default_factory=list)
+    """Its parts, if the invoice has moved minutes between them."""
 
     def sums(self, side: str, outcome: str = "") -> CallSums:
         """Return the totals of one carrier's calls. outcome: only calls with this outcome; empty: all."""
         sums = [call.sums for call in self.calls if call.side == side and outcome in {"", call.outcome}]
         return reduce(CallSums.add, sums) if sums else CallSums()
+
+
+def find_moved_minutes(by_rate: Sequence[LineGroup]) -> MovedMinutes:
+    """Compare the lines at each rate with the supplier's calls, or else with ours."""
+    side = "theirs" if any(call.side == "theirs" for part in by_rate for call in part.calls) else "ours"
+    invoiced = [LineSums.from_lines(usage_lines(part.lines)) for part in by_rate]
+    return move_minutes(invoiced, [part.sums(side) for part in by_rate])
 
 
 def group_lines(lines: Sequence[InvoiceLine], calls: Sequence[CallGroup], listed: Iterable[str]) -> list[LineGroup]:
@@ -161,7 +175,8 @@ def _split_by_rate(group: LineGroup) -> list[LineGroup]:
     """Split a group whose lines have several rates: one group for each rate that lines and calls share.
 
     Such lines are for different hours or callers, or for the time before and after a change of the rate. Lines at
-    a rate that no call has, and calls at a rate that no line has, stay together in one group.
+    a rate that no call has, and calls at a rate that no line has, stay together in one group. So do all rates if
+    the invoice has moved minutes between them.
     """
     rates = sorted({line.rate for line in group.lines if line.rate is not None})
     if len(rates) < 2 or any(line.rate is None for line in group.lines):
@@ -174,4 +189,8 @@ def _split_by_rate(group: LineGroup) -> list[LineGroup]:
         parts[nearest if is_same else None].calls.append(call)
     for line in group.lines:
         parts[line.rate if line.rate in parts else None].lines.append(line)
-    return list(parts.values())
+    by_rate = [part for part in parts.values() if part.lines]
+    if len(by_rate) > MOVED_RATES_MAX or not find_moved_minutes(by_rate).reasons:
+        return list(parts.values())
+    joined = LineGroup(group.lines, [call for part in by_rate for call in part.calls], group.is_listed, by_rate)
+    return [joined, *(part for part in parts.values() if not part.lines)]

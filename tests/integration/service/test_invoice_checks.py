@@ -13,6 +13,7 @@ from ledgerd.carrier.invoices import checking
 from tests.integration.service.billing_model import Call
 from tests.integration.service.lone_carrier_kit import lone_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
+from tests.ledgerd.carrier.statements.files.test_balance_pdf import text_of
 
 DAYS = [datetime.now(UTC).date() - timedelta(ago) for ago in range(9, 4, -1)]
 ZONE, BETA = "Asia/Tokyo", "192.0.2.1"
@@ -91,6 +92,9 @@ def test_uploaded_files_are_checked_against_the_account(alpha, monkeypatch):
     assert column(alpha, "in_doubt") == ["1.00", "0.00"]
 
     stated = invoice(f"Billing period: {days[0]} to {days[1]}\n\n")
+    alpha.request("PUT", "/v1/contacts/alpha", {"postal_address": "Alpha GmbH\nRing 1"})
+    alpha.request("PUT", "/v1/contacts/beta", {"postal_address": "Łódź"})
+    assert alpha.request("POST", "/v1/partners/beta/settings", {"title": "Beta Telekom"})["warnings"] == []
     found = check(alpha, stated)
     assert figures(found) == ["invoice", "disputed", *days, "30.00", "27.00"], found
     assert found["check"]["checked_by"] == "admin"
@@ -111,7 +115,9 @@ def test_uploaded_files_are_checked_against_the_account(alpha, monkeypatch):
         f"{alpha.carrier.api_url}{path}/package", headers={"Authorization": f"Bearer {token}"}
     )
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
-        assert number(300).encode() in ZipFile(io.BytesIO(response.read())).read("calls.csv")
+        package = ZipFile(io.BytesIO(response.read()))
+    assert number(300).encode() in package.read("calls.csv")
+    assert text_of(package.read("letter.pdf")).splitlines()[:4] == ["Alpha GmbH", "Ring 1", "Beta Telekom", "Łódź"]
     stored = list(alpha.carrier.chains_path.glob("alpha-own/settlement/invoice-checks/*"))
     assert stored
     assert not any(b"442079460" in file.read_bytes() or b"calls.csv" in file.read_bytes() for file in stored)

@@ -208,7 +208,7 @@ def test_origin_based_prices_are_checked_by_caller_region(folder: Path) -> None:
         ["Germany Mobile non-EEA", 3, 3, "0.25", "0.75"],
     ]
     found = reasons_of(folder, write(folder / "invoice.csv", rows))
-    assert found == {"Germany Mobile EEA": [("calls", -2)], "Germany Mobile non-EEA": [("calls", 25)]}
+    assert found == {"Germany Mobile EEA / Germany Mobile non-EEA": [("price", 23)]}
     with check_of(folder, write(folder / "one.csv", [rows[0], ["Germany Mobile", 5, 5, "0.25", "1.25"]])) as check:
         (line,) = check.lines
         assert [(reason.kind, reason.amount) for reason in line.reasons] == [("price", 6900)]
