@@ -99,9 +99,18 @@ def warn_of_duplicate(books: CarrierBooks, entry: Entry) -> str:
         return ""
     other = max(alike, key=lambda each: each.day)
     return (
-        f"“{other.reference}” of {format_day(other.day)} has the same amount. "
+        f"“{other.shown_reference}” of {format_day(other.day)} has the same amount. "
         "Both count, so reverse the new entry if it is a duplicate."
     )
+
+
+def warn_of_number(typed: str, shown: str) -> list[str]:
+    """Return a warning if a reason is not shown as it was typed."""
+    warning = (
+        f"The text appears to contain a telephone number, and is shown as “{shown}”. The books retain the number, "
+        "even after an erasure. Write a document's number as #2027000123."
+    )
+    return [] if shown == typed else [warning]
 
 
 def _creditor_of(request: EntryRequest) -> Party | None:

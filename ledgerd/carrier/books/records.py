@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.rating.periods import Days
 
 EntryKind = Literal[
@@ -62,6 +63,12 @@ class Entry(_Record, frozen=True, kw_only=True, tag="entry"):
         return sum(share.amount for share in self.shares)
 
     @property
+    def shown_reference(self) -> str:
+        """The reference without telephone numbers. That of a bank or an invoice only looks like one."""
+        is_document = self.kind in {"payment", "invoice", "invoice_offset"}
+        return self.reference if is_document else mask_telephone_numbers(self.reference)
+
+    @property
     def is_our_charge(self) -> bool:
         """Whether it is a fee or debit note that we have issued."""
         return self.kind in {"fee", "debit_note"} and self.creditor == "us"
@@ -78,6 +85,11 @@ class Reversal(_Record, frozen=True, kw_only=True, tag="reversal"):
     entry_id: str
     day: int
     reason: str
+
+    @property
+    def shown_reason(self) -> str:
+        """The reason without telephone numbers."""
+        return mask_telephone_numbers(self.reason)
 
 
 class PaymentTerm(_Record, frozen=True, kw_only=True, tag="term"):
@@ -112,6 +124,11 @@ class MonthlyFee(_Record, frozen=True, kw_only=True, tag="monthly-fee"):
     creditor: Party
     reference: str
     first_day: int
+
+    @property
+    def shown_reference(self) -> str:
+        """The reference without telephone numbers."""
+        return mask_telephone_numbers(self.reference)
 
 
 class FeeEnd(_Record, frozen=True, kw_only=True, tag="fee-end"):

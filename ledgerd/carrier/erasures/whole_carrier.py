@@ -17,6 +17,8 @@ from ledger.texts import Setting
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.carrier.books.books_file import BooksFile
+from ledgerd.carrier.books.records import Entry, MonthlyFee
 from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs
 from ledgerd.carrier.erasures.subject_records import SubjectRecords
 from ledgerd.carrier.erasures.verification import (
@@ -145,6 +147,21 @@ def _read_rated_number(vault: Vault, record_key: bytes, callee: bytes, routes: s
     return RatedNumber(dialled, lrn and lrn.removeprefix("+"))
 
 
+def _search_books(carrier: Carrier, finder: MentionFinder) -> list[str]:
+    """Return a note if references or reasons in the books contain the subject."""
+    try:
+        books = BooksFile(carrier.path).read()
+    except StoreError as error:
+        return [f"The books could not be searched: {error.what}"]
+    texts = [record.reference for record in books.log if isinstance(record, Entry | MonthlyFee)]
+    texts += (reversal.reason for reversal in books.reversals.values())
+    count = sum(bool(finder.find(text.encode())) for text in texts)
+    note = (
+        f"The books retain the subject in {format_count(count, 'reference')}, because their entries cannot be changed"
+    )
+    return [note] if count else []
+
+
 def places_of(carrier: Carrier) -> list[Place]:
     """Return a carrier's vaults in the order in which calls pass them."""
     intake = Place("", carrier.spool / "vault", carrier.secret, carrier.spool)
@@ -183,6 +200,7 @@ class CarrierErasure:
         for file in (carrier.trunks, carrier.agent_config):
             if file.exists() and finder.find(file.read_bytes()):
                 report.notes.append(f"The settings in {file.name} contain the subject, and were not changed")
+        report.notes += _search_books(carrier, finder)
         own_chains = [carrier.own_chain.name, *(chain.path.name for chain in carrier.former_chains())]
         return cls(request, platform, report, own_chains, keep_prices)
 
