@@ -144,7 +144,8 @@ def _refuse_restored_months(books: CarrierBooks, fee: MonthlyFee) -> None:
     if billed and all(each.reference != fee.reference for each in billed):
         last = max(billed, key=lambda each: each.day)
         raise ConfigError(
-            f"a statement has already billed this amount for {format_period(last.periods[0])}, as “{last.reference}”",
+            f"a statement has already billed this amount for {format_period(last.periods[0])}, "
+            f"as “{last.shown_reference}”",
             where=_FIRST_MONTH,
             hint="Use that description if it is the same fee. Otherwise enter those months as one-off fees",
         )

@@ -60,7 +60,7 @@ def list_movements(books: CarrierBooks) -> list[Movement]:
     for entry in books.entries.values():
         movements.append(movement := entry_movement(books, entry))
         if (reversal := books.reversals.get(entry.id)) is not None:
-            movements.append(_reversed(movement, reversal.day, reversal.reason, reversal.actor))
+            movements.append(_reversed(movement, reversal.day, reversal.shown_reason, reversal.actor))
     return movements
 
 
@@ -115,7 +115,7 @@ def entry_movement(books: CarrierBooks, entry: Entry) -> Movement:
         booked_day=entry.day,
         effective_day=entry.day if period is None else min(entry.day, period[1]),
         due_day=None if period is None else books.due_day(entry.partner, books.due_period(entry, period)),
-        reference=entry.reference,
+        reference=entry.shown_reference,
         actor=entry.actor,
     )
 

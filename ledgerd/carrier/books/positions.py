@@ -240,5 +240,5 @@ def describe_payment(books: CarrierBooks, payment: Entry) -> PaymentEntry:
         recorded_ms=payment.time_ms,
         reversed_by=reversal.actor if reversal else "",
         reversed_on=format_day(reversal.day) if reversal else "",
-        reversal_reason=reversal.reason if reversal else "",
+        reversal_reason=reversal.shown_reason if reversal else "",
     )

@@ -14,7 +14,16 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
-from ledgerd.cli.common.books_client import connect, parse_day, parse_range, post, print_entry, save_export, warn_of
+from ledgerd.cli.common.books_client import (
+    connect,
+    parse_day,
+    parse_range,
+    post,
+    print_entry,
+    print_warnings,
+    save_export,
+    warn_of,
+)
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
@@ -292,7 +301,9 @@ def monthly_fee(
     Example: ledgerctl books monthly-fee beta 25 --issued-by us --from 2027-01 --reference "SIP trunk"
     """
     fields = {"amount": amount, "creditor": issued_by, "reference": reference, "currency": currency}
-    _print_fees(post(home, "/v1/books/monthly-fees", partner=partner, first_month=first_month, **fields))
+    fees = post(home, "/v1/books/monthly-fees", partner=partner, first_month=first_month, **fields)
+    _print_fees(fees)
+    print_warnings(fees)
 
 
 @books_app.command()
@@ -320,6 +331,7 @@ def reverse(
     """
     entry = post(home, f"/v1/books/entries/{quote(entry_id, safe='')}/reversal", reason=reason)
     print_line(f"{'Reversed' if entry['is_new'] else 'Already reversed'} entry {entry['id']}: {entry['description']}.")
+    print_warnings(entry)
 
 
 @books_app.command()

@@ -70,7 +70,12 @@ def print_entry(entry: dict[str, Any]) -> None:
     favoured = "your" if size == entry["amount"] else f"{entry['partner']}'s"
     effect = f"changes by {size} {entry['currency']} in {favoured} favour" if size.strip("0.") else "is unchanged"
     print_line(f"{verb} entry {entry['id']}: {entry['description']}. The balance {effect}.")
-    if warning := entry.get("warning"):
+    print_warnings(entry)
+
+
+def print_warnings(response: dict[str, Any]) -> None:
+    """Print the warnings about an entry or fee."""
+    for warning in filter(None, [response.get("warning"), *response.get("warnings", ())]):
         typer.echo(escape_unprintable(f"Warning: {warning}"), err=True)
 
 

@@ -68,7 +68,7 @@ def _book_entries(books: CarrierBooks) -> Iterator[Activity]:
         if isinstance(record, Entry | MonthlyFee):
             kind = record.kind.replace("_", " ") if isinstance(record, Entry) else "monthly fee"
             amount = format_money(record.face_amount, record.currency)
-            what = f"{kind} of {amount} {record.currency} ({record.reference})"
+            what = f"{kind} of {amount} {record.currency} ({record.shown_reference})"
             described[record.id] = record.partner, what
             partner, text = record.partner, f"Recorded the {what}"
         elif isinstance(record, Reversal | FeeEnd):

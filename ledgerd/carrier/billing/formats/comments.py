@@ -16,6 +16,7 @@ from msgspec import Meta
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.base.runtime.typed_numbers import NOT_TELEPHONE_NUMBERS
 
 COMMENT_CHARACTERS_MAX: Final = 500
 Comment = Annotated[
@@ -30,19 +31,6 @@ Comment = Annotated[
 _JOINER: Final = "\u2060"
 _LONG_NUMBER: Final = re.compile(r"\d(?:[ ()./+-]*\d){6,}")
 _SIX_DIGITS: Final = re.compile(r"(?:\d\D*){5}\d(?=\D*\d)")
-_TELEPHONE_WORDS: Final = r"(?:tel|phone|mobile|mob|fax|sips?|cli|ani|dnis|did|msisdn|call|caller|from|to)"
-_NOT_TELEPHONE_NUMBERS: Final = re.compile(
-    rf"""
-    \b(?:19|20)\d\d-[01]\d-[0-3]\d(?:[ T][0-2]\d(?=:))?(?!\d)                       # 2027-01-04 09:12
-    | (?<![\d+./-])[0-3]?\d([./])[0-3]?\d\1(?:19|20)\d\d(?![./-]?\d)                 # 04.01.2027
-    | (?<![\d+./-])(?:[1-9]\d{{0,6}}|(?<=,)\d{{3}})\.\d{{2,4}}(?=\ ?(?-i:[A-Z]{{3}})\b)  # 12345.67 EUR
-    | \b(?:ticket|case|incident|invoice|order|ref|reference|note|tt|po)\b\.?         # ticket no. 20270104
-      (?:\ (?:no|nr|number|id)\b\.?)?[ :#]*\d+(?:[/-]\d+)*
-    | \#\d+(?:[/-]\d+)*                                                             # #20270104
-    | \b(?!{_TELEPHONE_WORDS}[\d_/-])[a-z]{{2,10}}[_/-]?\d+(?:[/-]\d+)*              # INC0012345, TT-2027-001234
-    """,
-    re.VERBOSE | re.IGNORECASE,
-)
 WORDS: Final = Setting("words")
 
 
@@ -54,7 +42,7 @@ def normalize_comment(text: str, where: Setting = WORDS) -> str:
     )
     if len(typed) > COMMENT_CHARACTERS_MAX:
         raise too_long
-    words = _NOT_TELEPHONE_NUMBERS.sub(_group_digits, typed)
+    words = NOT_TELEPHONE_NUMBERS.sub(_group_digits, typed)
     if len(words) > COMMENT_CHARACTERS_MAX:
         raise too_long
     if _LONG_NUMBER.search(words):

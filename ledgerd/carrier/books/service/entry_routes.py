@@ -16,9 +16,10 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound, ServiceDown
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.books.account_statement import STATEMENT_COLUMNS, make_statement, statement_rows
-from ledgerd.carrier.books.adjustments import make_adjustment, warn_of_duplicate
+from ledgerd.carrier.books.adjustments import make_adjustment, warn_of_duplicate, warn_of_number
 from ledgerd.carrier.books.balances import compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.monthly_fees import end_fee, last_days, start_fee
@@ -48,12 +49,16 @@ class RecordedEntry(msgspec.Struct, frozen=True):
     """False if this had already been done."""
     warning: str = ""
     """Set if another fee or note has the same amount."""
+    warnings: list[str] = []
+    """Set if the reference, or the reason for a reversal, appears to contain a telephone number."""
 
 
 class MonthlyFees(msgspec.Struct, frozen=True):
     """All monthly fees with a partner."""
 
     monthly_fees: list[MonthlyFeeView]
+    warnings: list[str] = []
+    """Set if a new fee's reference appears to contain a telephone number."""
 
 
 class FeeEndRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -75,6 +80,8 @@ class _ExportQuery(_Range, frozen=True):
 
 
 def _describe_entry(books: CarrierBooks, entry: Entry, *, is_new: bool) -> RecordedEntry:
+    reversal = books.reversals.get(entry.id)
+    typed, shown = (reversal.reason, reversal.shown_reason) if reversal else (entry.reference, entry.shown_reference)
     return RecordedEntry(
         id=entry.id,
         partner=entry.partner,
@@ -83,6 +90,7 @@ def _describe_entry(books: CarrierBooks, entry: Entry, *, is_new: bool) -> Recor
         amount=format_money(entry.amount, entry.currency),
         is_new=is_new,
         warning=warn_of_duplicate(books, entry) if is_new else "",
+        warnings=warn_of_number(typed, shown),
     )
 
 
@@ -91,7 +99,7 @@ def _list_fees(books: CarrierBooks, partner: str) -> list[MonthlyFeeView]:
     return [
         MonthlyFeeView(
             id=fee.id,
-            reference=fee.reference,
+            reference=fee.shown_reference,
             creditor=fee.creditor,
             amount=format_money(fee.face_amount, fee.currency),
             currency=fee.currency,
@@ -177,7 +185,8 @@ async def post_monthly_fee(request: web.Request) -> MonthlyFees:
     author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
     with as_invalid_input():
         keeper.books.append(lambda books: start_fee(books, asked, author, currencies))
-    return MonthlyFees(_list_fees(keeper.book_due_entries(), asked.partner))
+    warnings = warn_of_number(asked.reference, mask_telephone_numbers(asked.reference))
+    return MonthlyFees(_list_fees(keeper.book_due_entries(), asked.partner), warnings)
 
 
 async def post_fee_end(request: web.Request) -> MonthlyFees:
