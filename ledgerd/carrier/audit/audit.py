@@ -7,7 +7,15 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ledgerd.carrier.audit.books import Books, check_periods, check_postings, check_steps, find_unbooked, list_balances
+from ledgerd.carrier.audit.books import (
+    Books,
+    check_contacts,
+    check_periods,
+    check_postings,
+    check_steps,
+    find_unbooked,
+    list_balances,
+)
 from ledgerd.carrier.audit.chains import ChainSummary, ShowProgress
 from ledgerd.carrier.audit.checkpoints import Checkpoints, check_batches, check_books
 from ledgerd.carrier.audit.context import AuditContext, Report, Unchecked
@@ -15,12 +23,12 @@ from ledgerd.carrier.audit.evidence import AuditedHistory, BooksHead, Evidence
 from ledgerd.carrier.audit.export_signature import check_export
 from ledgerd.carrier.audit.figures import list_book_changes
 from ledgerd.carrier.audit.findings import Findings
-from ledgerd.carrier.audit.manifests import check_rows, open_manifests
+from ledgerd.carrier.audit.manifests import check_rows, open_manifests, read_held_days
 from ledgerd.carrier.audit.own_accounts import OwnAccounts, OwnChainAudit, read_accounts
 from ledgerd.carrier.audit.shared.chain_audit import SharedChainAudit
 from ledgerd.carrier.audit.sources import CarrierFiles, ChainFiles, open_source
 from ledgerd.carrier.audit.steps import Closing
-from ledgerd.carrier.audit.units import ALL_DAYS, Days, format_amount, format_days
+from ledgerd.carrier.audit.units import ALL_DAYS, Days, format_amount, format_days, overlaps
 from ledgerd.carrier.audit.workspace import Workspace
 
 if TYPE_CHECKING:
@@ -115,6 +123,8 @@ class _CarrierAudit:
                     self._audit_chain(chain, work, {name: each for name, each in former.items() if each.has_blocks})
         with context.reporting_damage("rows"), open_manifests(self._files) as manifests:
             context.report.rows = check_rows(manifests, context.period, self._findings)
+            held = read_held_days(manifests) if manifests else []
+            context.report.held_calls = sum(calls for day, calls in held if overlaps((day, day), context.period))
             if self._own_summary is not None:
                 check_batches(self._checkpoints, manifests, self._own_summary.time_ms, self._findings)
         if self._books is not None:
@@ -170,6 +180,7 @@ class _CarrierAudit:
         check_postings(books, findings)
         if own_chain is None or self._own_summary is not None:
             check_books(self._checkpoints, books, self._files, findings)
+        check_contacts(books, self._files, findings)
         report.anchoring = self._checkpoints.describe()
         report.books = BooksHead(len(books.hashes), "".join(books.hashes[-1:]))
         unbooked = find_unbooked(books, self._agreed, findings)

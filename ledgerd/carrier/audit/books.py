@@ -12,12 +12,14 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from ledger.errors import LedgerError, StoreDamaged
+from ledger.errors import LedgerError, StoreDamaged, StoreError
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.findings import Findings
 from ledgerd.carrier.audit.sources import CarrierFiles
 from ledgerd.carrier.audit.steps import Closing
 from ledgerd.carrier.audit.units import Days, format_amount, format_days, format_time
+from ledgerd.carrier.installation.contacts import CompanyDetails, ContactDigest, StoredContact, read_by_name
+from ledgerd.carrier.installation.directory import CONTACTS_FILE
 from ledgerd.node.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 
 EARLIER_BOOKS_FILE: Final = "books.json"
@@ -318,6 +320,20 @@ def check_postings(books: Books, findings: Findings) -> None:
     for entry, reversal in books.reversals():
         if reversal.entry_id not in known:
             findings.fail("books", entry.where, "it reverses an entry that is missing", actual=reversal.entry_id)
+
+
+def check_contacts(books: Books, files: CarrierFiles, findings: Findings) -> None:
+    """Report company details that differ from their digests. An export has no details."""
+    if files.kind == "export":
+        return
+    recorded = {entry.partner: entry.decode(ContactDigest) for entry in books.of_kind("contact")}
+    try:
+        stored = read_by_name(files.root / CONTACTS_FILE, StoredContact)
+    except StoreError as error:
+        findings.fail("books", CONTACTS_FILE, error.what)
+        return
+    for name in CompanyDetails(stored, recorded, files.read_secret()).list_changed() if stored or recorded else ():
+        findings.fail("books", CONTACTS_FILE, f"the company details of {name} were changed outside ledgerd")
 
 
 class Balance(msgspec.Struct, frozen=True):

@@ -240,10 +240,7 @@ def _check_seals(books: Books, indexes: Sequence[int], files: CarrierFiles, find
 
 def find_unsealed_lines(books: Books, indexes: Iterable[int], files: CarrierFiles) -> Iterator[int]:
     """Yield the numbers of those of some lines that lack a valid seal. Raises StoreDamaged."""
-    try:
-        key = derive_key(bytes.fromhex((files.root / "secret").read_text()), "books")
-    except (OSError, ValueError):
-        raise StoreDamaged("the file is missing or damaged", where=str(files.root / "secret")) from None
+    key = derive_key(files.read_secret(), "books")
     for index in indexes:
         line = books.lines[index]
         seal, previous = _SEAL.match(line), books.hashes[index - 1] if index else ""

@@ -17,7 +17,7 @@ from ledgerd.carrier.audit.books import Balance
 from ledgerd.carrier.audit.chains import ChainReader, ChainSummary, FinalTransaction, ShowProgress
 from ledgerd.carrier.audit.checkpoints import Anchoring
 from ledgerd.carrier.audit.evidence import BooksHead, Confirmation, Evidence
-from ledgerd.carrier.audit.figures import AccountFigures, Change, RecordFigures
+from ledgerd.carrier.audit.figures import AccountFigures, Change, Reconciliation, RecordFigures
 from ledgerd.carrier.audit.findings import Check, Findings, Problem
 from ledgerd.carrier.audit.sources import CarrierFiles, ChainFiles, SourceKind
 from ledgerd.carrier.audit.units import Days
@@ -47,7 +47,9 @@ class Report(msgspec.Struct, kw_only=True):
     not_checked: list[Unchecked] = []
     exporter_problems: int | None = None
     accounts: list[AccountFigures] = []
+    reconciliation: list[Reconciliation] = []
     records: list[RecordFigures] = []
+    held_calls: int = 0
     rows: dict[str, int] = {}
     counts: dict[str, int] = {}
     statements: int = 0
@@ -103,6 +105,11 @@ class AuditContext:
             reason = str(error).partition("\n")[0]
             if chain is None or isinstance(error, duckdb.OutOfMemoryException) or ".tmp" in reason:
                 self.findings.withhold_verdict(f"the temporary database failed: {reason}")
+            elif "database file with" in reason and "version number" in reason:
+                self.findings.withhold_verdict(
+                    f"DuckDB {duckdb.__version__} cannot read the format of {self.files.name_of(chain.database)}. "
+                    "Upgrade the duckdb package, and audit again"
+                )
             elif "set lock" in reason:
                 self.findings.withhold_verdict("the service is running. Stop it, or use a backup")
             else:

@@ -32,7 +32,7 @@ from ledgerd.carrier.audit.checkpoints import find_unsealed_lines
 from ledgerd.carrier.audit.evidence import STAMPS_DIRECTORY, Evidence
 from ledgerd.carrier.audit.export_signature import BOOKS_FILES, SIGNATURES_FILE, hash_files, sign_export
 from ledgerd.carrier.audit.findings import Check, Findings
-from ledgerd.carrier.audit.manifests import open_manifests
+from ledgerd.carrier.audit.manifests import open_manifests, read_held_days
 from ledgerd.carrier.audit.references import LinkDays, References
 from ledgerd.carrier.audit.shared.chain_audit import FIRST_READABLE_FORMAT
 from ledgerd.carrier.audit.sources import (
@@ -216,3 +216,5 @@ def _copy_manifests(db: sqlite3.Connection, target: Path) -> None:
         copy.executemany(
             "INSERT INTO manifest VALUES (?, ?, ?)", db.execute("SELECT number, time_ms, body FROM manifest")
         )
+        copy.execute("CREATE TABLE held_day (day INTEGER PRIMARY KEY, calls INTEGER NOT NULL)")
+        copy.executemany("INSERT INTO held_day VALUES (?, ?)", read_held_days(db))

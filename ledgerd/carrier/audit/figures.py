@@ -4,8 +4,9 @@
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 
@@ -18,6 +19,7 @@ from ledgerd.carrier.audit.steps import Correction, CorrectionKind, Step, TimeSh
 from ledgerd.carrier.audit.units import Days, date_of, format_amount, format_days, format_time, overlaps
 from ledgerd.carrier.audit.workspace import Workspace
 
+PARTS: Final = ("statements", "rounding", "other_periods", "pending_adjustments", "open_periods", "other_days")
 _VERBS: Final = {
     CorrectionKind.WITHDRAW: "Withdrew",
     CorrectionKind.CORRECT: "Corrected the duration of",
@@ -26,6 +28,19 @@ _VERBS: Final = {
 }
 _LISTED_ENTRIES: Final = {"credit_note": "credit note", "debit_note": "debit note", "write_off": "write-off"}
 _DIGIT_JOINER: Final = "\u2060"
+# One of a call's two records has its energy. If that was withdrawn and the call is still in an account, it counts.
+_ENERGY: Final = """WITH moment AS (
+    SELECT avg(own_mj) FILTER (is_void) AS mj, avg(own_ug) FILTER (is_void) AS ug,
+        count(own_mj) FILTER (is_void) AS most,
+        (coalesce(sum(if(own_mj IS NULL, 1, -1)) FILTER (NOT is_void), 0) + 1) // 2 AS calls_without_energy
+    FROM counted SEMI JOIN (FROM counted WHERE is_void AND own_mj > 0) withdrawn USING (start_ms, talk_ms)
+    GROUP BY start_ms, talk_ms
+)
+SELECT sum(mj)::BIGINT, sum(ug)::BIGINT FROM (
+    SELECT sum(own_mj) AS mj, sum(own_ug) AS ug FROM counted WHERE NOT is_void
+    UNION ALL SELECT (mj * calls)::BIGINT, (ug * calls)::BIGINT
+        FROM (SELECT *, least(most, calls_without_energy) AS calls FROM moment) WHERE calls > 0
+)"""
 
 
 class AccountFigures(msgspec.Struct, frozen=True):
@@ -43,6 +58,23 @@ class AccountFigures(msgspec.Struct, frozen=True):
     """Those that no statement has billed; None if the audit cannot tell."""
 
 
+class Reconciliation(msgspec.Struct, frozen=True):
+    """The revenue or the cost of an account in one currency."""
+
+    partner: str
+    currency: str
+    side: Literal["revenue", "cost"]
+    parts: dict[str, str]
+    """By the names in PARTS. They add up to the total."""
+    total: str
+
+
+class _ClosedPeriod(msgspec.Struct, gc=False):
+    partner: str
+    first_day: int
+    last_day: int
+
+
 class MeanMos(msgspec.Struct, frozen=True):
     """The mean MOS on one scale, such as ``g107,cq,narrowband``. Scales cannot be compared."""
 
@@ -52,7 +84,10 @@ class MeanMos(msgspec.Struct, frozen=True):
 
 
 class RecordFigures(msgspec.Struct, frozen=True):
-    """The carrier's records on one chain, whether or not they name a partner."""
+    """The carrier's records on one chain, whether or not they name a partner.
+
+    The MOS and the energy leave out those that were withdrawn, or that repeat another.
+    """
 
     chain: str
     records: int
@@ -93,10 +128,65 @@ def sum_accounts(work: Workspace, chain: str, calls: str, period: Days) -> list[
     ]
 
 
-def sum_records(work: Workspace, chain: str, period: Days) -> RecordFigures:
-    """Return the figures of the table ``record``."""
-    chosen = f"FROM record WHERE is_further IS NULL AND {within_sql('start_ms', period)}"
-    ((records, energy_mj, co2_ug),) = work.rows(f"SELECT count(*), sum(energy_mj), sum(co2_ug) {chosen}")
+def reconcile(work: Workspace, accounts: Sequence[Account], calls: str, period: Days) -> list[Reconciliation]:
+    """Lead from the statements of own accounts to their revenue and cost.
+
+    calls: a query of billable calls, with their billing ``day``.
+    Source: docs/audit/carrier-audit.md, "From statements to revenue".
+    """
+    sums = defaultdict[tuple[str, str, bool], Counter[str]](Counter)
+    for account in accounts:
+        closings = [each.closing for each in account.closed]
+        audited = {closing.days for closing in closings if period[0] <= closing.days[1] <= period[1]}
+        for closing in closings:
+            for currency, charges in closing.charges().items() if closing.days in audited else ():
+                for side, units in enumerate(charges):
+                    sums[account.partner, currency, side == account.own_side].update(statements=units, rounding=-units)
+            for line in closing.details.lines:
+                parts = sums[account.partner, line.currency, line.charged_by == account.own_side]
+                if closing.days in audited:
+                    parts.update(rounding=line.amount, other_periods=-line.amount)
+                if line.days in audited:
+                    parts.update(other_periods=line.amount, pending_adjustments=-line.amount)
+    closed = (_ClosedPeriod(account.partner, *each.closing.days) for account in accounts for each in account.closed)
+    work.load("closed_period", _ClosedPeriod, closed)
+    # ``is_audited`` is NULL for an open period.
+    query = f"""SELECT daily.partner, currency, is_incoming, last_day BETWEEN {period[0]} AND {period[1]} AS is_audited,
+            coalesce(sum(units) FILTER (is_inside), 0), sum(units)
+        FROM (
+            SELECT partner, currency, is_incoming, day, {within_sql("start_ms", period)} AS is_inside,
+                sum(units) AS units
+            FROM ({calls}) WHERE units <> 0 AND currency IS NOT NULL AND is_incoming IS NOT NULL GROUP BY ALL
+        ) daily LEFT JOIN closed_period closed ON closed.partner = daily.partner AND day BETWEEN first_day AND last_day
+        GROUP BY ALL"""
+    for partner, currency, is_incoming, is_audited, inside, whole in work.rows(query):
+        parts = sums[partner, currency, is_incoming]
+        if is_audited:
+            parts.update(pending_adjustments=whole, other_days=inside - whole)
+        else:
+            parts["open_periods" if is_audited is None else "other_days"] += inside
+    return [
+        Reconciliation(
+            partner=partner,
+            currency=currency,
+            side="revenue" if is_incoming else "cost",
+            parts={name: format_amount(parts[name]) for name in PARTS},
+            total=format_amount(parts.total()),
+        )
+        for (partner, currency, is_incoming), parts in sorted(sums.items())
+        if any(parts.values())
+    ]
+
+
+def sum_records(work: Workspace, chain: str, period: Days, void: str) -> RecordFigures:
+    """Return the figures of the table ``record``. void: a query of the keys of withdrawn and repeated records."""
+    work.db.execute(f"""CREATE TABLE void AS {void};
+        CREATE VIEW counted AS SELECT *, key IN (FROM void) AS is_void,
+            if(is_further, NULL, energy_mj) AS own_mj, if(is_further, NULL, co2_ug) AS own_ug
+        FROM record WHERE {within_sql("start_ms", period)}""")
+    records = work.value("SELECT count(*) FROM counted WHERE is_further IS NULL")
+    ((energy_mj, co2_ug),) = work.rows(_ENERGY)
+    chosen = "FROM counted WHERE is_further IS NULL AND NOT is_void"
     scales = work.rows(f"""SELECT mos_scale, count(*), round(avg(mos_milli) / 1000, 2) {chosen}
         AND mos_milli > 0 AND mos_scale IS NOT NULL GROUP BY ALL ORDER BY ALL""")
     return RecordFigures(chain, records, [MeanMos(*row) for row in scales], energy_mj or 0, co2_ug or 0)

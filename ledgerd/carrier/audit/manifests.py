@@ -48,6 +48,17 @@ def open_manifests(files: CarrierFiles) -> Iterator[sqlite3.Connection | None]:
         raise StoreDamaged("the manifests cannot be read", where=str(files.manifests), actual=str(error)) from None
 
 
+def read_held_days(db: sqlite3.Connection) -> list[tuple[int, int]]:
+    """Return each day in UTC with the number of answered calls that are held, and that an account lacks."""
+    tables = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}
+    if "held_day" in tables:
+        return db.execute("SELECT day, calls FROM held_day").fetchall()
+    query = """SELECT setup_ms / ?, count(*) FROM held_call
+        WHERE seconds > 0 AND (state IN ('waiting', 'unassigned') OR number IN (SELECT call FROM open_side))
+        GROUP BY 1"""
+    return db.execute(query, [DAY_MS]).fetchall() if "open_side" in tables else []
+
+
 def check_rows(db: sqlite3.Connection | None, period: Days, findings: Findings) -> dict[str, int]:
     """Return by fate the rows that were received on some days in UTC."""
     fates, decode = Counter[str](), msgspec.msgpack.Decoder(_Manifest).decode

@@ -24,7 +24,7 @@ from ledgerd.carrier.audit.checkpoints import check_named_data
 from ledgerd.carrier.audit.context import AuditContext
 from ledgerd.carrier.audit.corrections import load_changes
 from ledgerd.carrier.audit.duplicates import DUPLICATE_MS
-from ledgerd.carrier.audit.figures import list_account_changes, sum_accounts, sum_records
+from ledgerd.carrier.audit.figures import list_account_changes, reconcile, sum_accounts, sum_records
 from ledgerd.carrier.audit.legs import LEG_PLACES, AccountState, check_legs, check_lost_numbers, check_unread_calls
 from ledgerd.carrier.audit.period_totals import check_period_totals
 from ledgerd.carrier.audit.pricing.destinations import VaultReader
@@ -46,6 +46,7 @@ _TABLES: Final = frozenset(
 )
 _BILLABLE: Final = """SELECT *, NOT is_listed AS is_open FROM call
     WHERE (has_leg OR is_dropped OR is_frozen AND is_listed) AND NOT is_duplicate"""
+_VOID: Final = "SELECT key FROM call WHERE is_duplicate OR talk_ms = 0 AND recorded_talk_ms > 0"
 UNREAD_MS_MAX: Final = DAY_MS
 """How far the database may be behind the chain. A backup of a running service copies them at different times."""
 
@@ -195,7 +196,8 @@ class OwnChainAudit:
         check_billed_calls(work, self._own.statements)
         check_period_totals(work, self._own.statements, self._own.uploads, context.period)
         context.report.accounts += sum_accounts(work, self._chain.name, _BILLABLE, context.period)
-        context.report.records.append(sum_records(work, self._chain.name, context.period))
+        context.report.reconciliation += reconcile(work, accounts, _BILLABLE, context.period)
+        context.report.records.append(sum_records(work, self._chain.name, context.period, _VOID))
         self._findings.outdated = set()
 
     def _due_height(self, account: Account, summary: ChainSummary) -> int:

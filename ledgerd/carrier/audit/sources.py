@@ -15,7 +15,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from ledger.errors import ConfigError, StoreLocked
+from ledger.errors import ConfigError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis, genesis_from_json
 from ledgerd.audit.archive.storage import FolderStorage
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
@@ -164,6 +164,13 @@ class CarrierFiles:
     def manifests(self) -> Path:
         """The database that has the manifests of batches."""
         return self.root / (EXPORTED_MANIFESTS if self.kind == "export" else "agent/vault/vault.sqlite")
+
+    def read_secret(self) -> bytes:
+        """Return the carrier's secret, whatever the file's permissions. Raises StoreDamaged."""
+        try:
+            return bytes.fromhex((self.root / "secret").read_text())
+        except (OSError, ValueError):
+            raise StoreDamaged("the file is missing or damaged", where=str(self.root / "secret")) from None
 
     def name_of(self, path: Path | str) -> str:
         """Return a path as it is within the carrier's directory."""

@@ -8,7 +8,7 @@ from typing import Final
 
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.audit.context import Report, Unchecked
-from ledgerd.carrier.audit.figures import RecordFigures
+from ledgerd.carrier.audit.figures import PARTS, RecordFigures
 
 LISTED_CHANGES_MAX: Final = 50
 NO_EVIDENCE: Final = (
@@ -76,6 +76,18 @@ def _describe_figures(report: Report) -> Iterator[str]:
     ]
     heads = ["partner", "currency", "calls", "minutes", "revenue", "cost", "open calls", "unpriced"]
     yield from _section("Answered calls", _table(heads, accounts) if accounts else ["none"])
+    if report.held_calls:
+        yield f"  Not included: {format_count(report.held_calls, 'held call')}, which at least one account lacks."
+    parts = [
+        [
+            each.partner,
+            f"{each.side} in {each.currency}",
+            *(f"{Decimal(amount):,.4f}" for amount in (*each.parts.values(), each.total)),
+        ]
+        for each in report.reconciliation
+    ]
+    heads = ["partner", "", *(name.replace("_", " ") for name in PARTS), "total"]
+    yield from _section("From statements to revenue and cost", _table(heads, parts))
     yield from _section("Records", (line for each in report.records for line in _describe_records(each)))
     yield from _section("Chain IDs", (f"{each.name}: {each.chain_id}" for each in report.chains))
     balances = [

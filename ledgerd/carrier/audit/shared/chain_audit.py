@@ -42,6 +42,9 @@ _BILLABLE: Final = """SELECT side.*, if(is_valued, coalesce(is_open, true), NULL
     FROM side LEFT JOIN (SELECT key, partner, is_open FROM dated) USING (key, partner)
         LEFT JOIN (SELECT partner, tolerance_ms IS NOT NULL AS is_valued FROM account) USING (partner)
     WHERE is_ours AND NOT is_duplicate"""
+_VOID: Final = """SELECT key FROM record WHERE is_further OR talk_ms > 0 AND place IN (
+    SELECT place FROM side WHERE is_ours AND (is_duplicate OR is_corrected AND talk_ms = 0))"""
+"""The partner's records are no further sides of ours."""
 _OURS: Final = "SELECT partner, currency, is_open, is_matched, unnest(ours) FROM dated WHERE ours.is_answered"
 _UNPROVEN: Final = {
     "prices, duplicates, corrections, statements, and that no record is left out, for lack of keys": """
@@ -86,12 +89,12 @@ class SharedChainAudit:
         work.load("record", RecordRow, self._rows)
         if summary is None:
             return
-        context.report.records.append(sum_records(work, files.name, context.period))
         if files.database.exists():
             work.attach(files.database)
         if not files.database.exists() or work.value("SELECT min(format) FROM book.about") < FIRST_READABLE_FORMAT:
             if self.mail.accepted:
                 self._findings.skip(f"The calls on chain {files.name}: its database is missing or has an early format")
+            context.report.records.append(sum_records(work, files.name, context.period, "SELECT 0 WHERE false"))
             return
         accounts = self._load_accounts()
         self._findings.outdated = set(self._find_outdated(accounts))
@@ -104,6 +107,7 @@ class SharedChainAudit:
             in_period = f"FROM ({calls}) WHERE {within_sql('start_ms', context.period)}"
             work.skip_calls(f"On chain {files.name}: {what}", in_period)
         context.report.accounts += sum_accounts(work, files.name, _BILLABLE, context.period)
+        context.report.records.append(sum_records(work, files.name, context.period, _VOID))
 
     def _add(self, transaction: FinalTransaction) -> None:
         sender, read_ms = transaction.sender, self._scope.read_ms(shifts=2)
