@@ -25,6 +25,7 @@ from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.account_pages.page_requests import Upload
 from ledgerd.carrier.accounts.former_vaults import vaults_of
 from ledgerd.carrier.billing.legs.moved_calls import read_moved_keys
+from ledgerd.carrier.billing.legs.rereading import find_unapplied
 from ledgerd.carrier.billing.sums.account_calls import require_calls
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.installation.invoice_checks import FINDINGS, PACKAGE, CheckSummary, FileKind, StoredChecks
@@ -259,6 +260,8 @@ def _prepare(
         raise ServiceDown("the account's calls are still being read", hint=_RETRY)
     if not (agreements := follower.terms_with(partner)):
         raise ConfigError(f"there is no account with {partner} on this chain")
+    if find_unapplied(follower.tables, agreements):
+        raise ServiceDown("the account's calls are still being priced again", hint=_RETRY)
     if agreements[-1].schedule is not None:
         schedule = OwnRates(runner.chain.carrier, partner).read_schedule()
         agreements[-1] = dataclasses.replace(agreements[-1], schedule=schedule)
