@@ -23,7 +23,6 @@ from ledgerd.carrier.duplicates.call_ends import CallEnds
 from ledgerd.carrier.duplicates.call_matcher import CallMatcher, Finding
 from ledgerd.carrier.duplicates.chain_vaults import ChainVaults
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
-from ledgerd.carrier.duplicates.fingerprints import make_fingerprints
 from ledgerd.carrier.duplicates.interrupted_steps import InterruptedSteps
 from ledgerd.carrier.duplicates.same_call import Doubt
 from ledgerd.carrier.duplicates.sightings import name_of
@@ -68,16 +67,12 @@ class RepeatFinder:
         """By a call's index, the partners that get it again."""
         self._planned: list[tuple[Fingerprint, Delivery]] = []
 
-    def look_up(self, calls: Sequence[tuple[RoutedCall, ReadCall]]) -> Iterable[int]:
+    def look_up(self, calls: Sequence[tuple[RoutedCall, ReadCall]], fingerprints: list[Fingerprint]) -> Iterable[int]:
         """Read what is known of the step's calls; return their indexes in the order in which to route them."""
         if not calls:
             return ()
         self._calls, delivered = calls, self._earlier.delivered
-        unprepared = [read for routed, read in calls if routed.fingerprint is None]
-        made = iter(
-            make_fingerprints(delivered.keys, [read.call for read in unprepared], [read.trunks for read in unprepared])
-        )
-        self._fingerprints = [routed.fingerprint or next(made) for routed, _ in calls]
+        self._fingerprints = fingerprints
         self._earlier.interrupted.refresh()
         self._matcher = CallMatcher(
             delivered, self._ends, [read for _, read in calls], self._fingerprints, partial(_documents_of, calls)

@@ -5,8 +5,8 @@ Source: docs/operate/trunks.md, "Calls that need a decision".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -24,9 +24,6 @@ from ledgerd.intake.cdr.trunks.call_numbers import CalledNumber, NumberReader
 from ledgerd.intake.cdr.trunks.call_sides import CallSides
 from ledgerd.intake.cdr.trunks.format_evidence import EvidenceRecorder, FormatEvidence
 from ledgerd.intake.cdr.trunks.matching import MatchKey
-
-CHUNK_CALLS: Final = 250
-"""So many calls are examined together. Their parsed CDRs are in memory meanwhile."""
 
 
 class ReadCall(NamedTuple):
@@ -113,26 +110,26 @@ def examine_calls(
     *,
     region: str,
     usual_format: Callable[[str], str | None],
-) -> Iterator[tuple[ReadCall, Examination]]:
+) -> list[tuple[ReadCall, Examination]]:
     """Match the trunks of new calls, and read their numbers.
 
     Each step is done for many calls before the next one, which takes a fifth less time than one call after the other.
     """
     matcher = table.references.matcher
-    for first in range(0, len(calls), CHUNK_CALLS):
-        chunk = calls[first : first + CHUNK_CALLS]
-        all_sides = list(map(CallSides.of_call, chunk))
-        all_trunks = list(map(_parse_trunks, chunk, all_sides))
-        keys = list(map(matcher.key_of, all_sides))
-        routes = [
-            table.route_new(call, trunks, matcher.resolve(key), now_ms)
-            for call, trunks, key in zip(chunk, all_trunks, keys, strict=True)
-        ]
-        recorders = [EvidenceRecorder(usual_format) for _ in chunk]
-        readers = [NumberReader(region, evidence) for evidence in recorders]
-        reads = list(map(ReadCall.of, chunk, routes, readers, all_trunks, all_sides))
-        for read, trunks, key, evidence in zip(reads, all_trunks, keys, recorders, strict=True):
-            yield read, Examination(trunks, key, read.called, read.callers, evidence.assumed, evidence.shown)
+    all_sides = list(map(CallSides.of_call, calls))
+    all_trunks = list(map(_parse_trunks, calls, all_sides))
+    keys = list(map(matcher.key_of, all_sides))
+    routes = [
+        table.route_new(call, trunks, matcher.resolve(key), now_ms)
+        for call, trunks, key in zip(calls, all_trunks, keys, strict=True)
+    ]
+    recorders = [EvidenceRecorder(usual_format) for _ in calls]
+    readers = [NumberReader(region, evidence) for evidence in recorders]
+    reads = map(ReadCall.of, calls, routes, readers, all_trunks, all_sides)
+    return [
+        (read, Examination(trunks, key, read.called, read.callers, evidence.assumed, evidence.shown))
+        for read, trunks, key, evidence in zip(reads, all_trunks, keys, recorders, strict=True)
+    ]
 
 
 def _parse_trunks(call: SourceCall, sides: CallSides) -> list[Trunk]:

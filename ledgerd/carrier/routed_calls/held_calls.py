@@ -18,7 +18,6 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.routed_calls.manifests import RowFate
 from ledgerd.carrier.routed_calls.open_sides import (
     NUMBER_FORMAT,
@@ -86,12 +85,12 @@ _decode: Final = msgspec.msgpack.Decoder(Documents).decode
 
 
 class PreparedSide(msgspec.Struct, array_like=True, gc=False):
-    """A worker's result for one delivery of a call."""
+    """One delivery of a new call."""
 
     chain: str
     slip: RoutingSlip
     record: PreparedRecord | None = None
-    """None if the chain's agent has to build it."""
+    """From a worker; None if the chain's agent has to build it."""
 
 
 @dataclass(slots=True)
@@ -124,10 +123,8 @@ class RoutedCall:
     """What its documents say; None until it is routed."""
     bare: SourceCall | None = None
     """As in ``AssembledCall``, if it was joined from several documents."""
-    fingerprint: Fingerprint | None = None
-    """Set if a worker has computed it."""
     prepared: Sequence[PreparedSide] = ()
-    """From a worker, for each of its deliveries; empty unless the router has decided on the same ones."""
+    """For each of its deliveries; empty if it is held, repeats an earlier call, or has a number in doubt."""
     sides: dict[tuple[str, str], SideOfCall] = field(default_factory=dict)
     """For the routing slips, by ``CallRoute.side``."""
     open_sides: Sequence[OpenSide] = ()
@@ -155,7 +152,7 @@ class RoutedCall:
         assert call is not None
         for side in self.prepared:
             if side.slip.account == delivery.account and side.chain == delivery.chain:
-                return RoutedSide(self.documents, call, call, side.slip, side.record)
+                return RoutedSide(self.documents, call, self.bare or call, side.slip, side.record)
         slip = make_slip(call, delivery, self.sides, is_repeat=self.is_repeat)
         return RoutedSide(self.documents, call, self.bare or call, slip)
 

@@ -39,12 +39,13 @@ from ledgerd.carrier.routed_calls.router_tables import create_tables, create_tab
 from ledgerd.carrier.routed_calls.table import HOLD_MS, RoutingTable
 from ledgerd.carrier.router.chain_inlets import ChainInlet, Committer, groups_to_spool
 from ledgerd.carrier.router.forgotten_calls import ForgottenCalls, mark_forgotten
-from ledgerd.carrier.router.local_workers import READ_DOCUMENTS, LocalWorkers
+from ledgerd.carrier.router.preparation import Preparer
 from ledgerd.carrier.router.recorded_cdrs import CdrRecovery
 from ledgerd.carrier.router.recovery.erased_cdrs import ErasedCdrs
 from ledgerd.carrier.router.recovery.past_counts import PastCounts
 from ledgerd.carrier.router.recovery.table_copies import TableCopies
 from ledgerd.carrier.router.sorter import CallSorter, SortedCalls
+from ledgerd.carrier.router.step_size import READ_BYTES, READ_DOCUMENTS
 from ledgerd.carrier.router.unjoined_calls import UnjoinedCalls
 from ledgerd.carrier.router.work_plans import WorkPlans
 from ledgerd.carrier.sources.source_log import SourceLog
@@ -56,7 +57,7 @@ from ledgerd.intake.agent.agent_service import VaultLocation
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
-from ledgerd.intake.agent.spool.spool import RESERVE_BYTES
+from ledgerd.intake.agent.spool.spool import RESERVE_BYTES, Batch
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.emergency import documents_with, emergency_search_texts
 from ledgerd.intake.cdr.partner_references import PartnerReferences
@@ -142,7 +143,6 @@ class Router(SpoolService):
             raise
         self.intake.senders = self.sources.senders
         self.examined_by_workers = 0
-        self._workers = LocalWorkers(self._spool, self.plans, self.numbers.evidence)
         self._position = self._spool.cursor
         end_row = self.manifests.stored_end_row
         self._row_before_gap = None if end_row == self._position.sequence else end_row
@@ -251,7 +251,6 @@ class Router(SpoolService):
         self._start_tasks({"router": self._run(), "upkeep": self._run_upkeep()})
 
     async def _finish_work(self) -> None:
-        await self._in_thread(self._workers.stop)
         with contextlib.suppress(StoreError):
             await self._in_thread(self.copies.save)
 
@@ -351,7 +350,7 @@ class Router(SpoolService):
             await self._clean_spool()
             if not is_busy:
                 examine_s = (self._examine_due_ms - steady_ms()) / 1000
-                has_timers = self._waiting.count or self._workers.are_running or self.earlier.vaults.unread
+                has_timers = self._waiting.count or self.earlier.vaults.unread
                 await _wait(grown, IDLE_S if has_timers else max(examine_s, IDLE_S))
             else:
                 self._pace.note_commit(clock(), self._position.sequence - first)
@@ -368,7 +367,15 @@ class Router(SpoolService):
         """Route the next documents and held calls; return whether there was anything to do. Raises StoreError."""
         time_ms, chains = self._settings.now_ms(), self.chains
         is_remembering = bool(self.earlier.vaults.unread) and await self._in_thread(partial(self._remember, time_ms))
-        result = SortedCalls(self.table, time_ms, self.numbers, RepeatFinder(self.earlier, self.table, chains, time_ms))
+        preparer = Preparer(
+            table=self.table,
+            now_ms=time_ms,
+            region=self.numbers.region,
+            usual_format=self.numbers.evidence.usual_format,
+            fingerprint_keys=self.earlier.delivered.keys,
+        )
+        repeats = RepeatFinder(self.earlier, self.table, chains, time_ms)
+        result = SortedCalls(self.table, time_ms, self.numbers, preparer, repeats)
         arrived = self._spool.end.sequence
         end, examined = await self._in_thread(partial(self._sort, result))
         self._is_behind = end.sequence < arrived or examined is not None or result.has_more_due or is_remembering
@@ -392,7 +399,7 @@ class Router(SpoolService):
 
     def _sort(self, result: SortedCalls) -> tuple[SpoolPosition, int | None]:
         """Fill ``result``; return the position after its documents, and the next value of ``_examine_after``."""
-        batch = self._workers.read(self._position, result.table, result.now_ms)
+        batch = self._read_spool()
         self._oldest_ms = batch.frames[0].time_ms if batch.frames else None
         with batch_turn(len(batch.frames)):
             self.sorter.sort_new(batch, result, self.plans.trunks_version(result.table))
@@ -407,6 +414,9 @@ class Router(SpoolService):
                 self._examine_soon()
         result.repeats.begin_deliveries()
         return batch.end, examined
+
+    def _read_spool(self) -> Batch:
+        return self._spool.read(self._position, count_max=READ_DOCUMENTS, bytes_max=READ_BYTES)
 
     def _examine_soon(self, delay_s: float = 0.0) -> None:
         self._examine_due_ms = min(self._examine_due_ms, steady_ms() + round(1000 * (delay_s or RETRY_S)))

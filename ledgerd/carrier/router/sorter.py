@@ -8,7 +8,7 @@ Source: docs/operate/service.md, "Where a call goes".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final
@@ -19,20 +19,21 @@ from ledger.codec import encode
 from ledger.errors import LedgerError
 from ledgerd.carrier.duplicates.repeats import RepeatFinder
 from ledgerd.carrier.duplicates.same_call import Doubt
-from ledgerd.carrier.routed_calls.examination import Examination, ReadCall, Verdict, examine_calls, judge_calls
+from ledgerd.carrier.routed_calls.examination import ReadCall, Verdict, judge_calls
+from ledgerd.carrier.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.routed_calls.held_calls import DAMAGED, Documents, RoutedCall
 from ledgerd.carrier.routed_calls.manifests import RowCount, RowFate, RowSource, count_rows
 from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT
 from ledgerd.carrier.routed_calls.quotes import PriceCalls
 from ledgerd.carrier.routed_calls.table import Delivery, RoutingTable
-from ledgerd.carrier.router.preparation import PreparedCall, decode_prepared_call
+from ledgerd.carrier.router.preparation import Preparer, WorkerResult, decode_worker_result
 from ledgerd.intake.agent.building.call_assembly import AssembledCall, JoinTimeouts, assemble_calls, document_role
 from ledgerd.intake.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.intake.agent.building.routed_sides import BatchReceipt
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.agent.spool.spool import Batch
-from ledgerd.intake.cdr.call_routes import CallRoute
+from ledgerd.intake.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, merge_key
 from ledgerd.intake.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number
@@ -45,7 +46,7 @@ CALLS_DUE: Final = 1_000
 _EXPORT_MARK: Final = EXPORT_ID_FIELD.encode()
 _row_source: Final = lru_cache(maxsize=64)(RowSource)
 _AS_PREPARED: Final = Verdict({}, [])
-"""For a call without an open side, whose numbers are already in a worker's routing slips."""
+"""For a call without an open side, whose numbers are already in its routing slips."""
 
 
 class NewCall(msgspec.Struct, gc=False):
@@ -53,8 +54,8 @@ class NewCall(msgspec.Struct, gc=False):
 
     routed: RoutedCall
     call: SourceCall
-    prepared: PreparedCall | None = None
-    """From a worker with the same trunks."""
+    from_worker: WorkerResult | None = None
+    """Set if a worker with the same trunks has prepared it."""
 
 
 @dataclass(slots=True)
@@ -64,6 +65,7 @@ class SortedCalls:
     table: RoutingTable
     now_ms: int
     numbers: NumberReader
+    preparer: Preparer
     repeats: RepeatFinder
     calls: list[RoutedCall] = field(default_factory=list)
     deliveries: dict[str, list[tuple[RoutedCall, Delivery]]] = field(default_factory=dict)
@@ -89,6 +91,7 @@ class SortedCalls:
     """Each row that was read from the spool, with its call or else its fate."""
     damaged_rows: int = 0
     _read: list[tuple[RoutedCall, ReadCall]] = field(default_factory=list)
+    _fingerprints: list[Fingerprint] = field(default_factory=list)
 
     @property
     def changes_parts(self) -> bool:
@@ -103,46 +106,45 @@ class SortedCalls:
 
     def add_new(self, calls: Sequence[NewCall]) -> None:
         """Find the routes of new calls. ``finish`` acts on them."""
-        evidence, examined = self.numbers.evidence, self._examine([new.call for new in calls if new.prepared is None])
+        evidence = self.numbers.evidence
+        prepared_here = self.preparer.prepare([new.call for new in calls if new.from_worker is None])
         for new in calls:
-            routed, prepared = new.routed, new.prepared
-            if prepared is None:
-                read, examination = next(examined)
-            else:
-                examination = prepared.examination
-                read = examination.to_read_call(new.call, self.table, self.now_ms)
-            if not examination.agrees_with(evidence):
+            prepared = (
+                next(prepared_here) if new.from_worker is None else self.preparer.adopt(new.call, new.from_worker)
+            )
+            if not prepared.examination.agrees_with(evidence):
                 # The calls before it have changed what is known of its trunk's number format.
-                ((read, examination),) = self._examine([new.call])
-            elif prepared is not None:
-                routed.fingerprint = prepared.fingerprint
-                routed.prepared = prepared.sides if prepared.expects(read.route) else ()
+                (prepared,) = self.preparer.prepare([new.call])
+            elif new.from_worker is not None:
                 self.examined_by_workers += 1
-            for trunk, number_format in examination.shown_formats:
+            for trunk, number_format in prepared.examination.shown_formats:
                 evidence.add(trunk, number_format)
+            read = prepared.read
+            new.routed.prepared = prepared.sides
             self.trunks += read.trunks
             self.ambiguous += read.route.matched.is_ambiguous
             self.routes.update(read.route.routes)
-            self._read.append((routed, read))
+            self._read.append((new.routed, read))
+            self._fingerprints.append(prepared.fingerprint)
 
-    def _examine(self, calls: Sequence[SourceCall]) -> Iterator[tuple[ReadCall, Examination]]:
-        region, usual_format = self.numbers.region, self.numbers.evidence.usual_format
-        return examine_calls(calls, self.table, self.now_ms, region=region, usual_format=usual_format)
-
-    def add_held(self, routed: RoutedCall, call: SourceCall) -> None:
-        """Find the present route of a held call. ``finish`` acts on it."""
-        trunks = trunks_of_call(call)
-        route = self.table.route(call, trunks, self.now_ms, routed.sent, routed.routes)
-        self.routes.update(route.routes)
-        self._read.append((routed, ReadCall.of(call, route, self.numbers, trunks)))
+    def add_held(self, calls: Sequence[NewCall]) -> None:
+        """Find the present routes of held calls. ``finish`` acts on them."""
+        reads = []
+        for held in calls:
+            trunks = trunks_of_call(held.call)
+            route = self.table.route(held.call, trunks, self.now_ms, held.routed.sent, held.routed.routes)
+            self.routes.update(route.routes)
+            reads.append(ReadCall.of(held.call, route, self.numbers, trunks))
+        self._read += zip([held.routed for held in calls], reads, strict=True)
+        self._fingerprints += self.preparer.fingerprints_of(reads)
 
     def finish(self, price_calls: PriceCalls) -> None:
         """Decide which of the added calls to deliver, and which to hold."""
-        indexes = self.repeats.look_up(self._read)
+        indexes = self.repeats.look_up(self._read, self._fingerprints)
         undecided = {
             index: read
             for index, (routed, read) in enumerate(self._read)
-            if not routed.prepared or read.route.unknown_side
+            if not routed.prepared or (read.route.unknown_side and talk_seconds(read.call))
         }
         verdicts = dict(
             zip(undecided, judge_calls([*undecided.values()], price_calls, self.table, self.now_ms), strict=True)
@@ -225,7 +227,7 @@ class CallSorter:
             result.dead.append(DeadLetter(damage.data, 0, "spool", reason))
             result.damaged_rows += damage.records
         frames, calls = batch.frames, list[NewCall]()
-        results = [decode_prepared_call(frame.prepared, trunks_version) if frame.prepared else None for frame in frames]
+        results = [decode_worker_result(frame.prepared, trunks_version) if frame.prepared else None for frame in frames]
         sources = list(map(self._read_row, frames, results))
         fates = list[RoutedCall | RowFate]()
         for frame, source, prepared in zip(frames, sources, results, strict=True):
@@ -238,7 +240,7 @@ class CallSorter:
         result.add_new(calls)
         result.rows += zip(map(_source_of, frames), fates, strict=True)
 
-    def _read_row(self, frame: Frame, prepared: PreparedCall | None) -> Source | str:
+    def _read_row(self, frame: Frame, prepared: WorkerResult | None) -> Source | str:
         reading = frame.reading if prepared is None else prepared.reading
         return decode_call(reading, frame.document) if reading else self.parse(frame.kind, frame.document)
 
@@ -253,13 +255,15 @@ class CallSorter:
 
     def sort_held(self, calls: Iterable[RoutedCall], result: SortedCalls) -> None:
         """Route held calls again. One that can no longer be read becomes a dead letter."""
+        readable = list[NewCall]()
         for routed in calls:
             joined = self._assemble(routed.documents)
             if isinstance(joined, str):
                 result.reject_call(routed, joined)
             else:
                 routed.bare = joined.bare
-                result.add_held(routed, joined.call)
+                readable.append(NewCall(routed, joined.call))
+        result.add_held(readable)
 
     def _sort_joined(self, due_ms: int, result: SortedCalls) -> None:
         due = self._parts.due_calls(due_ms, CALLS_DUE)

@@ -5,11 +5,10 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Mapping
 from hashlib import blake2b
-from typing import Final
+from typing import Final, NamedTuple
 
 from ledgerd.carrier.duplicates.fingerprints import FingerprintKeys
 from ledgerd.carrier.routed_calls.table import RoutingTable
-from ledgerd.carrier.router.preparation import WorkPlan
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.record_builder import BuilderCopy
 from ledgerd.intake.agent.building.settings_copies import portable_adapters
@@ -17,6 +16,24 @@ from ledgerd.intake.agent.building.worker_pricing import PricingCopy
 from ledgerd.intake.cdr.platforms.base import Adapter
 
 VERSION_BYTES: Final = 8
+
+
+class WorkPlan(NamedTuple):
+    """The trunks, agreements and settings with which workers prepare calls."""
+
+    version: bytes
+    """Changes with any of them."""
+    trunks_version: bytes
+    """Changes with whatever an ``Examination`` depends on, other than the evidence of number formats."""
+    table: RoutingTable
+    adapters: Mapping[int, Adapter]
+    times: JoinTimeouts
+    region: str
+    fingerprint_keys: FingerprintKeys
+    builders: Mapping[str, BuilderCopy]
+    """By chain."""
+    pricing: PricingCopy | None
+    """For the records of the carrier's chain; None if the service has to price them."""
 
 
 class WorkPlans:

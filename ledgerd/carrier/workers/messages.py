@@ -7,7 +7,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from ledgerd.carrier.router.preparation import WorkPlan
+from ledgerd.carrier.router.work_plans import WorkPlan
 from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
 from ledgerd.intake.cdr.platforms.base import Adapter
 

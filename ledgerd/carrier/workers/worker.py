@@ -19,7 +19,6 @@ from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.python_process import run_main
-from ledgerd.carrier.router.preparation import PreparationTask, Preparer
 from ledgerd.carrier.workers.connection import Session
 from ledgerd.carrier.workers.enrolment import read_service_link
 from ledgerd.carrier.workers.messages import (
@@ -33,13 +32,12 @@ from ledgerd.carrier.workers.messages import (
     WorkerSettings,
 )
 from ledgerd.carrier.workers.offsets import ReportedOffsets
+from ledgerd.carrier.workers.plan_runner import PlanRunner
 from ledgerd.intake.agent.building.settings_copies import deserialize_settings
 from ledgerd.intake.agent.building.worker_pricing import WorkerPricer
 from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings
 from ledgerd.intake.agent.inputs.watches import Watches
-from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.intake.cdr.platforms.parsed_calls import encode_call
 from ledgerd.intake.kafka.clients import import_aiokafka, make_consumer
 
 GATHER_S: Final = 0.25
@@ -70,7 +68,7 @@ class Worker:
             self._settings: WorkerSettings = deserialize_settings(news.settings)
             plan = self._settings.plan
             self._pricer = None if plan.pricing is None else plan.pricing.remote_pricer(self._pricer)
-            self._preparer = Preparer(plan, self._pricer)
+            self._runner = PlanRunner(plan, self._pricer)
 
     async def run(self) -> NoReturn:
         """Read the topics until a request fails; then leave their groups, and raise LedgerError."""
@@ -116,17 +114,12 @@ class Worker:
 
     def _prepare(self, kind: int, found: Sequence[FoundDocument]) -> list[Cdr]:
         now_ms = steady_ms() + self._clock_offset_ms
-        frames = [
-            Frame(0, now_ms, kind, each.document, encode_call(each.source, each.document))
-            for each in found
-            if each.fault is None
-        ]
-        results = iter(self._preparer.prepare(PreparationTask(frames, self._usual_formats, now_ms)))
+        results = self._runner.run(kind, found, self._usual_formats, now_ms)
         return [
-            Cdr(each.document, next(results), "", each.line)
+            Cdr(each.document, result, "", each.line)
             if each.fault is None
             else Cdr(each.document, b"", each.fault.sentence().encode(errors="replace").decode(), each.line)
-            for each in found
+            for each, result in zip(found, results, strict=True)
         ]
 
 

@@ -76,10 +76,6 @@ class TermsCopy(NamedTuple):
             # The service then prices this partner's calls, and reports the damage.
             return b""
 
-    def local_pricer(self) -> WorkerPricer:
-        """Return a pricer that reads the service's files."""
-        return _Pricer(self, None)
-
     def remote_pricer(self, previous: WorkerPricer | None) -> WorkerPricer:
         """Return a pricer for another machine, with those copies of an earlier one that are still current."""
         return _Pricer(self, previous.copies if isinstance(previous, _Pricer) else {})
@@ -92,15 +88,14 @@ class _Pricer:
         copies: of the schedules, by name; None for one that the service does not send.
     """
 
-    def __init__(self, terms: TermsCopy, copies: Mapping[str, MemoryCopy | None] | None) -> None:
-        """copies: None to read the files instead."""
+    def __init__(self, terms: TermsCopy, copies: Mapping[str, MemoryCopy | None]) -> None:
         self._version, self._maker = terms.version, LegMaker(terms.terms)
         self._reader = NewRecordReader(self._maker, terms.links, terms.starts)
-        self._remote = {} if copies is None else terms.schedules()
+        self._remote = terms.schedules()
         self._without_rates = set(map(_partner_of, self._remote))
         self.copies: dict[str, MemoryCopy | None] = {}
         # The previous pricer's thread may be adding one.
-        for name, copy in dict(copies or {}).items():
+        for name, copy in dict(copies).items():
             if name in self._remote and copy is not None:
                 self._keep(name, copy)
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.table import RoutingTable
-from ledgerd.carrier.router.local_workers import READ_BYTES, READ_DOCUMENTS
+from ledgerd.carrier.router.step_size import READ_BYTES, READ_DOCUMENTS
 from ledgerd.carrier.service.uploads.job_process import Progress, serve_job
 from ledgerd.carrier.sources.service.call_files import Batches, OpenCallFile, open_call_file
 from ledgerd.carrier.sources.service.checks.source_messages import StatedCharges

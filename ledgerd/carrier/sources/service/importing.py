@@ -24,7 +24,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
-from ledgerd.carrier.router.local_workers import READ_DOCUMENTS
+from ledgerd.carrier.router.step_size import READ_DOCUMENTS
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier.service.uploads.job_process import run_in_process

@@ -35,8 +35,5 @@ class PricingCopy(Protocol):
     def export_schedule(self, name: str) -> bytes:
         """On the service, return a rate schedule; empty if it is outdated, unreadable or too large. Blocks."""
 
-    def local_pricer(self) -> WorkerPricer:
-        """Return a pricer that reads the service's files."""
-
     def remote_pricer(self, previous: WorkerPricer | None) -> WorkerPricer:
         """Return a pricer for another machine, with those copies of an earlier one that are still current."""

@@ -8,11 +8,13 @@ from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
 
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.legs import worker_legs
-from ledgerd.carrier.router.local_workers import LocalWorkers
-from ledgerd.carrier.router.preparation import PreparationTask, Preparer
+from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.workers.plan_runner import PlanRunner
 from ledgerd.intake.agent.building.settings_copies import deserialize_settings, serialize_settings
 from ledgerd.intake.agent.spool.frames import Frame
+from ledgerd.intake.cdr.platforms.base import FoundDocument
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.legs.test_legs import read_rows
 from tests.integration.service.virtual_kit import virtual_carrier
@@ -23,21 +25,22 @@ class Worker:
     """Prepares all that the router reads, in its thread.
 
     Attributes:
-        is_remote: it has copies of the rates, and not the service's files.
         is_current: it gets the present plan before each batch.
         fetched: the names of the schedules that it has asked for.
     """
 
     def __init__(self):
-        self.is_remote, self.is_current, self.fetched = False, True, []
-        self._preparer = self._pricer = None
+        self.is_current, self.fetched = True, []
+        self._runner = self._pricer = None
 
-    def prepare(self, plan, task):
+    def prepare(self, router, frames, now_ms):
         if self.is_current:
+            plan = router.plans.current(router.table)
             copy = deserialize_settings(serialize_settings(plan))
-            self._pricer = self._remote_pricer(copy, plan) if self.is_remote else copy.pricing.local_pricer()
-            self._preparer = Preparer(copy, self._pricer)
-        return self._preparer.prepare(task)
+            self._pricer = self._remote_pricer(copy, plan)
+            self._runner = PlanRunner(copy, self._pricer)
+        documents = [FoundDocument(frame.document) for frame in frames]
+        return self._runner.run(frames[0].kind, documents, router.numbers.evidence.usual_formats(), now_ms)
 
     def _remote_pricer(self, copy, plan):
         terms = [
@@ -54,16 +57,15 @@ class Worker:
 
 @pytest.fixture
 def worker(monkeypatch):
-    def read_and_prepare(self, start, table, now_ms):
-        batch = read(self, start, table, now_ms)
+    def read_and_prepare(router):
+        batch = read(router)
         if not batch.frames:
             return batch
-        task = PreparationTask(batch.frames, self._evidence.usual_formats(), now_ms)
-        results = worker.prepare(self._plans.current(table), task)
+        results = worker.prepare(router, batch.frames, now_ms())
         return replace(batch, frames=list(map(Frame.with_reading, batch.frames, results)))
 
-    worker, read = Worker(), LocalWorkers.read
-    monkeypatch.setattr(LocalWorkers, "read", read_and_prepare)
+    worker, read = Worker(), Router._read_spool
+    monkeypatch.setattr(Router, "_read_spool", read_and_prepare)
     return worker
 
 
@@ -103,7 +105,7 @@ def test_the_legs_of_workers_equal_the_model_and_those_that_are_rebuilt(alpha, w
     # The service examines calls again until it has learnt the number formats of their trunks.
     alpha.post_cdrs(traffic.arrivals(calls[:150]))
     alpha.wait_until_idle()
-    for worker.is_remote, some in ((False, calls[150:275]), (True, calls[275:])):
+    for some in (calls[150:275], calls[275:]):
         _, before = count_prepared(alpha)
         alpha.post_cdrs(traffic.arrivals(some))
         alpha.wait_until_idle()
@@ -117,7 +119,6 @@ def test_the_legs_of_workers_equal_the_model_and_those_that_are_rebuilt(alpha, w
 
 def test_the_service_prices_what_a_worker_has_priced_by_earlier_rates_or_not_at_all(alpha, worker, monkeypatch):
     calls, rates = make_calls(16), CENTS_A_MINUTE | {"beta": {"44": 7, "447": 20}}
-    worker.is_remote = True
     alpha.add_partners()
     alpha.wait_until_idle()
     alpha.deliver(calls[:4], "live")

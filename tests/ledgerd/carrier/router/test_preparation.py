@@ -1,8 +1,6 @@
 """Whatever a worker knew when it prepared a call, the chains get the records that they would get without it."""
 
-import asyncio
 import json
-import os
 import random
 from itertools import zip_longest
 
@@ -12,8 +10,7 @@ import pytest
 from ledger.cdr import read_records
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.routed_calls.table import ALWAYS, Destination, RoutingTable
-from ledgerd.carrier.router import local_workers
-from ledgerd.carrier.router.preparation import PreparationTask, Preparer
+from ledgerd.carrier.workers.plan_runner import PlanRunner
 from ledgerd.intake.agent.building.build_results import BuiltRecord
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.record_builder import BuilderCopy, BuilderSettings, genesis_rules
@@ -26,7 +23,6 @@ from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
 from tests.ledgerd.carrier.router.test_router import ADDRESSES, PARTNERS, Installation, cdr
 from tests.ledgerd.intake.agent.agent_kit import GENESIS
-from tests.waiting import WAIT_S
 
 KAMAILIO = int(DocumentKind.KAMAILIO)
 HELPLINE = "+448001111"
@@ -65,10 +61,8 @@ class Carrier(Installation):
 
     def new_worker(self):
         plan = deserialize_settings(serialize_settings(self.router.plans.current(self.router.table)))
-        preparer, formats = Preparer(plan), self.router.numbers.evidence.usual_formats()
-        return lambda documents, time_ms: preparer.prepare(
-            PreparationTask([Frame(0, 0, KAMAILIO, each) for each in documents], formats, time_ms)
-        )
+        runner, formats = PlanRunner(plan), self.router.numbers.evidence.usual_formats()
+        return lambda documents, time_ms: runner.run(KAMAILIO, list(map(FoundDocument, documents)), formats, time_ms)
 
     async def receive(self, documents, results=()):
         found = [
@@ -152,25 +146,6 @@ async def test_a_slip_is_not_used_for_another_delivery_than_the_worker_expected(
             await carrier.receive(documents, prepared)
         assert (helped.router.examined_by_workers, len(helped.records)) == (1, 1)
         assert helped.records == alone.records
-
-
-@pytest.mark.slow
-async def test_a_backlog_starts_processes_which_stop_when_they_are_idle(tmp_path, monkeypatch):
-    monkeypatch.setattr(local_workers, "READ_DOCUMENTS", 10)
-    monkeypatch.setattr(local_workers, "WORKERS_FROM", 20)
-    rng = random.Random(1)
-    async with Carrier(tmp_path / "alone") as alone, Carrier(tmp_path / "helped") as helped, asyncio.timeout(WAIT_S):
-        while not helped.from_workers:
-            documents = make_documents(rng, 65)
-            for carrier, cores in ((alone, {0}), (helped, {0, 1})):
-                monkeypatch.setattr(os, "sched_getaffinity", lambda _, cores=cores: cores)
-                await carrier.receive(documents)
-            await asyncio.sleep(0.2)
-        assert (helped.records, alone.from_workers) == (alone.records, 0)
-        assert helped.router._workers.are_running
-        monkeypatch.setattr(local_workers, "IDLE_MS", 0)
-        await helped.settle()
-        assert not helped.router._workers.are_running
 
 
 def test_every_platform_and_preset_can_be_copied_to_a_worker():
