@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Final
 
@@ -74,9 +74,15 @@ class TariffRates(ABC):
 
     def pricer(self, numbers: Iterable[str], from_ms: int = 0, until_ms: int = FOREVER_MS) -> Pricer:
         """Return a pricer for calls to these numbers that are answered between two instants."""
-        prefixes = {number.lstrip("0")[:length] for number in numbers for length in self.lengths}
-        terms = {number: upload.terms for number, upload in self.uploads.items()}
-        return Pricer(self.read(prefixes, from_ms, until_ms).get, self.lengths, terms)
+        return self.pricer_with(self.read(self.prefixes_of(numbers), from_ms, until_ms))
+
+    def prefixes_of(self, numbers: Iterable[str]) -> set[str]:
+        """Return the prefixes whose rates may apply to some numbers."""
+        return {number.lstrip("0")[:length] for number in numbers for length in self.lengths}
+
+    def pricer_with(self, rates: Mapping[str, list[Rate]]) -> Pricer:
+        """Return a pricer that uses results of ``read``."""
+        return Pricer(rates.get, self.lengths, {number: upload.terms for number, upload in self.uploads.items()})
 
     def look_up(self, digits: str, time_ms: int) -> list[Rate]:
         """Return the rates of a number's longest prefix at an instant, one for each condition."""

@@ -22,6 +22,7 @@ from ledgerd.carrier.billing.legs.shifted_times import ShiftedTimes
 from ledgerd.carrier.billing.terms.partner_terms import Amendment, PartnerTerms
 from ledgerd.rating.call_matching import DUPLICATE_MS
 from ledgerd.rating.schedule.database import KeptConnection
+from ledgerd.rating.schedule.kept_rates import KeptRates
 from ledgerd.rating.schedule.rates import Tariff
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 
@@ -59,6 +60,7 @@ class LegMaker:
         self._digits = dict(sorted((each.partner, each.digits) for each in terms if each.currency))
         self._digits_needed: dict[tuple[str, int], int] = {}
         self._rates: dict[Tariff, TariffRates] = {}
+        self._kept_rates = KeptRates()
         self._connections: dict[Path, KeptConnection] = {}
         self.shifts = ShiftedTimes(terms)
 
@@ -125,7 +127,7 @@ class LegMaker:
         if (schedule := self._schedules.get(tariff.partner)) is not None:
             if tariff not in self._rates:
                 self._rates[tariff] = schedule.rates(tariff, self._connection_to(schedule.path))
-            return price_legs(self._rates[tariff], calls)
+            return price_legs(self._rates[tariff], calls, self._kept_rates)
         for leg, number in calls:
             leg.prefix = number.digits[: number.shown_digits] or None
         return ""

@@ -14,6 +14,7 @@ from ledger.partner_references import UNKNOWN_ORIGIN
 from ledgerd.carrier.billing.legs.leg import Leg, PortedNumber
 from ledgerd.carrier.billing.legs.leg_facts import LegFacts
 from ledgerd.rating.decks.deck_choices import BY_LRN
+from ledgerd.rating.schedule.kept_rates import KeptRates
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import Pricer
 from ledgerd.rating.schedule.tariff_rates import TariffRates
@@ -42,7 +43,7 @@ class _Price(NamedTuple):
 _UNANSWERED: Final = _Price(units=0)
 
 
-def price_legs(rates: TariffRates, calls: Sequence[tuple[Leg, NumberToRate]]) -> str:
+def price_legs(rates: TariffRates, calls: Sequence[tuple[Leg, NumberToRate]], kept: KeptRates) -> str:
     """Give legs their prefixes and prices. Raises StoreError.
 
     Returns:
@@ -50,7 +51,7 @@ def price_legs(rates: TariffRates, calls: Sequence[tuple[Leg, NumberToRate]]) ->
     """
     numbers = [number.digits for _, number in calls] + [number.lrn for _, number in calls if number.lrn]
     times_ms = [leg.rated_ms for leg, _ in calls]
-    pricing = _Pricing(rates, rates.pricer(numbers, min(times_ms), max(times_ms) + 1))
+    pricing = _Pricing(rates, kept.pricer(rates, numbers, min(times_ms), max(times_ms)))
     for leg, number in calls:
         pricing.price(leg, number)
     return pricing.error

@@ -16,6 +16,7 @@ from ledgerd.rating.decks.price_list import load_price_list
 from ledgerd.rating.decks.rate_table import RateTerms
 from ledgerd.rating.decks.sql_rating import price_calls
 from ledgerd.rating.periods import format_day
+from ledgerd.rating.schedule import kept_rates
 from ledgerd.rating.schedule.changes import compare_rates
 from ledgerd.rating.schedule.database import KeptConnection
 from ledgerd.rating.schedule.deck_modes import choose_mode
@@ -156,6 +157,28 @@ def test_free_seconds_cost_the_same_as_in_a_file_check(store):
     prices = [pricer.price(number, 0, *times)[0] for number, *times in calls]
     assert prices == prices_in_sql(store, [text], calls)
     assert (prices[1], prices[9]) == (0, 1_000)
+
+
+@pytest.mark.parametrize(("rates_max", "read_again"), [(100, set()), (1, {"33", "44", "447"})])
+def test_kept_rates_are_read_once_for_each_day_until_there_are_too_many(store, monkeypatch, rates_max, read_again):
+    def read_and_note(prefixes, *span_ms):
+        found = read(prefixes, *span_ms)
+        fetched.update(found)
+        return found
+
+    def prices_at(time_ms):
+        pricer = kept.pricer(rates, NUMBERS[:3], time_ms, time_ms)
+        return [pricer.price(number, 0, time_ms, 60_000)[0] for number in NUMBERS[:3]]
+
+    rows = [("33", DAYS[0], 1), ("44", DAYS[0], 2), ("447", DAYS[0], 3), ("44", DAYS[2], 5)]
+    store.apply([draft(store, Deck("replace", DAYS[0], rows).text())])
+    monkeypatch.setattr(kept_rates, "RATES_MAX", rates_max)
+    rates, kept, fetched = store.read().rates(TARIFF), kept_rates.KeptRates(), set()
+    read, rates.read = rates.read, read_and_note
+    assert prices_at(DAYS[1] * DAY_MS) == [100, 200, 300]
+    fetched.clear()
+    assert (prices_at(DAYS[2] * DAY_MS - 1), fetched) == ([100, 200, 300], read_again)
+    assert prices_at(DAYS[2] * DAY_MS) == [100, 500, 300]
 
 
 def test_an_old_price_applies_only_where_the_schedule_has_none(store):
