@@ -238,7 +238,7 @@ class CallSorter:
             else:
                 fates.append(self._set_aside(frame, source, result))
         result.add_new(calls)
-        result.rows += zip(map(_source_of, frames), fates, strict=True)
+        result.rows += zip(map(_source_of, frames, sources), fates, strict=True)
 
     def _read_row(self, frame: Frame, prepared: WorkerResult | None) -> Source | str:
         reading = frame.reading if prepared is None else prepared.reading
@@ -327,6 +327,8 @@ class CallSorter:
             return f"internal error: {type(error).__name__} in adapter {adapter.name}"
 
 
-def _source_of(frame: Frame) -> RowSource:
-    is_exported = _EXPORT_MARK in frame.document
-    return _row_source(frame.kind, (is_exported and export_number(frame.document.decode("utf-8", "replace"))) or 0)
+def _source_of(frame: Frame, source: Source | str) -> RowSource:
+    if _EXPORT_MARK not in frame.document:
+        return _row_source(frame.kind, 0)
+    text = source.raw if isinstance(source, SourceCall) else frame.document.decode("utf-8", "replace")
+    return _row_source(frame.kind, export_number(text) or 0)

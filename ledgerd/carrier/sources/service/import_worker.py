@@ -74,7 +74,12 @@ def _read_calls(
     job: ImportJob, file: OpenCallFile, report: ImportReport
 ) -> Generator[Progress | NewTrunks | Batch | FileNumbers, None, StatedCharges | None]:
     request, table = job.request, RoutingTable(job.carrier, job.assigned, declared=job.declared)
-    report.names_no_trunks = not _names_trunks(file, table)
+    # An export has one cursor, so nothing else may query it once its rows are being read.
+    sampler = None if report.questions else _sampler_for(file, job, report.platform)
+    batches = _in_large_batches(file.read(IMPORTED))
+    first_documents, first_percent = next(batches)
+    first_documents = [validate_document(file.adapter, document) for document in first_documents]
+    report.names_no_trunks = not _names_trunks(file.adapter, first_documents, table)
     if report.names_no_trunks and not (request.partner or report.platform):
         report.questions.append(Question(_PARTNER_QUESTION, []))
     if request.partner and not report.names_no_trunks:
@@ -83,8 +88,14 @@ def _read_calls(
     table = RoutingTable(job.carrier, job.assigned, declared=trunks | job.declared)
     undeclared = {name: trunk for name, trunk in trunks.items() if name not in job.declared}
     is_storing = not (request.is_preview or report.questions)
-    sampler = None if report.questions else _sampler_for(file, job, report.platform)
-    for documents, percent in _in_large_batches(file.read(next(iter(trunks), IMPORTED))):
+    if report.questions:
+        sampler = None
+    if trunks:
+        # Each row gets the name of the partner's trunk, so the first ones have to be read again.
+        batches = _in_large_batches(file.read(next(iter(trunks))))
+    else:
+        batches = chain([(first_documents, first_percent)], batches)
+    for documents, percent in batches:
         batch, calls = Batch(int(file.adapter.kind), [], []), list[SourceCall]()
         for document in documents:
             source = _parse(file.adapter, document)
@@ -156,10 +167,9 @@ def _in_large_batches(batches: Batches) -> Batches:
     yield joined, 100
 
 
-def _names_trunks(file: OpenCallFile, table: RoutingTable) -> bool:
+def _names_trunks(adapter: Adapter, documents: Sequence[FoundDocument], table: RoutingTable) -> bool:
     """Return whether any of the first rows of a file has a field that shows whose call it is."""
-    documents, _ = next(_in_large_batches(file.read(IMPORTED)))
-    calls = [call for document in documents if isinstance(call := _parse(file.adapter, document), SourceCall)]
+    calls = [call for document in documents if isinstance(call := _parse(adapter, document), SourceCall)]
     has_trunk = any(trunk.value != IMPORTED for call in calls for trunk in trunks_of_call(call))
     return has_trunk or any(table.references.partners_of(call)[0] for call in calls)
 

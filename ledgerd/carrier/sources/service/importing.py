@@ -52,6 +52,7 @@ from ledgerd.file_checks.web.open_checks import choose_file_name
 from ledgerd.intake.agent.call_counts import RECEIVED, read_call_counts
 from ledgerd.intake.cdr.platforms.base import FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import decode_call
+from ledgerd.intake.cdr.redundant_figures import WINDOW_CALLS
 
 BODY_BYTES_MAX: Final = 65_536
 BACKLOG_MAX: Final = 2 * READ_DOCUMENTS
@@ -172,18 +173,20 @@ async def _check_reread(service: CarrierService, batch: Batch, request: ImportRe
 async def _store(service: CarrierService, batch: Batch, file: int) -> None:
     while service.router.backlog - service.router.unjoined_document_count > BACKLOG_MAX:  # noqa: ASYNC110 - no event
         await asyncio.sleep(PAUSE_S)
-    documents = list(map(_as_found, batch.documents))
+    # The reader has validated every row. The intake needs only the last calls, to compare their times and durations.
+    documents = [_as_found(document, has_call=False) for document in batch.documents[:-WINDOW_CALLS]]
+    documents += [_as_found(document, has_call=True) for document in batch.documents[-WINDOW_CALLS:]]
     # After a crash between these two steps, the same settings still import the rows.
     rows = list(filter(None, batch.rows))
     await service.read_router(lambda router: ImportedRows(router.vault).save(rows, now_ms(), file))
     async with service.paused_router() as router:
-        await router.intake.keep(router.adapters.by_kind[batch.kind], documents, are_filtered=True)
+        await router.intake.keep(router.adapters.by_kind[batch.kind], documents, are_good=True, are_filtered=True)
         router.hurry()
 
 
-def _as_found(document: ReadDocument) -> FoundDocument:
+def _as_found(document: ReadDocument, *, has_call: bool) -> FoundDocument:
     data, line, fault, reading = document
-    call = decode_call(reading, data) if reading else None
+    call = decode_call(reading, data) if has_call and reading else None
     return FoundDocument(data, FieldError(fault) if fault else None, line, call, reading)
 
 

@@ -37,8 +37,8 @@ class RowDigest(NamedTuple):
         # An export's own IDs number its equal rows.
         call_id = "" if call.call_id == call.from_tag else call.call_id
         reading = call.setup_ms, call.answer_ms, call.end_ms, call.caller, call.callee, call_id
-        cells = _written_row(call, adapter)
-        return cls(*(sha256(msgspec.json.encode(value)).digest() for value in (cells, [cells, reading])))
+        cells = msgspec.json.encode(_written_row(call, adapter))
+        return cls(sha256(cells).digest(), sha256(b"[%b,%b]" % (cells, msgspec.json.encode(reading))).digest())
 
 
 def _written_row(call: SourceCall, adapter: Adapter) -> str | list[str]:
