@@ -8,7 +8,6 @@ Source: docs/operate/duplicates.md.
 from __future__ import annotations
 
 import sqlite3
-from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
 from operator import itemgetter
@@ -16,7 +15,6 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.duplicates.doubtful_cdrs import DoubtfulCdrs
 from ledgerd.carrier.duplicates.fingerprints import CALLER_BITS, FingerprintKeys
 from ledgerd.carrier.duplicates.paired_calls import PairedCalls
@@ -34,6 +32,7 @@ from ledgerd.carrier.duplicates.sightings import (
     read_platforms,
     unpack_sighting,
 )
+from ledgerd.carrier.duplicates.zone_comparisons import ZoneComparisons
 from ledgerd.carrier.routed_calls.fingerprint import (
     CALL_ID_BITS,
     CALL_ID_MASK,
@@ -48,7 +47,6 @@ from ledgerd.carrier.routed_calls.withdrawn_calls import WithdrawnCall
 from ledgerd.intake.vault.vault import Vault
 
 _INSERT_ROWS: Final = 90
-_AROUND_MS: Final = (-2 << NUMBER_SLOT_BITS, 2 << NUMBER_SLOT_BITS)
 _FINGERPRINT: Final = "offset_ms, talk_ms, identity, outcome, content, trunks, origin"
 _SELECTED: Final = f"call.key, {_FINGERPRINT}, encoded"
 _WITH_DELIVERIES: Final = "delivered_call AS call LEFT JOIN delivery ON number IN (first, second)"
@@ -84,6 +82,13 @@ class Wanted(NamedTuple):
     answered_callers: set[int]
 
 
+class FoundKeys(NamedTuple):
+    """The result of a search without an index."""
+
+    keys: list[int]
+    rows_read: int
+
+
 class DeliveredCalls:
     """The delivered calls in the router's vault. Methods block, and raise StoreError."""
 
@@ -92,8 +97,7 @@ class DeliveredCalls:
         self.doubts = DoubtfulCdrs(vault)
         self.copies = RecordedCopies(vault)
         self.pairs = PairedCalls(vault)
-        self.zone_comparisons: dict[tuple[int, int], deque[int | None]] = {}
-        """See ``zone_copies.RecentComparisons``."""
+        self.zone_comparisons = ZoneComparisons()
         self.keys = FingerprintKeys(vault.content_hash(b"delivered calls"), vault.content_hash(b"answered calls"))
         create_tables(vault)
 
@@ -123,14 +127,15 @@ class DeliveredCalls:
         with self._vault.read_connection() as db:
             return msgspec.json.decode(db.execute(query, (str(sorted(slots)), *values)).fetchone()[0], type=list[int])
 
-    def keys_with_called_number(self, key_slots: Collection[int], hashes: Collection[int]) -> list[int]:
+    def keys_with_called_number(self, key_slots: Collection[int], hashes: Collection[int]) -> FoundKeys:
         """Return the keys of the CDRs in some slots of a key that have one of some hashes of a called number."""
-        query = f"""SELECT json_group_array(call.key) FROM json_each(?) AS slot CROSS JOIN delivered_call AS call
-            WHERE call.key >= slot.value << {CALL_ID_BITS} AND call.key < slot.value + 1 << {CALL_ID_BITS}
-                AND identity >> {CALLED_SHIFT} IN (SELECT value FROM json_each(?))"""  # noqa: S608 - constants
+        query = f"""SELECT count(*), json_group_array(call.key)
+                FILTER (WHERE identity >> {CALLED_SHIFT} IN (SELECT value FROM json_each(:hashes)))
+            FROM json_each(:slots) AS slot CROSS JOIN delivered_call AS call
+            WHERE call.key >= slot.value << {CALL_ID_BITS} AND call.key < slot.value + 1 << {CALL_ID_BITS}"""  # noqa: S608 - constants
         with self._vault.read_connection() as db:
-            (keys,) = db.execute(query, (str(sorted(key_slots)), str([*hashes]))).fetchone()
-        return msgspec.json.decode(keys, type=list[int])
+            rows, keys = db.execute(query, {"slots": str(sorted(key_slots)), "hashes": str([*hashes])}).fetchone()
+        return FoundKeys(msgspec.json.decode(keys, type=list[int]), rows)
 
     def keys_of_long_calls(self, call_ids: Collection[int]) -> list[int]:
         """Return the keys of the long calls that have one of some hashes of a Call-ID."""
@@ -193,10 +198,7 @@ class DeliveredCalls:
         by_slot = {(cdr.key >> NUMBER_SLOT_SHIFT, cdr.source, cdr.platform): cdr for cdr in cdrs}
         slots = {(cdr.number_slot, cdr.writer) for cdr in by_slot.values()}
         db.executemany("INSERT OR IGNORE INTO source_slot VALUES (?, ?)", slots)
-        # One CDR stands for its slot, which may reach into another day.
-        self.pairs.forget(
-            {(cdr.setup_ms + margin_ms) // DAY_MS for cdr in by_slot.values() for margin_ms in _AROUND_MS}
-        )
+        self.pairs.forget(db, {cdr.number_slot for cdr in by_slot.values()})
         db.executemany("INSERT OR IGNORE INTO shared_call_ids VALUES (?, ?)", layouts)
 
     def mark_separate(self, documents: Iterable[bytes], now_ms: int) -> None:

@@ -204,9 +204,14 @@ class NearbyCalls:
             if name not in self._by_name:
                 self.add(sighting)
 
-    def read_by_called_number(self, key_slots: Collection[int], hashes: Collection[int]) -> None:
-        """Add the stored CDRs of some minutes that have one of some hashes of a called number. Raises StoreError."""
-        self.read(self._delivered.keys_with_called_number(key_slots, hashes))
+    def read_by_called_number(self, key_slots: Collection[int], hashes: Collection[int]) -> int:
+        """Add the stored CDRs of some minutes that have one of some hashes of a called number.
+
+        Returns how many CDRs these minutes have. Raises StoreError.
+        """
+        found = self._delivered.keys_with_called_number(key_slots, hashes)
+        self.read(found.keys)
+        return found.rows_read
 
     def with_called_number(self, slot: int, called: int) -> Sequence[Sighting]:
         """Return the CDRs of a slot that have a hash of a called number."""

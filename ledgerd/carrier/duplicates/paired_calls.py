@@ -3,14 +3,19 @@
 It does so if a fifth of the partner's answered calls of the day, and at least 20, come in pairs. The calls of a pair
 have equal hashes of their numbers, starts within 2 s and durations within 1 s.
 
+Those hashes are equal only within a slot of four minutes. So the counts are stored by slot, and a slot's calls are read
+again only after they have changed.
+
 Source: docs/operate/duplicates.md, "A source that reports calls twice".
 """
 
 from __future__ import annotations
 
 import sqlite3
+import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator
+from functools import cache, partial
 from typing import Final, NamedTuple
 
 import msgspec
@@ -21,25 +26,37 @@ from ledgerd.carrier.duplicates.sightings import (
     CALLED_SHIFT,
     CALLER_SHIFT,
     decode_passage,
+    pack_source,
     read_platforms,
     unpack_sighting,
 )
-from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_SHIFT, UNDONE, Fingerprint, first_key_at
+from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS, UNDONE, Fingerprint, first_key_at
 from ledgerd.intake.vault.vault import Vault
 
 ONE_IN: Final = 5
 CALLS_MIN: Final = 20
-_ANSWERED: Final = "delivered_call WHERE key >= :first AND key < :end AND talk_ms > 0 AND first"
+COMMIT_CALLS: Final = 20_000
+"""A transaction ends with the slot in which it has read so many answered calls, because the router waits for it."""
+PAUSE_S: Final = 0.001
+"""Between two transactions. Without it, this thread would take the vault again before one that is waiting."""
+_ANSWERED: Final = (
+    "delivered_call WHERE key >= :first AND key < :end AND talk_ms > 0 AND first AND origin IS NOT :undone"
+)
 _CALLS_BY_DELIVERY: Final = f"SELECT first, second, count(*) FROM {_ANSWERED} GROUP BY first, second"  # noqa: S608 - a constant
-_WITH_EQUAL_NUMBERS: Final = f"""SELECT json_group_array(json(calls)) FROM (
-    SELECT json_group_array(
-        json_array(key, offset_ms, talk_ms, identity, outcome, content, trunks, hex(origin), first, second)) AS calls
-    FROM {_ANSWERED} AND identity >> {CALLED_SHIFT} > 0
-    GROUP BY key >> {NUMBER_SLOT_SHIFT}, identity >> {CALLER_SHIFT} HAVING count(*) > 1)"""  # noqa: S608 - constants
+_WITH_EQUAL_NUMBERS: Final = f"""SELECT json_group_array(
+        json_array(key, offset_ms, talk_ms, identity, outcome, content, trunks, hex(origin), first, second))
+    FROM {_ANSWERED} AND identity >> {CALLER_SHIFT} IN (
+        SELECT identity >> {CALLER_SHIFT} FROM {_ANSWERED} AND identity >> {CALLED_SHIFT} > 0
+        GROUP BY 1 HAVING count(*) > 1)"""  # noqa: S608 - constants
 """The result is one value, because a thread has to wait for the interpreter after each row that it fetches."""
+_UNCOUNTED: Final = "SELECT slot FROM uncounted_slot WHERE slot >= ? AND slot < ?"
+_PAIRED: Final = f"""SELECT day, partner, sum(pairs), sum(seconds) FROM slot_pairs
+    WHERE slot >= ? AND slot < ? AND day = ? GROUP BY partner
+    HAVING 2 * sum(pairs) >= {CALLS_MIN} AND {ONE_IN} * 2 * sum(pairs) >= sum(answered)
+    ORDER BY partner"""  # noqa: S608 - constants
 
 
-class _Row(msgspec.Struct, array_like=True):
+class _Row(msgspec.Struct, array_like=True, gc=False):
     key: int
     offset_ms: int
     talk_ms: int
@@ -51,7 +68,7 @@ class _Row(msgspec.Struct, array_like=True):
     first: int
     second: int
 
-    def fingerprint(self, platforms: Sequence[int]) -> Fingerprint:
+    def fingerprint(self, platforms: list[int]) -> Fingerprint:
         hashes = self.identity, self.outcome, self.content, self.trunks
         return unpack_sighting(
             (self.key, self.offset_ms, self.talk_ms, *hashes, bytes.fromhex(self.origin)), platforms
@@ -75,16 +92,18 @@ class PairedDay(NamedTuple):
 
 
 class PairedCalls:
-    """Judges each day on demand, and again once its calls have changed. Methods block, and raise StoreError."""
+    """Counts pairs, and judges each day on demand. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
         self._judged: dict[int, list[PairedDay]] = {}
 
-    def forget(self, days: Iterable[int] | None = None) -> None:
-        """Note that the calls of some days, or of all, are changing. The vault's transaction must be open."""
-        for day in list(self._judged) if days is None else days:
-            self._judged.pop(day, None)
+    def forget(self, db: sqlite3.Connection, slots: Collection[int]) -> None:
+        """Note that the calls of some slots are changing, in the open transaction of ``db``."""
+        db.executemany("INSERT OR IGNORE INTO uncounted_slot VALUES (?)", [(slot,) for slot in slots])
+        for slot in slots:
+            for day in _days_of(slot):
+                self._judged.pop(day, None)
 
     def was_judged(self, day: int) -> bool:
         """Return whether ``find`` would read nothing for a day."""
@@ -93,45 +112,94 @@ class PairedCalls:
     def find(self, days: Iterable[int]) -> Iterator[PairedDay]:
         """Yield those of some days on which a partner has too many pairs."""
         for day in days:
-            # The connection is not lent during a transaction, so no result is older than the last ``forget``.
-            with self._vault.read_connection() as db:
-                if day not in self._judged:
-                    self._judged[day] = _judge_day(db, day)
-                paired = self._judged[day]
-            yield from paired
+            paired = self._judged.get(day)
+            yield from self._judge(day) if paired is None else paired
+
+    def _judge(self, day: int) -> list[PairedDay]:
+        slots = range(day * DAY_MS >> NUMBER_SLOT_BITS, ((day + 1) * DAY_MS - 1 >> NUMBER_SLOT_BITS) + 1)
+        # Each slot is counted at most once, so this ends even while calls keep arriving.
+        remaining = slots
+        while remaining := self.count_some(remaining):
+            time.sleep(PAUSE_S)
+        # The connection is not lent during a transaction, so nothing is kept that is older than the last ``forget``.
+        with self._vault.read_connection() as db:
+            paired = list(map(PairedDay._make, db.execute(_PAIRED, (slots.start, slots.stop, day))))
+            if not db.execute(_UNCOUNTED, (slots.start, slots.stop)).fetchall():
+                self._judged[day] = paired
+        return paired
+
+    def count_some(self, slots: range) -> range:
+        """Count the first changed slots of a range, in one commit; return the rest of the range."""
+        with self._vault.read_connection() as db:
+            changed = sorted(slot for (slot,) in db.execute(_UNCOUNTED, (slots.start, slots.stop)))
+        if changed:
+            with self._vault.transaction() as db:
+                counter = _SlotCounter(db)
+                for slot in changed:
+                    if counter.calls >= COMMIT_CALLS:
+                        return range(slot, slots.stop)
+                    counter.count(slot)
+        return range(0)
 
 
-def _judge_day(db: sqlite3.Connection, day: int) -> list[PairedDay]:
-    keys = {"first": first_key_at(day * DAY_MS), "end": first_key_at((day + 1) * DAY_MS)}
-    calls_by_delivery = Counter[int]()
-    for first, second, calls in db.execute(_CALLS_BY_DELIVERY, keys):
-        calls_by_delivery.update(dict.fromkeys({first, second} - {0}, calls))
-    sides_by_delivery = {number: _read_sides(db, number) for number in calls_by_delivery}
-    answered = Counter[str]()
-    for number, calls in calls_by_delivery.items():
-        answered.update({side.partner: calls for side in sides_by_delivery[number]})
+class _SlotCounter:
+    """Counts slots in one transaction.
 
-    copies_by_partner = defaultdict[str, list[Fingerprint]](list)
-    platforms = read_platforms(db)
-    (groups,) = db.execute(_WITH_EQUAL_NUMBERS, keys).fetchone()
-    for rows in msgspec.json.decode(groups, type=list[list[_Row]]):
-        comparable = defaultdict[tuple[int, _Side], dict[int, Fingerprint]](dict)
-        for row in rows:
-            cdr = row.fingerprint(platforms)
-            for side in (*sides_by_delivery[row.first], *sides_by_delivery.get(row.second, ())):
+    Attributes:
+        calls: the answered calls that it has read.
+    """
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self._db = db
+        self._platforms = read_platforms(db)
+        self._sides_of = cache(partial(_read_sides, db))
+        self.calls = 0
+
+    def count(self, slot: int) -> None:
+        self._db.execute("DELETE FROM slot_pairs WHERE slot = ?", (slot,))
+        for day in _days_of(slot):
+            values = {
+                "first": first_key_at(max(slot << NUMBER_SLOT_BITS, day * DAY_MS)),
+                "end": first_key_at(min(slot + 1 << NUMBER_SLOT_BITS, (day + 1) * DAY_MS)),
+                "undone": pack_source(UNDONE),
+            }
+            copies = self._second_calls(values)
+            rows = [
+                (slot, day, partner, calls, len(copies[partner]), sum(cdr.seconds for cdr in copies[partner]))
+                for partner, calls in self._answered(values).items()
+            ]
+            self._db.executemany("INSERT INTO slot_pairs VALUES (?, ?, ?, ?, ?, ?)", rows)
+        self._db.execute("DELETE FROM uncounted_slot WHERE slot = ?", (slot,))
+
+    def _answered(self, values: dict[str, object]) -> Counter[str]:
+        answered = Counter[str]()
+        for first, second, calls in self._db.execute(_CALLS_BY_DELIVERY, values):
+            self.calls += calls
+            for delivery in {first, second}:
+                answered.update({side.partner: calls for side in self._sides_of(delivery)})
+        return answered
+
+    def _second_calls(self, values: dict[str, object]) -> defaultdict[str, list[Fingerprint]]:
+        comparable = defaultdict[tuple[int, int, int, _Side], dict[int, Fingerprint]](dict)
+        (rows,) = self._db.execute(_WITH_EQUAL_NUMBERS, values).fetchone()
+        for row in msgspec.json.decode(rows, type=list[_Row]):
+            cdr = row.fingerprint(self._platforms)
+            for side in (*self._sides_of(row.first), *self._sides_of(row.second)):
                 # A call that was delivered again, as after a move or a restore, has several rows with one key.
-                comparable[cdr.source, side][cdr.key] = cdr
-        for (source, side), cdrs in comparable.items():
-            if source != UNDONE:
-                copies_by_partner[side.partner] += find_second_calls(cdrs.values())
-    return [
-        PairedDay(day, partner, pairs=len(copies), seconds=sum(-(-cdr.talk_ms // 1000) for cdr in copies))
-        for partner, copies in sorted(copies_by_partner.items())
-        if 2 * len(copies) >= CALLS_MIN and ONE_IN * 2 * len(copies) >= answered[partner]
-    ]
+                comparable[cdr.source, cdr.called, cdr.caller, side][cdr.key] = cdr
+        by_partner = defaultdict[str, list[Fingerprint]](list)
+        for (*_, side), cdrs in comparable.items():
+            by_partner[side.partner] += find_second_calls(cdrs.values())
+        return by_partner
+
+
+def _days_of(slot: int) -> set[int]:
+    return {(slot << NUMBER_SLOT_BITS) // DAY_MS, ((slot + 1 << NUMBER_SLOT_BITS) - 1) // DAY_MS}
 
 
 def _read_sides(db: sqlite3.Connection, delivery: int) -> list[_Side]:
+    if not delivery:
+        return []
     (encoded,) = db.execute("SELECT encoded FROM delivery WHERE number = ?", (delivery,)).fetchone()
     passage = decode_passage(encoded)
     routes = passage.delivery.routes

@@ -8,7 +8,7 @@ Source: docs/operate/duplicates.md, "A source in the wrong time zone".
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
@@ -21,19 +21,27 @@ from ledgerd.carrier.duplicates.same_call import (
     are_equally_long,
 )
 from ledgerd.carrier.duplicates.sightings import Sighting
-from ledgerd.carrier.routed_calls.fingerprint import KEY_SLOT_BITS, NUMBER_SLOT_BITS, UNDONE, Fingerprint, slots_around
+from ledgerd.carrier.duplicates.zone_comparisons import (
+    BUDGET_ROWS_MAX,
+    COMPARISON_ROWS,
+    ROWS_PER_CALL,
+    SAMPLE_CALLS,
+    ShiftComparisons,
+    ZoneComparisons,
+)
+from ledgerd.carrier.routed_calls.fingerprint import (
+    KEY_SLOT_BITS,
+    NUMBER_SLOT_BITS,
+    UNDONE,
+    Fingerprint,
+    layout_of,
+    slots_around,
+)
 
 ONE_IN: Final = 5
 NUMBERS_MIN: Final = 10
-SAMPLE_CALLS: Final = 100
-"""How many calls are compared at each shift: of one step, and of the latest steps together."""
 COMMON_TIME_BITS: Final = 22
 """A call is in the common time if the other source has any call in the same span of 70 minutes."""
-
-Comparisons = deque[int | None]
-"""For each compared call, ``NearbyCalls.number_tag`` if it has a counterpart, and otherwise None."""
-RecentComparisons = dict[tuple[int, int], Comparisons]
-"""By layout and shift. They are kept in memory, so that a source that sends a few calls at a time is judged too."""
 
 
 class ZoneCopy(NamedTuple):
@@ -68,27 +76,44 @@ class ZoneCopyFinder:
         self._slots = {slot for other, slots in nearby.slots_by_writer.items() if other != writer for slot in slots}
         self._spans = {slot << NUMBER_SLOT_BITS >> COMMON_TIME_BITS for slot in self._slots}
 
-    def find_shifts(self, indexes: Sequence[int], recent: RecentComparisons) -> set[int]:
+    def find_shifts(self, indexes: Sequence[int], recent: ZoneComparisons) -> set[int]:
         """Return the shifts at which the source repeats another, and add this step's comparisons to ``recent``."""
         answered_by_span = defaultdict[int, list[int]](list)
         for index in indexes:
             cdr = self._cdrs[index]
             if cdr.is_answered and cdr.called:
                 answered_by_span[cdr.setup_ms >> COMMON_TIME_BITS].append(index)
-        samples = {shift_ms: self._sample(answered_by_span, shift_ms) for shift_ms in ZONE_SHIFTS_MS}
-        self._read([(index, shift_ms) for shift_ms, sample in samples.items() for index in sample])
-        shifts = set()
-        for shift_ms, sample in samples.items():
-            if not sample:
-                continue
-            comparisons = [
-                self._nearby.number_tag(index) if self._counterparts(index, shift_ms) else None for index in sample
-            ]
-            latest = recent.setdefault((self._cdrs[sample[0]].layout, shift_ms), deque(maxlen=SAMPLE_CALLS))
-            latest.extend(comparisons)
-            if is_repetition(comparisons) or is_repetition(latest):
-                shifts.add(shift_ms)
-        return shifts
+        earned_rows = ROWS_PER_CALL * sum(map(len, answered_by_span.values()))
+        recent.budget_rows = min(recent.budget_rows + earned_rows, BUDGET_ROWS_MAX)
+        has_budget = recent.budget_rows > 0
+        earlier = {
+            shift_ms: recent.by_layout_and_shift[layout_of(self._writer), shift_ms] for shift_ms in ZONE_SHIFTS_MS
+        }
+        samples = {
+            shift_ms: sample
+            for shift_ms in ZONE_SHIFTS_MS
+            if has_budget or earlier[shift_ms].cleared_writer != self._writer
+            if (sample := self._sample(answered_by_span, shift_ms))
+        }
+        places = [(index, shift_ms) for shift_ms, sample in samples.items() for index in sample]
+        rows = self._read(places)
+        # A new file or a suspect is compared in any case, which must not put off the next comparison of the others.
+        if has_budget:
+            recent.budget_rows -= rows + COMPARISON_ROWS * len(places)
+        return {shift_ms for shift_ms, sample in samples.items() if self._repeats(sample, shift_ms, earlier[shift_ms])}
+
+    def _repeats(self, sample: Sequence[int], shift_ms: int, earlier: ShiftComparisons) -> bool:
+        """Return whether the source repeats another at a shift, and add the sample's comparisons to ``earlier``."""
+        comparisons = [
+            self._nearby.number_tag(index) if self._counterparts(index, shift_ms) else None for index in sample
+        ]
+        earlier.latest.extend(comparisons)
+        repeats = is_repetition(comparisons) or is_repetition(earlier.latest)
+        # A small step may be the beginning of a repetition, without enough different numbers to show it.
+        may_begin = ONE_IN * (len(comparisons) - comparisons.count(None)) >= len(comparisons)
+        is_cleared = len(earlier.latest) == SAMPLE_CALLS and not (repeats or may_begin)
+        earlier.cleared_writer = self._writer if is_cleared else None
+        return repeats
 
     def find_copies(self, indexes: Sequence[int], shifts: Collection[int]) -> list[ZoneCopy]:
         """Return all counterparts that some CDRs, answered or not, have at some shifts."""
@@ -114,8 +139,8 @@ class ZoneCopyFinder:
         """Return the slots in which a counterpart of a CDR may be. A number has another hash in each."""
         return [slot for slot in slots_around(self._cdrs[index].shifted(shift_ms)) if slot in self._slots]
 
-    def _read(self, places: Sequence[tuple[int, int]]) -> None:
-        """Read the calls that may be counterparts. places: each a CDR's index and a shift."""
+    def _read(self, places: Sequence[tuple[int, int]]) -> int:
+        """Read the possible counterparts; return how many calls were searched. places: a CDR's index and a shift."""
         wanted = []
         key_slots = set[int]()
         for index, shift_ms in places:
@@ -123,8 +148,9 @@ class ZoneCopyFinder:
                 wanted += [(index, slot) for slot in slots]
                 key_slot = (self._cdrs[index].setup_ms + shift_ms) >> KEY_SLOT_BITS
                 key_slots.update(range(key_slot - 2, key_slot + 3))
-        if wanted:
-            self._nearby.read_by_called_number(key_slots, {called for called, _ in self._nearby.numbers_at(wanted)})
+        if not wanted:
+            return 0
+        return self._nearby.read_by_called_number(key_slots, {called for called, _ in self._nearby.numbers_at(wanted)})
 
     def _counterparts(self, index: int, shift_ms: int) -> list[ZoneCopy]:
         slots = self._slots_at(index, shift_ms)

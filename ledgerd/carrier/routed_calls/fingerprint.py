@@ -96,6 +96,11 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.setup_ms + 1000 * self.ring_s
 
     @property
+    def seconds(self) -> int:
+        """The duration, rounded up; 0 if the call was not answered."""
+        return (max(self.talk_ms, 0) + 999) // 1000
+
+    @property
     def writer(self) -> int:
         """The source, except that each kind of platform has its own number."""
         return UNKNOWN_SOURCE - self.platform if self.platform else self.source

@@ -161,6 +161,21 @@ TABLES: Final = (
         undo_by="source",
     ),
     Table(
+        "slot_pairs",
+        """(
+            slot INTEGER, day INTEGER, partner TEXT, answered INTEGER, pairs INTEGER, seconds INTEGER,
+            PRIMARY KEY (slot, day, partner)
+        ) WITHOUT ROWID""",
+        expiry="slot < :slot",
+    ),
+    # The slots whose calls have changed since their pairs were counted.
+    Table(
+        "uncounted_slot",
+        "(slot INTEGER PRIMARY KEY)",
+        when_created="INSERT OR IGNORE INTO uncounted_slot SELECT slot FROM source_slot",
+        expiry="slot < :slot",
+    ),
+    Table(
         "shared_call_ids",
         """(
             layout INTEGER, other INTEGER, PRIMARY KEY (layout, other)

@@ -21,7 +21,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError, StoreDamaged, StoreError
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.batch_turns import batch_turn
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
@@ -31,6 +31,7 @@ from ledgerd.carrier.duplicates.chain_vaults import ChainVault, ChainVaults
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.interrupted_steps import InterruptedSteps
 from ledgerd.carrier.duplicates.repeats import EarlierCalls, RepeatFinder
+from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.carrier.routed_calls.held_calls import HeldCalls, RoutedCall
 from ledgerd.carrier.routed_calls.manifests import Manifest, ManifestLog
 from ledgerd.carrier.routed_calls.quotes import PriceCalls, without_rates
@@ -78,6 +79,8 @@ UPKEEP_S: Final = 600.0
 """How often expired calls and trunks are deleted, and waiting calls are checked against their deadline."""
 COMPLETED_S: Final = 60.0
 """How soon the held calls are examined again after another CDR has supplied a side that one of them may lack."""
+SETTLED_MS: Final = 3 * HOUR_MS
+"""After so long, few further calls of a time arrive, so their pairs need not be counted twice."""
 COLLECT_S: Final = 0.5
 COLLECT_MAX_S: Final = 10.0
 """The shortest and the longest time for which a chain's agent collects calls, see ``Router.wait_until_routed``."""
@@ -532,8 +535,16 @@ class Router(SpoolService):
             await asyncio.sleep(UPKEEP_S)
             try:
                 await self.delete_expired()
+                await self.count_pairs()
             except StoreError as error:
                 self._log.error("retention: deletion failed", error=error.sentence())
+
+    async def count_pairs(self) -> None:
+        """Count the pairs of recent days in advance, so that a page need not read their calls. Raises StoreError."""
+        time_ms = self._settings.now_ms()
+        slots = range(time_ms - HOLD_MS >> NUMBER_SLOT_BITS, time_ms - SETTLED_MS >> NUMBER_SLOT_BITS)
+        while slots:
+            slots = await self._in_thread(partial(self.earlier.delivered.pairs.count_some, slots))
 
     async def delete_expired(self) -> None:
         """Delete held calls, trunks and dead letters that are too old. Raises StoreError."""

@@ -32,6 +32,7 @@ from ledgerd.carrier.routed_calls.fingerprint import (
     CALL_ID_BITS,
     CALL_ID_MASK,
     KEY_SLOT_BITS,
+    NUMBER_SLOT_SHIFT,
     UNDONE,
     first_key_at,
 )
@@ -204,9 +205,10 @@ class FileRelease:
         unmarked = f"SELECT key & {CALL_ID_MASK}, key FROM released_cdr WHERE NOT is_marked"  # noqa: S608 - a constant
         db.execute(f"INSERT OR IGNORE INTO undone_call {unmarked}")
         db.execute(_UNDO, (pack_source(UNDONE),))
+        slots = db.execute("SELECT DISTINCT key >> ? FROM released_cdr", (NUMBER_SLOT_SHIFT,))
+        delivered.pairs.forget(db, [slot for (slot,) in slots])
         db.execute("DELETE FROM released_cdr")
-        delivered.pairs.forget()
-        delivered.zone_comparisons.clear()
+        delivered.zone_comparisons.by_layout_and_shift.clear()
         self._sources.forget(db, file)
 
     def _detach_copies(self, db: sqlite3.Connection, claiming_keys: Sequence[int]) -> list[DroppedCopy]:

@@ -5,6 +5,7 @@ from math import ceil
 import pytest
 
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.carrier.duplicates import paired_calls
 from ledgerd.carrier.duplicates.paired_calls import PairedDay
 from tests.ledgerd.carrier.duplicates.test_zone_copies import NO_ID, changed, later, other_leg
 from tests.ledgerd.carrier.router.sources_kit import NOON_MS, Call, Carrier, sides_of
@@ -71,3 +72,51 @@ async def test_a_file_that_has_each_row_twice_is_found_and_one_that_is_sent_twic
         next_day = changed(calls, later(DAY_MS))
         await alpha.load(*next_day, *next_day, without=NO_ID)
         assert [(paired.day, paired.pairs) for paired in alpha.paired_days()] == [(DAY + 1, 20)] * 2
+
+
+@pytest.fixture
+def counted_slots(monkeypatch):
+    def count_and_note(counter, slot):
+        slots.append(slot)
+        count(counter, slot)
+
+    slots, count = [], paired_calls._SlotCounter.count
+    monkeypatch.setattr(paired_calls._SlotCounter, "count", count_and_note)
+    monkeypatch.setattr(paired_calls, "COMMIT_CALLS", 7)
+    return slots
+
+
+async def test_only_the_slots_with_new_calls_are_read_even_after_a_restart(tmp_path, counted_slots):
+    calls = make_calls(20)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls, *changed(calls[1:], other_leg))
+        await alpha.router.count_pairs()
+        assert counted_slots == [call.setup_ms // SLOT_MS for call in calls]
+    counted_slots.clear()
+    async with Carrier(tmp_path) as alpha:
+        assert ([paired.pairs for paired in alpha.paired_days()], counted_slots) == ([19, 19], [])
+        await alpha.send(other_leg(calls[0]))
+        assert [paired.pairs for paired in alpha.paired_days()] == [20, 20]
+        assert counted_slots == [calls[0].setup_ms // SLOT_MS]
+
+
+async def test_the_calls_of_a_release_without_counts_are_counted(tmp_path):
+    calls = make_calls(20)
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls, *changed(calls, other_leg))
+        with alpha.router.vault.transaction() as db:
+            db.execute("DROP TABLE slot_pairs")
+            db.execute("DROP TABLE uncounted_slot")
+    async with Carrier(tmp_path) as alpha:
+        assert [paired.pairs for paired in alpha.paired_days()] == [20, 20]
+
+
+async def test_a_slot_around_midnight_counts_for_both_days(tmp_path):
+    midnight_ms = next(day * DAY_MS for day in range(DAY, 0, -1) if 70_000 < day * DAY_MS % SLOT_MS < 190_000)
+    setups_ms = [midnight_ms // SLOT_MS * SLOT_MS] * 10 + [midnight_ms] * 12
+    calls = [call._replace(setup_ms=setup_ms) for call, setup_ms in zip(make_calls(22), setups_ms, strict=True)]
+    day = midnight_ms // DAY_MS
+    async with Carrier(tmp_path) as alpha:
+        await alpha.send(*calls, *changed(calls, other_leg))
+        found = alpha.router.earlier.delivered.pairs.find([day - 1, day])
+        assert {(paired.day, paired.pairs) for paired in found} == {(day - 1, 10), (day, 12)}

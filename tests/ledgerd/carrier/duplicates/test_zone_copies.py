@@ -271,3 +271,30 @@ async def test_a_single_source_starts_no_search(tmp_path):
         await alpha.send(*calls[:10])
         await alpha.send(*calls[10:])
         assert alpha.sides() == sides_of(calls)
+
+
+async def test_a_cleared_source_is_compared_only_within_the_budget_and_a_new_file_at_once(tmp_path):
+    def find_and_note(key_slots, hashes):
+        searches.append(key_slots)
+        return find(key_slots, hashes)
+
+    first, second = (draw_calls(300, span_ms=10 * MINUTE_MS, seed=seed, talk_ms=30_000 + seed) for seed in (1, 2))
+    second = changed(second, later(2 * HOUR_MS))
+    async with Carrier(tmp_path) as alpha:
+        delivered = alpha.router.earlier.delivered
+        searches, find = [], delivered.keys_with_called_number
+        delivered.keys_with_called_number = find_and_note
+        await alpha.send(*first)
+        delivered.zone_comparisons.budget_rows = -50_000
+        for start in range(2):
+            await alpha.send(*second[start::3], platform="opensips")
+        searches.clear()
+        await alpha.send(*second[2::6], platform="opensips")
+        assert not searches
+
+        await alpha.load(*changed(first[:50], later(-HOUR_MS)), without=NO_ID)
+        assert alpha.doubts() == [CLOCK] * 50
+
+        delivered.zone_comparisons.budget_rows = 0
+        await alpha.send(*changed(first[50:100], other_leg, later(2 * HOUR_MS)), platform="opensips")
+        assert alpha.doubts() == [CLOCK] * 100
