@@ -46,7 +46,7 @@ from ledgerd.carrier.router.recovery.erased_cdrs import ErasedCdrs
 from ledgerd.carrier.router.recovery.past_counts import PastCounts
 from ledgerd.carrier.router.recovery.table_copies import TableCopies
 from ledgerd.carrier.router.sorter import CallSorter, SortedCalls
-from ledgerd.carrier.router.step_size import READ_BYTES, READ_DOCUMENTS
+from ledgerd.carrier.router.step_size import READ_BYTES, READ_DOCUMENTS, READ_DOCUMENTS_MAX
 from ledgerd.carrier.router.unjoined_calls import UnjoinedCalls
 from ledgerd.carrier.router.work_plans import WorkPlans
 from ledgerd.carrier.sources.source_log import SourceLog
@@ -419,7 +419,7 @@ class Router(SpoolService):
         return batch.end, examined
 
     def _read_spool(self) -> Batch:
-        return self._spool.read(self._position, count_max=READ_DOCUMENTS, bytes_max=READ_BYTES)
+        return self._spool.read(self._position, count_max=READ_DOCUMENTS_MAX, bytes_max=READ_BYTES)
 
     def _examine_soon(self, delay_s: float = 0.0) -> None:
         self._examine_due_ms = min(self._examine_due_ms, steady_ms() + round(1000 * (delay_s or RETRY_S)))

@@ -325,7 +325,8 @@ async def test_shredding_deletes_the_held_calls_of_a_person_but_none_that_wait_f
 async def test_agents_collect_until_the_router_has_passed_on_its_backlog(tmp_path, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier.router.router.COLLECT_S", 0)
     monkeypatch.setattr("ledgerd.carrier.router.router.COLLECT_MAX_S", 600)
-    monkeypatch.setattr("ledgerd.carrier.router.router.READ_DOCUMENTS", 10)
+    for name in ("READ_DOCUMENTS", "READ_DOCUMENTS_MAX"):
+        monkeypatch.setattr(f"ledgerd.carrier.router.router.{name}", 10)
     async with Installation(tmp_path) as alpha:
         alpha.assign("beta", "gamma")
         alpha.connect("beta", "gamma")
