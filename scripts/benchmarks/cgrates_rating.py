@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import json
 import socket
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -30,6 +31,8 @@ _INTERNAL: Final = ["*internal"]
 _SERVICES: Final = {
     # With the default of five decimals, it rounds the price of each second.
     "general": {"rounding_decimals": 10, "reply_timeout": f"{TIMEOUT_S}s", "log_level": 3},
+    # By default, it builds over twenty indexes for each side of a call. The service finds calls only by number.
+    "stor_db": {"db_type": "*internal", "string_indexed_fields": ["RunID", "Destination"]},
     "rals": {"enabled": True},
     "attributes": {"enabled": True},
     "chargers": {"enabled": True, "attributes_conns": _INTERNAL},
@@ -63,11 +66,13 @@ class RatingEngine:
         except RuntimeError:
             return False
 
-    def measure_call_us(self, calls: Sequence[Call]) -> float:
-        """Rate and store calls; return the engine's CPU time for each."""
-        before_s = cpu_s(self._pid)
+    def cpu_s(self) -> float:
+        """Return the engine's CPU time so far."""
+        return cpu_s(self._pid)
+
+    def process(self, calls: Sequence[Call]) -> None:
+        """Store calls, and rate the answered ones."""
         self.request("CDRsV1.ProcessEvent", list(map(_event_of, calls)))
-        return max(1e6 * (cpu_s(self._pid) - before_s) / len(calls), 1.0)
 
     def read_prices(self, direction: str) -> dict[str, Decimal]:
         """Return the stored prices of one side, by Call-ID."""
@@ -93,21 +98,26 @@ def rating_engine(program: str, folder: Path, tariffs: Sequence[Tariff]) -> Iter
 
 
 def _tariff_plan(tariffs: Sequence[Tariff]) -> dict[str, Sequence[Sequence[object]]]:
-    """Return its tables, with a destination for each prefix and a rating plan for each trunk."""
+    """Return its tables, with a rating plan for each trunk. Prefixes with equal rates in all are one destination."""
     trunks = [tariff.trunk.name for tariff in tariffs]
-    rate_ids, destination_rates = dict[Rate, int](), []
-    for tariff in tariffs:
-        for prefix in tariff.codes:
-            if tariff.has_code(prefix, week=0):
-                rate_id = rate_ids.setdefault(tariff.rate(prefix, week=0), len(rate_ids))
-                destination_rates.append((tariff.trunk.name, prefix, rate_id, "*middle", 4, 0, ""))
+    prefixes_by_rates = defaultdict[tuple[Rate | None, ...], list[str]](list)
+    for prefix in sorted({prefix for tariff in tariffs for prefix in tariff.codes}):
+        by_trunk = (tariff.rate(prefix, week=0) if tariff.has_code(prefix, week=0) else None for tariff in tariffs)
+        prefixes_by_rates[tuple(by_trunk)].append(prefix)
+    rate_ids = dict[Rate, int]()
+    destination_rates = [
+        (trunk, prefixes[0], rate_ids.setdefault(rate, len(rate_ids)), "*middle", 4, 0, "")
+        for trunk_rates, prefixes in prefixes_by_rates.items()
+        for trunk, rate in zip(trunks, trunk_rates, strict=True)
+        if rate is not None
+    ]
     rates = []
     for rate, rate_id in rate_ids.items():
         rates.append((rate_id, 0, rate.per_minute, "60s", f"{rate.first_s}s", "0s"))
         if rate.further_s != rate.first_s:
             rates.append((rate_id, 0, rate.per_minute, "60s", f"{rate.further_s}s", f"{rate.first_s}s"))
     return {
-        "Destinations": sorted({(prefix, prefix) for tariff in tariffs for prefix in tariff.codes}),
+        "Destinations": [(prefixes[0], prefix) for prefixes in prefixes_by_rates.values() for prefix in prefixes],
         "Rates": rates,
         "DestinationRates": destination_rates,
         "RatingPlans": [(trunk, trunk, "*any", 10) for trunk in trunks],
@@ -136,7 +146,7 @@ def _event_of(call: Call) -> dict[str, object]:
     }
     if call.talk_ms:
         event["AnswerTime"] = _format_time(call.setup_ms + call.ring_ms)
-    return {"Tenant": TENANT, "ID": call.call_id, "Flags": ["*rals"], "Event": event}
+    return {"Tenant": TENANT, "ID": call.call_id, "Flags": ["*rals" if call.talk_ms else "*rals:false"], "Event": event}
 
 
 def _format_time(time_ms: int) -> str:

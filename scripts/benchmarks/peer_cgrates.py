@@ -53,9 +53,14 @@ TEMPLATE: Final = json.dumps(REQUEST)
 READ_BYTES: Final = 1 << 16
 
 
+def built_engine() -> Path:
+    """Return ``cgr-engine``, which is built on first use. Raises MissingPeerError."""
+    return built("github.com/cgrates/cgrates", "cmd/cgr-engine", VERSION)
+
+
 def measure() -> Measured:
     """Send CDRs over its JSON-RPC, first many at a time and then each on its own."""
-    program = built("github.com/cgrates/cgrates", "cmd/cgr-engine", VERSION)
+    program = built_engine()
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         home = Path(directory)
         port = write_configuration(home, {})

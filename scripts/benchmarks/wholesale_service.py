@@ -92,7 +92,7 @@ class WholesaleService:
             until(lambda: [read_balances(self.request, partner) for partner in self._partners] == expected, POLL_S)
 
     def cpu_s(self) -> float:
-        """Return the CPU time of the service and its workers so far."""
+        """Return the CPU time of the service and its child processes so far."""
         return tree_cpu_s(self.pid)
 
     def threads(self) -> int:
@@ -175,13 +175,13 @@ class WholesaleService:
     def _sent_sides(self) -> int:
         return self._earlier_sides + 2 * sum(call.talk_ms > 0 for call in self.calls)
 
-    def wait_until_quiet(self) -> None:
+    def wait_until_quiet(self, quiet_s: float = QUIET_S) -> None:
         """Wait for the work that follows pricing, such as summing past days, so that the next figure is without it."""
 
         def is_quiet() -> bool:
             before_s = self.cpu_s()
-            time.sleep(QUIET_S)
-            return self.cpu_s() - before_s < QUIET_SHARE * QUIET_S
+            time.sleep(quiet_s)
+            return self.cpu_s() - before_s < QUIET_SHARE * quiet_s
 
         until(is_quiet)
 
