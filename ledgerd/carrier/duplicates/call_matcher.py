@@ -39,6 +39,7 @@ from ledgerd.carrier.routed_calls.table import Delivery
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 _DIRECTIONS: Final = (INCOMING, OUTGOING)
+"""By the number that a ``SideName`` has."""
 _DECIDED: Final[Distance] = ()
 """The distance of a match that a person has made."""
 
@@ -77,11 +78,16 @@ class CallMatcher:
         cdrs: Sequence[Fingerprint],
         documents_of: Callable[[int], Sequence[bytes]],
     ) -> None:
-        self._delivered, self._ends, self._reads, self._cdrs = delivered, ends, reads, cdrs
+        self._delivered = delivered
+        self._ends = ends
+        self._reads = reads
+        self._cdrs = cdrs
         self._documents_of = documents_of
         self.nearby = NearbyCalls(delivered, [read.call for read in reads], cdrs)
         self._shared_ids = delivered.layouts_with_shared_call_ids() if self.nearby.has_several_sources else set()
+        """The pairs of layouts that give a call the same Call-ID."""
         self._matches = defaultdict[int, dict[str, _Candidate]](dict)
+        """By a CDR's index and a direction, the side in another source that it repeats."""
         self._doubts: dict[int, Suspect] = {}
         self._claims: Claims
         """Of the writer that is being matched."""
@@ -94,49 +100,77 @@ class CallMatcher:
             yield from indexes
 
     def _match(self, writer: int, indexes: Sequence[int]) -> None:
-        self._claims = claims = Claims(self._delivered.doubts, writer, self._cdrs, indexes)
+        """Find the matches and doubts of one writer's CDRs. Each stage leaves the next only the sides that are free."""
+        self._claims = Claims(self._delivered.doubts, writer, self._cdrs, indexes)
         self._match_discarded()
         misses = self._match_with_other_sources(indexes) if self.nearby.has_several_sources else []
         if self.nearby.slots_by_writer:
             self._doubts |= self._find_zone_copies(writer, indexes)
         if misses:
-            misses = [each for each in misses if _DIRECTIONS[each.side[0]] not in self._matches.get(each.position, ())]
-            taken = {side for index in indexes for side in self._matched_sides(index)}
-            # The rows of sensitive calls do not name their file, so several of them may repeat one call.
-            self._doubts |= pair_near_misses(misses, self._doubts, taken, None if writer == UNNAMED_EXPORT else claims)
+            self._doubts |= self._pair_near_misses(writer, indexes, misses)
         if self._doubts:
-            leaders = self._leaders_among(indexes)
-            self._doubts |= {index: self._doubts[first] for index, first in leaders.items() if first in self._doubts}
-        if self._doubts or claims.has_any:
+            # A CDR that was sent twice is in doubt both times.
+            for index, leader in self._leaders_among(indexes).items():
+                if leader in self._doubts:
+                    self._doubts[index] = self._doubts[leader]
+        if self._doubts or self._claims.has_any:
             self._note_claims(indexes)
 
     def _match_discarded(self) -> None:
         """Take the CDRs for copies that a person has discarded, so that only their other side is recorded."""
-        discarded = [(index, side) for index, sides in self._claims.before.items() for side in sides]
-        discarded = [(index, side) for index, side in discarded if side.fate == Fate.MATCH]
+        discarded = [
+            (index, side) for index, sides in self._claims.before.items() for side in sides if side.fate == Fate.MATCH
+        ]
         if discarded:
             self.nearby.read({side.earlier_key for _, side in discarded})
         for index, side in discarded:
             direction = _DIRECTIONS[side.side]
+            _, claimed_name = side.claimed
             for earlier in self.nearby.with_key(side.earlier_key):
-                if earlier.name == side.claimed[1] and (original := self._originals_of(index, earlier).get(direction)):
+                if earlier.name == claimed_name and (original := self._originals_of(index, earlier).get(direction)):
                     self._matches[index][direction] = _Candidate(earlier, original, Verdict.SAME, _DECIDED)
 
-    def _matched_sides(self, index: int) -> list[SideName]:
-        matches = self._matches.get(index, {})
-        return [(_DIRECTIONS.index(direction), match.original.name) for direction, match in matches.items()]
+    def _pair_near_misses(self, writer: int, indexes: Sequence[int], misses: Iterable[NearMiss]) -> dict[int, Suspect]:
+        """Return the doubts about the sides that have no match, but nearly had one."""
+        unmatched = []
+        for miss in misses:
+            side_number, _ = miss.side
+            if _DIRECTIONS[side_number] not in self._matches.get(miss.position, ()):
+                unmatched.append(miss)
+        # The rows of sensitive calls do not name their file, so several of them may repeat one call.
+        claims = None if writer == UNNAMED_EXPORT else self._claims
+        return pair_near_misses(unmatched, self._doubts, set(self._matched_sides(indexes)), claims)
+
+    def _matched_sides(self, indexes: Iterable[int]) -> list[SideName]:
+        """Return the sides of earlier calls that some CDRs repeat."""
+        return [
+            _side_name(direction, match.original)
+            for index in indexes
+            for direction, match in self._matches.get(index, {}).items()
+        ]
 
     def _note_claims(self, indexes: Sequence[int]) -> None:
-        claims, held, taken = self._claims, {}, [side for index in indexes for side in self._matched_sides(index)]
+        """Prepare to store which earlier side each doubtful CDR may repeat, so that no later CDR is held for it too."""
+        claims = self._claims
+        held = {}
+        taken = self._matched_sides(indexes)
         for index in indexes:
-            if (suspect := self._doubts.get(index)) is None or (finding := self.find(index)) is None:
+            suspect = self._doubts.get(index)
+            finding = None if suspect is None else self.find(index)
+            if suspect is None or finding is None or not finding.doubt:
                 continue
-            if finding.doubt and not (index in claims.before and self._is_separate(index)):
-                known = finding.directions.union(_DIRECTIONS[side] for side, _ in suspect.sides)
-                has_other_side = not known.issuperset(self._ends.holders_of(self._reads[index].route))
-                held[index] = claims.rows_of(index, suspect, self._documents_of(index), has_other_side=has_other_side)
-                taken += suspect.sides if suspect.rank is not None else ()
+            if index in claims.before and self._is_separate(index):
+                continue
+            known = finding.directions.union(_DIRECTIONS[side_number] for side_number, _ in suspect.sides)
+            has_other_side = not known.issuperset(self._named_sides(index))
+            held[index] = claims.rows_of(index, suspect, self._documents_of(index), has_other_side=has_other_side)
+            if suspect.rank is not None:
+                taken += suspect.sides
         self._savers.append(partial(claims.save, held=held, lapsed=claims.outranked_by(taken)))
+
+    def _named_sides(self, index: int) -> Holders:
+        """Return, by direction, who has the sides that a CDR names."""
+        return self._ends.holders_of(self._reads[index].route)
 
     def _is_separate(self, index: int) -> bool:
         return self._delivered.is_separate(self._documents_of(index)[0])
@@ -149,8 +183,10 @@ class CallMatcher:
         if self._claims.has_any:
             # The last rows of a file may be too few to show the shift again.
             shifts |= self._delivered.doubts.zone_shifts(writer)
-        taken = {side for index in indexes for side in self._matched_sides(index)} if shifts else set()
-        leaders = self._leaders_among(new) if shifts else {}
+        if not shifts:
+            return {}
+        taken = set(self._matched_sides(indexes))
+        leaders = self._leaders_among(new)
         suspects: dict[int, Suspect] = {}
         copies = finder.find_copies([index for index in new if index not in leaders], shifts)
         for copy in sorted(copies, key=lambda copy: copy.gap_ms):
@@ -167,10 +203,10 @@ class CallMatcher:
     def _free_sides(self, index: int, earlier: Sighting) -> list[SideName]:
         """Return the sides of an earlier call that a CDR has too, and that no other CDR of its writer accounts for."""
         writer = self._cdrs[index].writer
-        named = self._ends.holders_of(self._reads[index].route)
+        named = self._named_sides(index)
         sides = []
         for direction, original in self._originals_of(index, earlier).items():
-            side = _DIRECTIONS.index(direction), original.name
+            side = _side_name(direction, original)
             is_matched = any(other.cdr.writer == writer for other in self.nearby.cdrs_of_side(original, direction))
             if direction in named and not is_matched and not self._claims.is_claimed(side, BY_SOURCE):
                 sides.append(side)
@@ -182,26 +218,30 @@ class CallMatcher:
         leaders = self._leaders_among(list(similar))
         self._learn_shared_call_ids(similar)
         candidates = {index: self._candidates_of(index, similar[index]) for index in similar if index not in leaders}
+        # The supplier's side comes first, because its match can rule out one of the customer's side.
         for direction in (OUTGOING, INCOMING):
             same = {
-                index: _closest_that_are_same(own[direction])
-                for index, own in candidates.items()
+                index: _closest_that_are_same(by_direction[direction])
+                for index, by_direction in candidates.items()
                 if direction == OUTGOING or not self._repeats_failed_attempt(index)
             }
-            matched = match_one_to_one(
-                {index: {original: each.distance for original, each in own.items()} for index, own in same.items()}
-            )
-            for index, original in matched.items():
+            distances = {
+                index: {original: candidate.distance for original, candidate in by_original.items()}
+                for index, by_original in same.items()
+            }
+            for index, original in match_one_to_one(distances).items():
                 self._matches[index][direction] = same[index][original]
         return [
-            NearMiss(
-                index, self._cdrs[index], each.earlier.cdr, (side, each.original.name), each.verdict, each.distance
-            )
-            for index, own in candidates.items()
-            for side, direction in enumerate(_DIRECTIONS)
-            for each in own[direction]
-            if each.verdict.is_doubt
+            self._near_miss(index, direction, candidate)
+            for index, by_direction in candidates.items()
+            for direction in _DIRECTIONS
+            for candidate in by_direction[direction]
+            if candidate.verdict.is_doubt
         ]
+
+    def _near_miss(self, index: int, direction: str, candidate: _Candidate) -> NearMiss:
+        side = _side_name(direction, candidate.original)
+        return NearMiss(index, self._cdrs[index], candidate.earlier.cdr, side, candidate.verdict, candidate.distance)
 
     def _repeats_failed_attempt(self, index: int) -> bool:
         """Return whether the supplier's side of a CDR shows that another CDR has the customer's call."""
@@ -211,52 +251,65 @@ class CallMatcher:
     def _learn_shared_call_ids(self, similar: Mapping[int, Sequence[Sighting]]) -> None:
         for index, sightings in similar.items():
             cdr = self._cdrs[index]
-            for earlier in sightings if cdr.call_id_form else ():
+            if not cdr.call_id_form:
+                continue
+            for earlier in sightings:
                 if cdr.call_id == earlier.cdr.call_id and abs(cdr.setup_ms - earlier.cdr.setup_ms) <= NEAR_MS:
                     self._shared_ids.add(_pair_of_layouts(cdr, earlier.cdr))
 
     def _leaders_among(self, indexes: Sequence[int]) -> dict[int, int]:
         """Return, for each CDR that repeats another of this step and source, the first of them."""
-        leaders, by_key = dict[int, int](), defaultdict[int, list[int]](list)
+        leaders = dict[int, int]()
+        firsts_by_key = defaultdict[int, list[int]](list)
         for index in filter(self.nearby.may_repeat_in_step, indexes):
             cdr = self._cdrs[index]
-            for other in (other for key in keys_of_copies(cdr) for other in by_key.get(key, ())):
-                holders = self._ends.holders_of(self._reads[other].route)
-                sides = self._ends.compare(self._reads[index], cdr, self._cdrs[other], holders)
-                if (
-                    compare(self.nearby.as_in_slot_of(index, self._cdrs[other]), self._cdrs[other], sides)
-                    is Verdict.SAME
-                ):
-                    leaders[index] = other
-                    break
+            firsts = (first for key in keys_of_copies(cdr) for first in firsts_by_key.get(key, ()))
+            leader = next((first for first in firsts if self._are_one_call(index, first)), None)
+            if leader is None:
+                firsts_by_key[cdr.key].append(index)
             else:
-                by_key[cdr.key].append(index)
+                leaders[index] = leader
         return leaders
+
+    def _are_one_call(self, index: int, earlier_index: int) -> bool:
+        earlier = self._cdrs[earlier_index]
+        sides = self._ends.compare(self._reads[index], self._cdrs[index], earlier, self._named_sides(earlier_index))
+        return compare(self.nearby.as_in_slot_of(index, earlier), earlier, sides) is Verdict.SAME
 
     def _candidates_of(self, index: int, similar: Iterable[Sighting]) -> defaultdict[str, list[_Candidate]]:
         """Return, for each side of a CDR that its own source has not delivered, the calls that it may repeat."""
-        candidates, source = defaultdict[str, list[_Candidate]](list), self._cdrs[index].source
+        candidates = defaultdict[str, list[_Candidate]](list)
         known = self._find_in_own_source(index).directions.union(self._matches.get(index, ()))
-        wanted = self._ends.holders_of(self._reads[index].route).keys() - known
-        before = self._claims.before.get(index, ())
-        rejected = {side.claimed[1] for side in before} if before and self._is_separate(index) else ()
-        for earlier in similar if wanted else ():
+        wanted = self._named_sides(index).keys() - known
+        if not wanted:
+            return candidates
+        ruled_out = self._ruled_out(index)
+        for earlier in similar:
             cdr = self.nearby.as_in_slot_of(index, earlier.cdr)
             share_call_ids = _pair_of_layouts(cdr, earlier.cdr) in self._shared_ids
             verdict = compare(cdr, earlier.cdr, self._compare_sides(index, earlier), share_call_ids=share_call_ids)
             if verdict is Verdict.DIFFERENT:
                 continue
             for direction, original in self._originals_of(index, earlier).items():
-                is_taken = any(each.cdr.source == source for each in self.nearby.cdrs_of_side(original, direction))
-                if direction in wanted and not is_taken and original.name not in rejected:
+                # A source has each side once, so a second CDR like it is another call.
+                is_taken = any(
+                    other.cdr.source == cdr.source for other in self.nearby.cdrs_of_side(original, direction)
+                )
+                if direction in wanted and not is_taken and original.name not in ruled_out:
                     candidates[direction].append(_Candidate(earlier, original, verdict, distance(cdr, earlier.cdr)))
         return candidates
+
+    def _ruled_out(self, index: int) -> set[CdrName]:
+        """Return the earlier CDRs of which a person has decided that a CDR does not repeat them."""
+        claimed = [side.claimed for side in self._claims.before.get(index, ())]
+        return {name for _, name in claimed} if claimed and self._is_separate(index) else set()
 
     def find(self, index: int) -> Finding | None:
         """Return what is known of a CDR's call; None if no earlier CDR has anything to do with it."""
         if index not in self._matches and index not in self._doubts and not self.nearby.with_call_id(index):
             return None
-        finding, named = self._find_in_own_source(index), self._ends.holders_of(self._reads[index].route)
+        finding = self._find_in_own_source(index)
+        named = self._named_sides(index)
         for direction, match in self._matches.get(index, {}).items():
             self._add_side(finding, direction, match.original)
             finding.originals[direction] = match.original.name
@@ -264,25 +317,29 @@ class CallMatcher:
             for other, original in self._originals_of(index, match.earlier).items():
                 if other not in named:
                     self._add_side(finding, other, original)
-        if not named.keys() - finding.directions:
+        if finding.directions.issuperset(named):
+            # Every side is accounted for, so nothing new could be billed.
             finding.doubt = None
         elif (suspect := self._doubts.get(index)) is not None:
             finding.doubt = Doubt(suspect.verdict, self._cdrs[index], suspect.earlier)
         return finding
 
     def _find_in_own_source(self, index: int) -> Finding:
-        finding, cdr = Finding(), self._cdrs[index]
+        finding = Finding()
+        cdr = self._cdrs[index]
         for earlier in self.nearby.with_call_id(index):
             if earlier.cdr.source != cdr.source:
                 continue
-            own, sides = self.nearby.as_in_slot_of(index, earlier.cdr), self._compare_sides(index, earlier)
-            verdict = compare(own, earlier.cdr, sides)
+            comparable = self.nearby.as_in_slot_of(index, earlier.cdr)
+            sides = self._compare_sides(index, earlier)
+            verdict = compare(comparable, earlier.cdr, sides)
             if verdict.is_doubt:
                 finding.doubt = Doubt(verdict, cdr, earlier.cdr)
             elif verdict is Verdict.SAME:
-                finding.cdrs += [] if earlier in finding.cdrs else [earlier]
+                if earlier not in finding.cdrs:
+                    finding.cdrs.append(earlier)
                 self._add_sides(finding, index, earlier, _DIRECTIONS)
-            elif is_other_branch(own, earlier.cdr, sides):
+            elif is_other_branch(comparable, earlier.cdr, sides):
                 shared = [direction for direction, side in zip(_DIRECTIONS, sides, strict=True) if side is Side.SAME]
                 self._add_sides(finding, index, earlier, shared)
         return finding
@@ -296,24 +353,29 @@ class CallMatcher:
 
     def _add_side(self, finding: Finding, direction: str, original: Sighting) -> None:
         finding.directions.add(direction)
-        finding.cdrs += [each for each in self.nearby.cdrs_of_side(original, direction) if each not in finding.cdrs]
+        for sighting in self.nearby.cdrs_of_side(original, direction):
+            if sighting not in finding.cdrs:
+                finding.cdrs.append(sighting)
 
     def _originals_of(self, index: int, earlier: Sighting) -> dict[str, Sighting]:
         """Return, for each side of an earlier CDR, the CDR from which it was first delivered."""
         call = self._reads[index].call
-        own = {end.direction: earlier for each in earlier.passages for _, end in self._ends.routes_in(each, call)}
-        return own | self.nearby.originals_of(earlier)
+        delivered = {
+            end.direction: earlier for passage in earlier.passages for _, end in self._ends.routes_in(passage, call)
+        }
+        return delivered | self.nearby.originals_of(earlier)
 
     def _holders_of(self, index: int, earlier: Sighting) -> Holders:
-        holders, call = defaultdict[str, list[Holder]](list), self._reads[index].call
+        """Return, by direction, all who have had a side of an earlier call from any of its CDRs."""
+        holders = defaultdict[str, list[Holder]](list)
+        call = self._reads[index].call
         for direction, original in self._originals_of(index, earlier).items():
-            for passage in (
-                passage for each in self.nearby.cdrs_of_side(original, direction) for passage in each.passages
-            ):
-                routes = self._ends.routes_in(passage, call)
-                holders[direction] += [
-                    Holder(route.partner, end.trunk) for route, end in routes if end.direction == direction
-                ]
+            for sighting in self.nearby.cdrs_of_side(original, direction):
+                for passage in sighting.passages:
+                    routes = self._ends.routes_in(passage, call)
+                    holders[direction] += [
+                        Holder(route.partner, end.trunk) for route, end in routes if end.direction == direction
+                    ]
         return holders
 
     def _compare_sides(self, index: int, earlier: Sighting) -> Sides:
@@ -321,10 +383,12 @@ class CallMatcher:
 
     def generation_for(self, index: int, delivery: Delivery, finding: Finding) -> int:
         """Return the generation that keeps a new record from being taken for that of another call."""
+        if not delivery.routes:
+            # Calls without a partner are not matched, so only their record keys can show that they are repeats.
+            return 0
         taken = []
-        # Calls without a partner are not matched, so only their record keys can show that they are repeats.
-        for earlier in self.nearby.with_call_id(index) if delivery.routes else ():
-            rivals = [each.delivery for each in earlier.passages if _have_one_account(each.delivery, delivery)]
+        for earlier in self.nearby.with_call_id(index):
+            rivals = [passage.delivery for passage in earlier.passages if _have_one_account(passage.delivery, delivery)]
             if rivals and earlier not in finding.cdrs:
                 cdr = self.nearby.as_in_slot_of(index, earlier.cdr)
                 sides = self._compare_sides(index, earlier)
@@ -354,15 +418,20 @@ class CallMatcher:
         }
         self._delivered.mark_compared(db, compared)
         # They refer to this object, and that cycle would keep the step's calls in memory.
-        savers, self._savers = self._savers, []
+        savers = self._savers
+        self._savers = []
         for save in savers:
             save(db)
 
 
 def _closest_that_are_same(candidates: Iterable[_Candidate]) -> dict[Sighting, _Candidate]:
     """Return the closest CDR of each earlier call that the rule takes for the same, by the call's first CDR."""
-    farthest_first = sorted(candidates, key=lambda each: each.distance, reverse=True)
-    return {each.original: each for each in farthest_first if each.verdict is Verdict.SAME}
+    farthest_first = sorted(candidates, key=lambda candidate: candidate.distance, reverse=True)
+    return {candidate.original: candidate for candidate in farthest_first if candidate.verdict is Verdict.SAME}
+
+
+def _side_name(direction: str, original: Sighting) -> SideName:
+    return _DIRECTIONS.index(direction), original.name
 
 
 def _have_one_account(delivery: Delivery, other: Delivery) -> bool:

@@ -3,6 +3,8 @@
 Each CDR is looked up by its Call-ID. It is also looked up by its called number, but only if another source has calls
 of the same time, so that a carrier with one source pays nothing for that.
 
+A *slot* is the four minutes in which a number keeps its hash. A *key slot* is the minute with which a key begins.
+
 Source: docs/operate/duplicates.md.
 """
 
@@ -43,6 +45,9 @@ from ledgerd.carrier.routed_calls.fingerprint import (
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 
 _ZONE_SLOTS: Final = (max(ZONE_SHIFTS_MS) >> NUMBER_SLOT_BITS) + 2
+"""How many slots away a copy in another time zone may be."""
+_ZONE_OFFSETS_MS: Final = [shift + margin for shift in ZONE_SHIFTS_MS for margin in (-ZONE_MARGIN_MS, ZONE_MARGIN_MS)]
+"""Both ends of the margin around each shift. It is shorter than a key slot, so none lies between them."""
 _KEY_SLOT_MS: Final = 1 << KEY_SLOT_BITS
 
 
@@ -56,12 +61,52 @@ def keys_of_copies(cdr: Fingerprint) -> tuple[int, ...]:
 
 
 def _group_by_writer(cdrs: Sequence[Fingerprint]) -> dict[int, list[int]]:
+    # Most steps have one writer, which this finds faster.
     if len({(cdr.source, cdr.platform) for cdr in cdrs}) == 1:
         return {cdrs[0].writer: list(range(len(cdrs)))}
     by_writer: dict[int, list[int]] = {}
     for index, cdr in enumerate(cdrs):
         by_writer.setdefault(cdr.writer, []).append(index)
     return by_writer
+
+
+class _OtherSources:
+    """The CDRs of all sources but one, by what a copy may have in common with them. Hashes belong to a slot."""
+
+    def __init__(self, sightings: Iterable[Sighting], source: int) -> None:
+        self.by_call_id = defaultdict[int, list[Sighting]](list)
+        self._by_called_and_caller = defaultdict[tuple[int, int], dict[int, list[Sighting]]](dict)
+        self._by_called_and_duration = defaultdict[tuple[int, int, int], list[Sighting]](list)
+        self._by_caller_and_duration = defaultdict[tuple[int, int, int], list[Sighting]](list)
+        self._callers = set[tuple[int, int]]()
+        for sighting in sightings:
+            cdr = sighting.cdr
+            if cdr.source == source:
+                continue
+            slot = cdr.number_slot
+            duration_s = cdr.talk_ms // 1000
+            self.by_call_id[cdr.call_id].append(sighting)
+            self._by_called_and_caller[slot, cdr.called].setdefault(cdr.caller, []).append(sighting)
+            self._by_called_and_duration[slot, cdr.called, duration_s].append(sighting)
+            self._by_caller_and_duration[slot, cdr.caller, duration_s].append(sighting)
+            self._callers.add((slot, cdr.caller))
+
+    def with_numbers(self, cdr: Fingerprint, slot: int, numbers: Numbers) -> list[Sighting]:
+        """Return those of a slot with a CDR's numbers, or with one of them and its duration."""
+        called, caller = numbers
+        sightings = list[Sighting]()
+        by_caller = self._by_called_and_caller.get((slot, called)) if called else None
+        if by_caller:
+            # A missing caller agrees with any other.
+            for other in (caller, 0) if caller else by_caller:
+                sightings += by_caller.get(other, ())
+        # One of the numbers may have been rewritten.
+        if caller and cdr.talk_ms >= 0 and (by_caller or (slot, caller) in self._callers):
+            talk_s = cdr.talk_ms // 1000
+            for duration_s in (talk_s - 1, talk_s, talk_s + 1):
+                sightings += self._by_caller_and_duration.get((slot, caller, duration_s), ())
+                sightings += self._by_called_and_duration.get((slot, called, duration_s), ())
+        return sightings
 
 
 class NearbyCalls:
@@ -74,7 +119,10 @@ class NearbyCalls:
     """
 
     def __init__(self, delivered: DeliveredCalls, calls: Sequence[SourceCall], cdrs: Sequence[Fingerprint]) -> None:
-        self._delivered, self._keys, self._calls, self._cdrs = delivered, delivered.keys, calls, cdrs
+        self._delivered = delivered
+        self._hash_keys = delivered.keys
+        self._calls = calls
+        self._cdrs = cdrs
         self._numbers: dict[tuple[int, int], Numbers] = {}
         """By a CDR's index and a slot."""
         self._digits: dict[int, Digits] = {}
@@ -83,38 +131,46 @@ class NearbyCalls:
         self._by_called: dict[tuple[int, int], list[Sighting]] = {}
         """By slot and hash."""
         self._copies = defaultdict[tuple[CdrName, str], list[Sighting]](list)
+        """By the name of the CDR that they repeat, and the direction of the side."""
         self.indexes_by_writer = _group_by_writer(cdrs)
         self.slots_by_writer = self._read_writers()
         self._sources = self._sources_by_slot()
         self._keys_of_copies = list(map(keys_of_copies, cdrs))
-        wanted = Counter(chain.from_iterable(self._keys_of_copies))
-        self._repeated_keys, keys = {key for key, count in wanted.items() if count > 1}, set(wanted)
+        key_counts = Counter(chain.from_iterable(self._keys_of_copies))
+        self._repeated_keys = {key for key, count in key_counts.items() if count > 1}
         if self._sources:
-            keys.update(self._keys_in_other_zones(), self._keys_of_parts())
-            keys.update(
-                delivered.keys_of_long_calls({cdr.call_id for cdr in cdrs if cdr.is_answered and cdr.call_id_form})
-            )
-        for sighting in delivered.find(keys, self._wanted_by_slot() if self._sources else {}).values():
+            self._read_with_other_sources(set(key_counts))
+        else:
+            self.read(key_counts)
+        sources = {cdr.source for cdr in cdrs} | {sighting.cdr.source for sighting in self._by_name.values()}
+        self.has_several_sources = len(sources) > 1
+
+    def _read_with_other_sources(self, keys: set[int]) -> None:
+        """Read the CDRs with some keys, and those that another source may have written differently."""
+        keys.update(self._keys_in_other_zones())
+        keys.update(self._keys_of_parts())
+        # The step may have a later part of a call that another source has whole.
+        call_ids = {cdr.call_id for cdr in self._cdrs if cdr.is_answered and cdr.call_id_form}
+        keys.update(self._delivered.keys_of_long_calls(call_ids))
+        for sighting in self._delivered.find(keys, self._wanted_by_slot()).values():
             self.add(sighting)
-        if self._sources and (shifted := set(self._keys_of_shifted_attempts())):
+        # Unanswered calls are many, so they are looked for only at the shifts that answered ones have shown.
+        if shifted := set(self._keys_of_shifted_attempts()):
             self.read(shifted)
-        self.has_several_sources = (
-            len({each.cdr.source for each in self._by_name.values()}.union(cdr.source for cdr in cdrs)) > 1
-        )
 
     def _read_writers(self) -> dict[int, set[int]]:
-        own = {
-            (slot, writer)
+        step_slots = {
+            writer: {self._cdrs[index].key >> NUMBER_SLOT_SHIFT for index in indexes}
             for writer, indexes in self.indexes_by_writer.items()
-            for slot in {self._cdrs[index].key >> NUMBER_SLOT_SHIFT for index in indexes}
         }
-        if not own:
+        if not step_slots:
             return {}
-        first, last, writers = min(own)[0], max(own)[0], {writer for _, writer in own}
-        sole_writer = min(writers) if len(writers) == 1 else None
-        stored = self._delivered.sources_between(first - _ZONE_SLOTS, last + _ZONE_SLOTS, other_than=sole_writer)
-        slots: dict[int, set[int]] = {}
-        for slot, writer in (*stored, *own) if sole_writer is None else stored:
+        first_slot = min(map(min, step_slots.values())) - _ZONE_SLOTS
+        last_slot = max(map(max, step_slots.values())) + _ZONE_SLOTS
+        sole_writer = min(step_slots) if len(step_slots) == 1 else None
+        # Several writers in one step may repeat each other.
+        slots = step_slots if sole_writer is None else {}
+        for slot, writer in self._delivered.sources_between(first_slot, last_slot, other_than=sole_writer):
             slots.setdefault(writer, set()).add(slot)
         return slots
 
@@ -122,72 +178,83 @@ class NearbyCalls:
         """Return the sources that have calls in each slot; nothing if there is only one."""
         if not self.slots_by_writer:
             return {}
-        own_slots, own_sources = {cdr.number_slot for cdr in self._cdrs}, {cdr.source for cdr in self._cdrs}
-        reach = range(min(own_slots) - _ZONE_SLOTS, max(own_slots) + _ZONE_SLOTS + 1)
+        step_sources = {cdr.source for cdr in self._cdrs}
         sources: dict[int, set[int]] = {}
         for writer, slots in self.slots_by_writer.items():
-            for slot in slots if own_sources != {source_of(writer)} else ():
-                if slot in reach:
-                    sources.setdefault(slot, set()).add(source_of(writer))
+            # Another platform is another writer, but the same source.
+            source = source_of(writer)
+            if step_sources != {source}:
+                for slot in slots:
+                    sources.setdefault(slot, set()).add(source)
         return sources
 
     def _wanted_by_slot(self) -> dict[int, Wanted]:
-        by_place = defaultdict[tuple[int, int], list[int]](list)
+        """Return the hashes that the step's CDRs have in each nearby slot with calls of another source."""
+        by_slot_and_source = defaultdict[tuple[int, int], list[int]](list)
         for index, cdr in enumerate(self._cdrs):
-            by_place[cdr.key >> NUMBER_SLOT_SHIFT, cdr.source].append(index)
+            by_slot_and_source[cdr.key >> NUMBER_SLOT_SHIFT, cdr.source].append(index)
         wanted = defaultdict[int, Wanted](lambda: Wanted(set(), set(), set()))
-        for (_, source), indexes in by_place.items():
+        for (_, source), indexes in by_slot_and_source.items():
             cdrs = [self._cdrs[index] for index in indexes]
             for slot in slots_around(cdrs[0]):
-                if self._sources.get(slot, set()) - {source}:
-                    numbers = self.numbers_at([(index, slot) for index in indexes])
-                    pairs = zip(cdrs, numbers, strict=True)
-                    wanted[slot].call_ids.update([cdr.key & CALL_ID_MASK for cdr in cdrs])
-                    wanted[slot].called.update([called for called, _ in numbers if called])
-                    wanted[slot].answered_callers.update(
-                        [caller for cdr, (_, caller) in pairs if caller and cdr.talk_ms >= 0]
-                    )
+                if self._sources.get(slot, set()) <= {source}:
+                    continue
+                hashes = wanted[slot]
+                numbers = self.numbers_at([(index, slot) for index in indexes])
+                for cdr, (called, caller) in zip(cdrs, numbers, strict=True):
+                    hashes.call_ids.add(cdr.key & CALL_ID_MASK)
+                    if called:
+                        hashes.called.add(called)
+                    if caller and cdr.talk_ms >= 0:
+                        hashes.answered_callers.add(caller)
         return wanted
 
     def numbers_at(self, places: Sequence[tuple[int, int]]) -> list[Numbers]:
         """Return the hashes of numbers, each by a CDR's index and a slot."""
-        known, digits, missing = self._numbers, self._digits, list[tuple[int, int]]()
+        missing = list[tuple[int, int]]()
         for place in places:
-            if place not in known:
-                index, slot = place
-                if (cdr := self._cdrs[index]).key >> NUMBER_SLOT_SHIFT == slot:
-                    known[place] = cdr.called, cdr.caller
-                else:
-                    missing.append(place)
+            if place in self._numbers:
+                continue
+            index, slot = place
+            cdr = self._cdrs[index]
+            if cdr.key >> NUMBER_SLOT_SHIFT == slot:
+                self._numbers[place] = cdr.called, cdr.caller
+                continue
+            missing.append(place)
+            if index not in self._digits:
+                self._digits[index] = digits_of(self._calls[index])
         if missing:
-            digits |= {index: digits_of(self._calls[index]) for index, _ in missing if index not in digits}
-            known |= zip(missing, hash_numbers(self._keys, [(digits[at], slot) for at, slot in missing]), strict=True)
-        return [known[place] for place in places]
+            hashes = hash_numbers(self._hash_keys, [(self._digits[index], slot) for index, slot in missing])
+            self._numbers.update(zip(missing, hashes, strict=True))
+        return [self._numbers[place] for place in places]
 
     def _keys_in_other_zones(self) -> Iterator[int]:
         """Yield the keys that answered calls would have if another kind of source was read in another time zone."""
-        layouts = {slot: set(map(layout_of, sources)) for slot, sources in self._sources.items()}
+        layouts_by_slot = {slot: set(map(layout_of, sources)) for slot, sources in self._sources.items()}
         for layout in {cdr.layout for cdr in self._cdrs}:
-            slots = {slot for slot, present in layouts.items() if present != {layout}}
-            for cdr in self._cdrs if slots else ():
+            slots = {slot for slot, layouts in layouts_by_slot.items() if layouts != {layout}}
+            if not slots:
+                continue
+            for cdr in self._cdrs:
                 if cdr.is_answered and cdr.call_id_form and cdr.layout == layout:
-                    setup_ms, call_id = cdr.setup_ms, cdr.call_id
-                    for shift_ms in ZONE_SHIFTS_MS:
-                        for time_ms in (setup_ms + shift_ms - ZONE_MARGIN_MS, setup_ms + shift_ms + ZONE_MARGIN_MS):
-                            if time_ms >> NUMBER_SLOT_BITS in slots:
-                                yield first_key_at(time_ms) + call_id
+                    setup_ms = cdr.setup_ms
+                    for offset_ms in _ZONE_OFFSETS_MS:
+                        if (setup_ms + offset_ms) >> NUMBER_SLOT_BITS in slots:
+                            yield first_key_at(setup_ms + offset_ms) + cdr.call_id
 
     def _keys_of_shifted_attempts(self) -> Iterator[int]:
         """Yield the keys that unanswered calls have in the time zones in which answered ones were found."""
         setups_ms = {cdr.call_id: cdr.setup_ms for cdr in self._cdrs if cdr.is_answered}
-        earlier = (sighting.cdr for sighting in self._by_name.values())
-        halves = {
-            round((cdr.setup_ms - setups_ms[cdr.call_id]) / ZONE_STEP_MS) for cdr in earlier if cdr.call_id in setups_ms
+        shifts_ms = {
+            ZONE_STEP_MS * round((sighting.cdr.setup_ms - setups_ms[sighting.cdr.call_id]) / ZONE_STEP_MS)
+            for sighting in self._by_name.values()
+            if sighting.cdr.call_id in setups_ms
         }
-        for shift_ms in (ZONE_STEP_MS * count for count in halves - {0}):
+        for shift_ms in shifts_ms - {0}:
             for cdr in self._cdrs:
-                for margin_ms in () if cdr.is_answered else (-ZONE_MARGIN_MS, ZONE_MARGIN_MS):
-                    yield first_key_at(cdr.setup_ms + shift_ms + margin_ms) + cdr.call_id
+                if not cdr.is_answered:
+                    yield first_key_at(cdr.setup_ms + shift_ms - ZONE_MARGIN_MS) + cdr.call_id
+                    yield first_key_at(cdr.setup_ms + shift_ms + ZONE_MARGIN_MS) + cdr.call_id
 
     def _keys_of_parts(self) -> Iterator[int]:
         """Yield the keys that the later parts of long calls would have in another source."""
@@ -248,48 +315,35 @@ class NearbyCalls:
         keys = self._keys_of_copies[index]
         if self._by_key.keys().isdisjoint(keys):
             return []
-        return [each for key in keys for each in self._by_key.get(key, ())]
+        return [sighting for key in keys for sighting in self._by_key.get(key, ())]
 
     def similar_in_other_sources(self, source: int, indexes: Sequence[int]) -> dict[int, list[Sighting]]:
         """Return, for those CDRs of a source that have any, the other sources' CDRs with their Call-ID or numbers."""
-        by_call_id = defaultdict[int, list[Sighting]](list)
-        by_numbers = defaultdict[tuple[int, int], dict[int, list[Sighting]]](dict)
-        by_called_and_duration = defaultdict[tuple[int, int, int], list[Sighting]](list)
-        by_caller_and_duration = defaultdict[tuple[int, int, int], list[Sighting]](list)
-        for sighting in self._by_name.values():
-            if (cdr := sighting.cdr).source != source:
-                by_call_id[cdr.call_id].append(sighting)
-                slot, seconds = cdr.number_slot, cdr.talk_ms // 1000
-                by_numbers[slot, cdr.called].setdefault(cdr.caller, []).append(sighting)
-                by_called_and_duration[slot, cdr.called, seconds].append(sighting)
-                by_caller_and_duration[slot, cdr.caller, seconds].append(sighting)
-        similar, callers = {}, {key[:2] for key in by_caller_and_duration}
-        for index in indexes if by_call_id else ():
+        others = _OtherSources(self._by_name.values(), source)
+        if not others.by_call_id:
+            return {}
+        similar = {}
+        for index in indexes:
             cdr = self._cdrs[index]
-            sightings, seconds = list(by_call_id.get(cdr.call_id, ())), cdr.talk_ms // 1000
-            with_call_id = len(sightings)
+            with_numbers = list[Sighting]()
             for slot in slots_around(cdr):
-                called, caller = self._numbers.get((index, slot), (0, 0))
-                if by_caller := called and by_numbers.get((slot, called)):
-                    for other in (caller, 0) if caller else by_caller:
-                        sightings += by_caller.get(other, ())
-                # One of the numbers may have been rewritten.
-                if caller and cdr.talk_ms >= 0 and (by_caller or (slot, caller) in callers):
-                    for duration_s in range(seconds - 1, seconds + 2):
-                        sightings += by_caller_and_duration.get((slot, caller, duration_s), ())
-                        sightings += by_called_and_duration.get((slot, called, duration_s), ())
-            if sightings:
-                near = [each for each in sightings[with_call_id:] if apart_ms(cdr, each.cdr) <= NEAR_MS]
-                similar[index] = list(dict.fromkeys(sightings[:with_call_id] + near))
+                # The numbers were hashed for every slot in which another source has calls.
+                if numbers := self._numbers.get((index, slot)):
+                    with_numbers += others.with_numbers(cdr, slot, numbers)
+            with_call_id = others.by_call_id.get(cdr.call_id, ())
+            if with_call_id or with_numbers:
+                near = [sighting for sighting in with_numbers if apart_ms(cdr, sighting.cdr) <= NEAR_MS]
+                similar[index] = list(dict.fromkeys([*with_call_id, *near]))
         return similar
 
     def as_in_slot_of(self, index: int, other: Fingerprint) -> Fingerprint:
         """Return a CDR with the hashes that its numbers have at the time of another."""
-        cdr, slot = self._cdrs[index], other.number_slot
+        cdr = self._cdrs[index]
+        slot = other.number_slot
         if slot == cdr.number_slot:
             return cdr
         ((called, caller),) = self.numbers_at([(index, slot)])
-        lrn = hash_lrn_of(self._keys, self._calls[index], slot) if cdr.lrn else 0
+        lrn = hash_lrn_of(self._hash_keys, self._calls[index], slot) if cdr.lrn else 0
         return replace(cdr, called=called, caller=caller, lrn=lrn)
 
     def originals_of(self, copy: Sighting) -> dict[str, Sighting]:
