@@ -377,7 +377,7 @@ async def test_a_router_that_cannot_create_its_tables_releases_its_spool(tmp_pat
 
     settings, table = RouterSettings(tmp_path, bytes(range(32))), RoutingTable("alpha", {})
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.carrier.router.router.ManifestLog", fail)
+        patch.setattr("ledgerd.carrier.router.router_store.ManifestLog", fail)
         with pytest.raises(StoreFull):
             Router(settings, table)
     router = Router(settings, table)
