@@ -159,7 +159,7 @@ async def test_a_call_takes_under_fifty_bytes(tmp_path):
                 return db.execute(query).fetchone()[0]
 
         # The first batch also allocates the space in which each step notes its deliveries.
-        for numbers in (range(4_000), range(4_000, 12_000)):
+        for numbers in (range(8_000), range(8_000, 16_000)):
             before = size()
             await alpha.post(*(call(str(number), later_ms=10 * number) for number in numbers))
             await alpha.settle()
