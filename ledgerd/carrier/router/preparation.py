@@ -104,8 +104,9 @@ class Preparer:
 
 def _sides_of(read: ReadCall, verdict: Verdict) -> list[PreparedSide]:
     call = read.call
-    if talk_seconds(call) and any(read.called[direction].is_in_doubt for direction in read.route.directions):
-        return []
+    for direction in read.route.directions:
+        if read.called[direction].is_in_doubt and talk_seconds(call):
+            return []
     return [
         PreparedSide(delivery.chain, make_slip(call, delivery, verdict.sides)) for delivery in read.route.deliveries
     ]

@@ -128,8 +128,9 @@ class SortedCalls:
         indexes = self.repeats.look_up(self._added)
         verdicts = self._judge_undecided(price_calls)
         for index in indexes:
-            routed = self._added[index].routed
-            read = self._added[index].read
+            call = self._added[index]
+            routed = call.routed
+            read = call.read
             route = self.repeats.route_of(index)
             if isinstance(route, Doubt):
                 self.reject_call(routed, route.reason())
