@@ -1,15 +1,12 @@
-"""The reference carrier with workers: what a second core gains, and what limits further machines."""
+"""The reference carrier with workers: how much of the work they take from the service."""
 
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
-import time
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Sequence
+from contextlib import ExitStack
 from importlib.util import find_spec
-from statistics import harmonic_mean
 from typing import Final
 
 from harness.reference_carrier.partners import make_partners
@@ -22,45 +19,13 @@ from benchmarks.scale import scaled
 from benchmarks.wholesale_service import CALLS, SHAPE, WARM_UP_CALLS, WholesaleService, installed
 
 WORKERS: Final = scaled(3, 1)
-TURNS: Final = (1, 2, 2, 1)[: scaled(4, 2)]
-"""The cores for each burst. In this order, the growing stores slow both sides alike."""
 POLL_S: Final = scaled(1.0, 0.2)
 
 
 def run() -> list[Figure]:
-    """Post bursts to the service on one core and on two, and then send them through Kafka without and with workers."""
+    """Send a burst through Kafka without workers, and another with them."""
     with installed(SHAPE, make_partners(SHAPE)) as service:
-        bursts = [(cores, _calls_per_s(service, cores)) for cores in TURNS]
-        one_core, two_cores = (harmonic_mean([rate for used, rate in bursts if used == cores]) for cores in (1, 2))
-        return [
-            Figure("carrier_one_core_per_s", "the reference carrier's transit calls on one core", one_core, "/s"),
-            Figure("carrier_two_core_speedup", "on two cores, over one", two_cores / one_core, "", target=1.6),
-            *_measure_with_kafka(service),
-        ]
-
-
-@contextmanager
-def _running_on(service: WholesaleService, cores: int) -> Iterator[None]:
-    """Run the service on some cores, with its code and rates loaded."""
-    available = os.sched_getaffinity(0)
-    os.sched_setaffinity(0, sorted(available)[:cores])
-    with service.running():
-        os.sched_setaffinity(0, available)
-        service.post(service.recent_calls(WARM_UP_CALLS))
-        service.wait_until_priced(POLL_S)
-        yield
-
-
-def _calls_per_s(service: WholesaleService, cores: int) -> float:
-    with _running_on(service, cores):
-        # Encoding the CDRs is not part of the time.
-        send, cdrs = service.send, list[bytes]()
-        service.send = cdrs.extend
-        service.post(service.recent_calls(CALLS))
-        service.send, began_s = send, time.monotonic()
-        send(cdrs)
-        service.wait_until_priced(POLL_S)
-        return CALLS / (time.monotonic() - began_s)
+        return _measure_with_kafka(service)
 
 
 def _call_us(service: WholesaleService, pids: Sequence[int]) -> list[float]:
@@ -85,8 +50,9 @@ def _measure_with_kafka(service: WholesaleService) -> list[Figure]:
         asyncio.run(broker.make_topic(TOPIC, PARTITIONS))
         watch_topic(service.carrier, broker.address)
         service.send = lambda cdrs: asyncio.run(broker.put(TOPIC, cdrs))
-        # On one core, the service starts no worker processes.
-        stack.enter_context(_running_on(service, cores=1))
+        stack.enter_context(service.running())
+        service.post(service.recent_calls(WARM_UP_CALLS))
+        service.wait_until_priced(POLL_S)
         (alone_us,) = _call_us(service, [service.pid])
         pids = []
         for home in (folder / f"worker-{number}" for number in range(WORKERS)):
