@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import datetime as dt
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Final
 
 from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.movements import Group, Movement, format_periods, list_movements
+from ledgerd.carrier.books.movements import NO_NUMBERS, Group, Movement, format_periods, list_movements
 from ledgerd.carrier.books.views import AccountLine, CurrencyStatement
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import Days, format_day
@@ -17,7 +17,9 @@ from ledgerd.rating.periods import Days, format_day
 STATEMENT_COLUMNS: Final = ("date", "description", "period", "reference", "currency", "debit", "credit", "balance")
 
 
-def make_statement(books: CarrierBooks, partner: str, currency: str, days: Days) -> CurrencyStatement:
+def make_statement(
+    books: CarrierBooks, partner: str, currency: str, days: Days, numbers: Mapping[str, str] = NO_NUMBERS
+) -> CurrencyStatement:
     """Return the statement of account for a range of days."""
     own = [each for each in list_movements(books) if (each.partner, each.currency) == (partner, currency)]
     own.sort(key=lambda movement: (movement.effective_day, movement.group != "opening"))
@@ -27,7 +29,7 @@ def make_statement(books: CarrierBooks, partner: str, currency: str, days: Days)
         if days[0] <= movement.effective_day <= days[1]:
             balance += movement.amount
             sums[movement.group] += movement.amount
-            lines.append(_make_line(books, movement, balance))
+            lines.append(_make_line(books, movement, balance, numbers))
     return CurrencyStatement(
         currency=currency,
         brought_forward=format_money(brought_forward, currency),
@@ -40,7 +42,7 @@ def make_statement(books: CarrierBooks, partner: str, currency: str, days: Days)
     )
 
 
-def _make_line(books: CarrierBooks, movement: Movement, balance: int) -> AccountLine:
+def _make_line(books: CarrierBooks, movement: Movement, balance: int, numbers: Mapping[str, str]) -> AccountLine:
     is_in_force = movement.id in books.entries and movement.id not in books.reversals
     return AccountLine(
         id=movement.id,
@@ -54,6 +56,7 @@ def _make_line(books: CarrierBooks, movement: Movement, balance: int) -> Account
         balance=format_money(balance, movement.currency),
         recorded_by=movement.actor,
         is_reversible=is_in_force and movement.type != "invoice_offset",
+        statement=numbers.get(movement.reference, ""),
     )
 
 
@@ -64,5 +67,6 @@ def statement_rows(statements: Sequence[CurrencyStatement]) -> Iterator[tuple[ob
         yield None, "Brought forward", "", "", currency, None, None, Decimal(statement.brought_forward)
         for line in statement.lines:
             amounts = map(Decimal, (line.debit, line.credit, line.balance))
-            yield dt.date.fromisoformat(line.date), line.description, line.period, line.reference, currency, *amounts
+            description = f"{line.description}, statement {line.statement}" if line.statement else line.description
+            yield dt.date.fromisoformat(line.date), description, line.period, line.reference, currency, *amounts
         yield None, "Closing balance", "", "", currency, None, None, Decimal(statement.closing_balance)

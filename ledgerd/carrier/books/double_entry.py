@@ -15,7 +15,7 @@ from ledger.texts import Setting
 from ledgerd.carrier.books.accruals import list_accruals
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.journal import date_of
-from ledgerd.carrier.books.movements import format_periods, list_movements
+from ledgerd.carrier.books.movements import NO_NUMBERS, describe_with_number, format_periods, list_movements
 from ledgerd.carrier.books.records import AccountNames, AccountRole
 from ledgerd.rating.currencies import format_money
 
@@ -72,7 +72,9 @@ def account_names(books: CarrierBooks, partner: str) -> dict[AccountRole, str]:
     return names
 
 
-def list_postings(books: CarrierBooks, first: dt.date, last: dt.date) -> list[Posting]:
+def list_postings(
+    books: CarrierBooks, first: dt.date, last: dt.date, numbers: Mapping[str, str] = NO_NUMBERS
+) -> list[Posting]:
     """Return the two postings of each movement that belongs to the days from ``first`` to ``last``, in order."""
     postings, names_for = list[Posting](), cache(partial(account_names, books))
     movements = *list_movements(books), *list_accruals(books)
@@ -89,7 +91,7 @@ def list_postings(books: CarrierBooks, first: dt.date, last: dt.date) -> list[Po
                 debit=Decimal(format_money(max(amount, 0), currency)),
                 credit=Decimal(format_money(max(-amount, 0), currency)),
                 currency=currency,
-                description=movement.text,
+                description=describe_with_number(movement, numbers),
                 partner=partner,
                 period=format_periods(movement.periods),
                 reference=movement.reference,

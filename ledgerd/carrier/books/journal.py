@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import datetime as dt
+from collections.abc import Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
 from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.movements import Movement, format_periods, list_movements
+from ledgerd.carrier.books.movements import NO_NUMBERS, Movement, format_periods, list_movements
 from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import TOTAL_PLACES, format_total
 from ledgerd.rating.periods import EPOCH
@@ -29,15 +30,18 @@ class JournalRow(NamedTuple):
     due_date: dt.date | None
     reference: str
     recorded_by: str
+    statement: str
 
 
-def list_journal(books: CarrierBooks, first: dt.date, last: dt.date) -> list[JournalRow]:
+def list_journal(
+    books: CarrierBooks, first: dt.date, last: dt.date, numbers: Mapping[str, str] = NO_NUMBERS
+) -> list[JournalRow]:
     """Return the entries dated from ``first`` to ``last``, in order."""
-    rows = (_make_row(movement) for movement in list_movements(books) if movement.amount)
+    rows = (_make_row(movement, numbers) for movement in list_movements(books) if movement.amount)
     return sorted((row for row in rows if first <= row.date <= last), key=lambda row: (row.date, row.partner))
 
 
-def _make_row(movement: Movement) -> JournalRow:
+def _make_row(movement: Movement, numbers: Mapping[str, str]) -> JournalRow:
     periods = movement.periods
     # Importers of this layout have always been given at least two decimals.
     places = max(iso_places(movement.currency), TOTAL_PLACES)
@@ -55,6 +59,7 @@ def _make_row(movement: Movement) -> JournalRow:
         due_date=None if movement.due_day is None else date_of(movement.due_day),
         reference=movement.reference,
         recorded_by=movement.actor,
+        statement=numbers.get(movement.reference, ""),
     )
 
 

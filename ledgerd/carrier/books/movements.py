@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from types import MappingProxyType
 from typing import Final, Literal, NamedTuple
 
 from ledgerd.carrier.books.books import CarrierBooks
@@ -14,6 +15,8 @@ from ledgerd.rating.periods import Days, format_period
 Group = Literal["opening", "charges", "notes", "payments"]
 REVERSAL_SUFFIX: Final = "-reversal"
 """Follows the ID of an entry in that of its reversal."""
+NO_NUMBERS: Final[Mapping[str, str]] = MappingProxyType({})
+"""The default for the statements' numbers by digest."""
 _GROUPS: Final[dict[str, Group]] = {
     "opening_balance": "opening", "fee": "charges", "invoice": "charges", "release": "charges", "credit_note": "notes",
     "debit_note": "notes", "write_off": "notes", "bank_charge": "notes", "payment": "payments",
@@ -52,6 +55,12 @@ class Movement(NamedTuple):
 def format_periods(periods: Sequence[Days]) -> str:
     """Return the names of some periods, separated by commas."""
     return ",".join(map(format_period, periods))
+
+
+def describe_with_number(movement: Movement, numbers: Mapping[str, str]) -> str:
+    """Return a movement's text, with the number of its statement if it is a charge for calls."""
+    number = numbers.get(movement.reference)
+    return f"{movement.text}, statement {number}" if number else movement.text
 
 
 def list_movements(books: CarrierBooks) -> list[Movement]:

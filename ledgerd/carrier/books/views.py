@@ -123,6 +123,8 @@ class PeriodBalance(msgspec.Struct, frozen=True):
     """The part of ``amount`` that is fees and notes which no statement lists yet. Negative if they reduce it."""
     awaits_statement: bool = False
     """It has only fees and notes, which will be due with the statement that lists them."""
+    statement: str = ""
+    """The number of its statement, which the PDF gives as the payment reference."""
 
 
 class PaymentEntry(msgspec.Struct, frozen=True):
@@ -184,6 +186,8 @@ class AccountLine(msgspec.Struct, frozen=True):
     """What the partner owes after this line; negative if you owe it."""
     recorded_by: str
     is_reversible: bool
+    statement: str = ""
+    """For calls, the number of their statement, as on its PDF."""
 
 
 class CurrencyStatement(msgspec.Struct, frozen=True):

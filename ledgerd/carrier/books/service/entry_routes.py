@@ -120,9 +120,10 @@ async def _read_statement(request: web.Request, query: _Range) -> StatementOfAcc
     chains = request.app[SERVICE].chains
     unrelated = {name for name, runner in chains.items() if runner.partners and partner not in runner.partners}
     days = (query.first_day - EPOCH).days, (query.last_day - EPOCH).days
+    numbers = keeper.statement_numbers()
     return StatementOfAccount(
         partner=partner,
-        currencies=[make_statement(books, partner, currency, days) for currency in keeper.currencies(partner)],
+        currencies=[make_statement(books, partner, currency, days, numbers) for currency in keeper.currencies(partner)],
         held=[
             HeldAmount(format_period(period), account.currency, format_money(amount, account.currency))
             for (account, period), amount in sorted(compute_balances(books, now_ms() // DAY_MS).held.items())

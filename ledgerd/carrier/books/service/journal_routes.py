@@ -6,6 +6,7 @@ Source: docs/settle/books.md.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from datetime import date
 from typing import Final, Literal
 
@@ -78,12 +79,12 @@ def download(body: bytes, name: str, suffix: str) -> web.Response:
     return web.Response(body=body, headers=headers)
 
 
-def _render(books: CarrierBooks, query: _JournalQuery) -> bytes:
+def _render(books: CarrierBooks, query: _JournalQuery, numbers: Mapping[str, str]) -> bytes:
     days = query.first_day, query.last_day
     if query.format == "journal":
-        return render_hledger(list_postings(books, *days))
+        return render_hledger(list_postings(books, *days, numbers))
     columns = Posting._fields if query.balanced else JournalRow._fields
-    rows = list_postings(books, *days) if query.balanced else list_journal(books, *days)
+    rows = list_postings(books, *days, numbers) if query.balanced else list_journal(books, *days, numbers)
     return render_csv(columns, rows) if query.format == "csv" else render_workbook("Journal", columns, rows)
 
 
@@ -95,7 +96,7 @@ async def get_journal(request: web.Request) -> web.Response:
     if (problems := await keeper.refresh()) and not query.allow_incomplete:
         hint = Text("Retry later, or set ", Setting("allow_incomplete"))
         raise ServiceDown(f"the journal may be incomplete: {problems[0].text}", where=problems[0].chain, hint=hint)
-    body = await asyncio.to_thread(_render, keeper.books.read(), query)
+    body = await asyncio.to_thread(_render, keeper.books.read(), query, keeper.statement_numbers())
     return download(body, f"journal-{query.first_day}-{query.last_day}", query.format)
 
 

@@ -19,6 +19,7 @@ from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.accounts.follower import AccountFollower
+from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
 from ledgerd.carrier.books.balances import Balances, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.books_file import BooksFile
@@ -30,6 +31,7 @@ from ledgerd.carrier.books.views import MoneyOverview, MoneyProblem
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.invoice_checks import CheckSummary, StoredChecks, open_disputes
 from ledgerd.carrier.service.carrier_service import CarrierService
+from ledgerd.carrier.statements.closed_files import closed_digests
 from ledgerd.carrier.statements.period_totals import with_due_adjustments, with_due_totals
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import EPOCH, Days, format_day
@@ -152,6 +154,22 @@ class MoneyKeeper:
             for day in range(entry.periods[0][0], entry.periods[0][1] + 1)
         }
         return invoiced_days.issuperset(range(first, last + 1))
+
+    def statement_numbers(self) -> dict[str, str]:
+        """Return the number of each statement in the books, by digest. Raises StoreError."""
+        numbers = {
+            period.digest: f"{format_day(period.days[1]).replace('-', '')}-{period.digest[:ID_DIGITS_SHOWN]}"
+            for period in self.books.read().periods
+        }
+        for runner in self._service.chains.values():
+            if runner.accounts is None:
+                continue
+            for partner in runner.listings:
+                # A damaged account is among the problems of ``refresh``.
+                with suppress(LedgerError):
+                    for place, digest in enumerate(closed_digests(runner.accounts.of(partner).journal), 1):
+                        numbers[digest] = f"{partner}-{place:04}"
+        return numbers
 
     def currencies(self, partner: str) -> list[str]:
         """Return the currencies of a partner's terms as they were last read, and of its books."""

@@ -10,6 +10,7 @@ from typing import Annotated, Final
 
 import msgspec
 from aiohttp import web
+from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
@@ -26,7 +27,7 @@ from ledgerd.carrier.books.service.money import MoneyKeeper
 from ledgerd.carrier.books.views import MoneyOverview, PaymentEntry, PaymentList
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.rating.periods import EPOCH
+from ledgerd.rating.periods import EPOCH, format_period
 
 MONEY: Final = web.AppKey("money", MoneyKeeper)
 
@@ -92,8 +93,11 @@ async def get_payments(request: web.Request) -> PaymentList:
     problems, books = await keeper.refresh(), keeper.books.read()
     payments = sorted((each for each in books.entries.values() if each.kind == "payment"), key=lambda each: each.day)
     balances = keeper.balances(books, today)
+    numbers = keeper.statement_numbers()
+    by_period = {(each.partner, format_period(each.days)): numbers[each.digest] for each in books.periods_in_force}
+    periods = describe_periods(debt for debt in reversed(balances.debts) if partner in {"", debt.partner})
     return PaymentList(
-        periods=describe_periods(debt for debt in reversed(balances.debts) if partner in {"", debt.partner}),
+        periods=[replace(each, statement=by_period.get((each.partner, each.period), "")) for each in periods],
         payments=[
             describe_payment(books, payment) for payment in reversed(payments) if partner in {"", payment.partner}
         ],

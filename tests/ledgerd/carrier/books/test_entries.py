@@ -186,7 +186,8 @@ def test_books_of_release_1_2_0_keep_their_journal(books, tmp_path):
         return render_csv(JournalRow._fields, rows).decode().splitlines()
 
     shutil.copy(RELEASED / "books.json", tmp_path)
-    expected = (RELEASED / "journal.csv").read_text().splitlines()
+    header, *lines = (RELEASED / "journal.csv").read_text().splitlines()
+    expected = [f"{header},statement", *(f"{line}," for line in lines)]
     assert journal() == expected
     assert (books.column("balance"), books.column("balance", "gamma", "JPY")) == (55, Decimal("-10.83"))
     replayed = books.pay("2027-01", "30", date=date(2027, 2, 5), reference="TR-1", request_id="r1")
