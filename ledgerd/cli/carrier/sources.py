@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import shlex
 import time
+from collections import Counter
 from pathlib import Path
 from typing import Annotated, Any, Final
 from urllib.parse import quote, urlencode
@@ -24,6 +25,8 @@ from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_json, print_line, print_rows
 
 POLL_S: Final = 0.5
+OUTCOME_POLLS: Final = 10
+"""How often an import asks what became of its rows, before it leaves that to the list of sources."""
 _COUNTS: Final = ("read", "recorded", "repeated", "rejected", "held", "skipped", "other")
 
 sources_app = typer.Typer(
@@ -112,6 +115,7 @@ def import_file(
     except OSError as error:
         raise ConfigError(f"cannot read the file: {error.strerror}", where=str(file)) from None
     client, query = connect(home), urlencode({"name": file.name})
+    earlier_files = client.get("/v1/sources")["files"]
     upload = (
         "/v1/uploads/" + client.post(f"/v1/uploads?{query}", content, content_type="application/octet-stream")["id"]
     )
@@ -128,7 +132,7 @@ def import_file(
             _print_question(question, settings)
             hint = "Answer with --timezone, --customer, --supplier or --choices, or use the Import page"
         raise ConfigError("the file was not imported", where=str(file), hint=hint)
-    print_line(f"Imported {file.name} as {report['file_id']}: {format_count(report['calls'], 'call')}.")
+    _print_outcome(file.name, report, _read_new_rows(home, report, earlier_files))
     for note in report["source"]["notes"]:
         print_line(note)
     if report["comparison"] and report["comparison"]["unpriced"]:
@@ -137,11 +141,44 @@ def import_file(
     if report["excluded"]:
         rows = format_count(report["excluded"], "row")
         print_line(f"Skipped {rows}: excluded by the filter, not a call, internal, or to a name or a short number.")
-    skipped = report["reread"] + report["too_old"] + report["too_new"]
-    if left_out := skipped + sum(report["unreadable"].values()):
-        print_line(f"{format_count(left_out, 'row')} could not be imported. See: ledgerctl sources list")
-    elif report["doubts"]:
+    if report["doubts"]:
         print_line("Some calls are in doubt, unless you have confirmed this source. See: ledgerctl sources list")
+
+
+def _read_new_rows(home: Path | None, report: dict[str, Any], earlier_files: list[dict[str, Any]]) -> Counter[str]:
+    """Return what became of the rows of an import. Those of an earlier import of the file do not count."""
+
+    def rows_in(files: list[dict[str, Any]]) -> Counter[str]:
+        return Counter(next((each["rows"] for each in files if each["id"] == report["file_id"]), {}))
+
+    for _ in range(OUTCOME_POLLS):
+        rows = rows_in(connect(home).get("/v1/sources")["files"]) - rows_in(earlier_files)
+        if rows["read"] - rows["skipped"] >= report["calls"] - report["reread"]:
+            break
+        time.sleep(POLL_S)
+    return rows
+
+
+def _print_outcome(name: str, report: dict[str, Any], rows: Counter[str]) -> None:
+    known = min(report["reread"] + rows["repeated"], report["calls"])
+    unreadable = sum(report["unreadable"].values())
+    if known and known == report["calls"]:
+        print_line(
+            f"No new calls in {name} ({report['file_id']}): the service already has its {format_count(known, 'call')}."
+        )
+    else:
+        print_line(f"Imported {name} as {report['file_id']}: {format_count(report['calls'] - known, 'call')}.")
+        if known:
+            print_line(f"The service already had the other {format_count(known, 'call')}.")
+    remarks = (
+        ("Skipped, because an earlier import read them with other settings", report["reread"], "sources list"),
+        ("Held until their trunk, partner or rates are set up", rows["held"], "trunks propose"),
+        ("Rejected, or held as possible duplicates", rows["rejected"] - unreadable, "dead list"),
+        ("Unreadable, too old or too recent", unreadable + report["too_old"] + report["too_new"], "sources list"),
+    )
+    for text, count, command in remarks:
+        if count > 0:
+            print_line(f"{text}: {format_count(count, 'row')}. See: ledgerctl {command}")
 
 
 @sources_app.command()

@@ -30,4 +30,17 @@ def test_rows_that_the_filter_excludes_are_not_reported_as_failures(tmp_path):
     (path := tmp_path / "calls.csv").write_text(f"Kind,{HEADER}{''.join(rows)}")
     with carrier(tmp_path) as alpha:
         output = alpha.command("sources", "import", path, "--timezone", "UTC", "--choices", '{"where":["Kind=out"]}')
-        assert ("Skipped 3 rows" in output, "could not be imported" in output) == (True, False)
+        assert ("Skipped 3 rows" in output, "Unreadable" in output) == (True, False)
+
+
+def test_the_result_names_held_rows_and_a_repeated_file(tmp_path):
+    (path := tmp_path / "calls.csv").write_text(HEADER + "".join(call.row() for call in make_calls(6)))
+    with carrier(tmp_path, without_trunk="beta") as alpha:
+        first, again, shifted = (
+            " ".join(alpha.command("sources", "import", path, "--timezone", zone).split())
+            for zone in ("UTC", "UTC", "Asia/Tokyo")
+        )
+    assert re.search(r"Imported calls\.csv as \w+: 6 calls\. Held until .* set up: 6 rows", first)
+    assert again.startswith("No new calls in calls.csv")
+    assert shifted.startswith("No new calls in calls.csv")
+    assert "read them with other settings: 6 rows" in shifted
