@@ -38,6 +38,8 @@ class Question(NamedTuple):
     """Notes that the calls are in order; None if that cannot be decided. Blocks; raises StoreError."""
     retire: Callable[[], None] | None = None
     """Notes that the source is no longer used; None unless it has been silent since."""
+    summary: str = ""
+    """The text for several periods and partners together, if ``text`` differs between them. May contain ``{days}``."""
 
 
 class Finding(NamedTuple):

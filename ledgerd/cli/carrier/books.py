@@ -5,7 +5,9 @@ Source: docs/settle/books.md.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 from urllib.parse import quote, urlencode
@@ -13,6 +15,7 @@ from urllib.parse import quote, urlencode
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.books_client import (
     connect,
@@ -93,8 +96,7 @@ def statement(
 def _statement_row(line: dict[str, Any]) -> dict[str, str]:
     columns = ("date", "description", "period", "reference", "debit", "credit", "balance", "recorded_by")
     row = {name: line[name] for name in columns} | {"id": line["id"] if line["is_reversible"] else ""}
-    has_digest = line["type"].startswith(("revenue", "cost"))
-    return row | {"reference": line["reference"][:8]} if has_digest else row
+    return row | {"reference": line["statement"] or line["reference"]}
 
 
 def _print_fees(result: dict[str, Any]) -> None:
@@ -379,9 +381,10 @@ def close(
         for row in report["periods"]:
             due = row.get("total") or row["payments"]
             payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in due]
-            details = "; ".join(row["obstacles"] or payments)
-            print_line(escape_unprintable(f"{row['partner']} {row['period']} {row['state']}: {details}"))
-        _print_notices(report["periods"])
+            details = "; ".join(payments)
+            print_line(f"{row['partner']} {row['period']} {row['state']}: {details or 'nothing to pay'}")
+        for cause in report["causes"]:
+            _print_cause(cause)
         if not report["periods"] and not report["problems"]:
             print_line("There are no open periods to close.")
         warn_of(report["problems"])
@@ -389,14 +392,20 @@ def close(
         raise typer.Exit(1)
 
 
-def _print_notices(periods: list[dict[str, Any]]) -> None:
-    """Print each notice once, with the partners that it concerns."""
-    partners_by_notice: dict[str, set[str]] = {}
-    for period in periods:
-        for notice in period.get("notices", ()):
-            partners_by_notice.setdefault(notice, set()).add(period["partner"])
-    for notice, partners in partners_by_notice.items():
-        print_line(escape_unprintable(f"Notice for {', '.join(sorted(partners))}: {notice}"))
+def _print_cause(cause: dict[str, Any]) -> None:
+    amounts = defaultdict[str, Decimal](Decimal)
+    for worth in cause["worth"]:
+        amounts[worth["currency"]] += Decimal(worth["amount"])
+    figures = [format_count(cause["calls"], "call")] if cause["calls"] else []
+    figures += [f"about {amount:,} {currency}" for currency, amount in amounts.items()]
+    figures.append(format_count(len(cause["periods"]), "period"))
+    partners = ", ".join(sorted({period["partner"] for period in cause["periods"]}))
+    label = "Obstacle" if cause["stops_closing"] else "Notice"
+    print_line(escape_unprintable(f"{label} for {partners}: {cause['text']}. {', '.join(figures)}."))
+    if cause["remedy"]:
+        print_line(escape_unprintable(f"  {cause['remedy']}."))
+    if cause["command"] and cause["stops_closing"]:
+        print_line(escape_unprintable(f"  Run: {cause['command']}"))
 
 
 @books_app.command()

@@ -6,7 +6,7 @@ Source: docs/operate/service.md, "Reconciliation".
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Annotated, Final
 
@@ -15,6 +15,7 @@ import msgspec
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.installation.reconciliation import (
+    OpenItem,
     Reconciliation,
     Size,
     UnmatchedTrunk,
@@ -65,14 +66,10 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     facts = Facts(service, scope.partner, scope.from_ms, scope.until_ms)
     if facts.days[1] - facts.days[0] > DAYS_MAX:
         raise FieldError("the span is too long", where="until_ms", expected=f"at most {DAYS_MAX} days after from_ms")
-    findings = await _find_within_scope(facts)
-    priced = await _read_priced(facts, findings)
-    followers = filter(None, (runner.settlement.follower for runner in facts.runners))
-    zones = {partner: zone for follower in followers for partner, zone in follower.billing_zones().items()}
-    own_until_ms = {name: each.handovers.get(name, TIME_MS_MAX) for each in facts.runners for name in each.listings}
-    describe = partial(
-        make_open_items, priced=priced, carrier=service.carrier.name, zones=zones, own_until_ms=own_until_ms
-    )
+    findings = await find_within_scope(facts)
+    if facts.partner and any(finding.kind in _ESTIMATED for finding in findings):
+        findings = await service.read_router(lambda _: _with_partners_share(facts, findings))
+    describe = partial(describe_findings, service, await read_priced(facts, findings))
     return Reconciliation(
         days=(await facts.read_balance()).days,
         items=describe([finding for finding in findings if finding.stops_closing]),
@@ -83,14 +80,24 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     )
 
 
-async def _find_within_scope(facts: Facts) -> list[Finding]:
+def describe_findings(
+    service: CarrierService, priced: Sequence[OwnCalls], findings: Sequence[Finding]
+) -> list[OpenItem]:
+    """Return findings as open items. priced: the result of ``read_priced``."""
+    runners = Facts(service).runners
+    followers = filter(None, (runner.settlement.follower for runner in runners))
+    zones = {partner: zone for follower in followers for partner, zone in follower.billing_zones().items()}
+    own_until_ms = {name: each.handovers.get(name, TIME_MS_MAX) for each in runners for name in each.listings}
+    return make_open_items(findings, priced, service.carrier.name, zones, own_until_ms)
+
+
+async def find_within_scope(facts: Facts) -> list[Finding]:
+    """Run the checks, and return the findings that concern the partner and the span. Raises LedgerError."""
     findings = list(filter(facts.concerns, await run_checks(facts, View.PERIOD if facts.is_period else View.TASKS)))
     if not facts.is_period:
         findings = [finding for finding in findings if finding.is_task and finding.stops_closing]
     if facts.partner and any(finding.other_partner for finding in findings):
         findings = await asyncio.to_thread(_without_impossible_sides, facts.service, facts.partner, findings)
-    if facts.partner and any(finding.kind in _ESTIMATED for finding in findings):
-        findings = await facts.service.read_router(lambda _: _with_partners_share(facts, findings))
     return findings
 
 
@@ -121,7 +128,7 @@ def _with_partners_share(facts: Facts, findings: list[Finding]) -> list[Finding]
     return [with_share(finding) if finding.kind in _ESTIMATED else finding for finding in findings]
 
 
-async def _read_priced(facts: Facts, findings: list[Finding]) -> list[OwnCalls]:
+async def read_priced(facts: Facts, findings: list[Finding]) -> list[OwnCalls]:
     """Return the calls by which findings are valued: those of the days or, if a source has left none, before."""
 
     def priced_in(chains: Iterable[ChainCalls]) -> list[OwnCalls]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Callable, Sequence
 from datetime import date
 from typing import Final, Literal, TypeVar, cast
 
@@ -22,7 +23,7 @@ from ledgerd.carrier.account_pages.page_requests import BalanceRequest, WebPageR
 from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.account_pages.stated_balances import StatedBalance
 from ledgerd.carrier.billing.postings.lines import UNREAD_GAP
-from ledgerd.carrier.billing.postings.views import Account, AccountPeriod, Payment, StatementReview
+from ledgerd.carrier.billing.postings.views import Account, AccountPeriod, Obstacle, Payment, StatementReview
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.books.requests import ShortText
@@ -32,15 +33,17 @@ from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.reconciliation import OpenItem
 from ledgerd.carrier.reconciliation.open_items import make_open_items
 from ledgerd.carrier.reconciliation.service.checks.topics import find_missing_messages
+from ledgerd.carrier.reconciliation.service.closing_causes import AffectedPeriod, CauseCollector, ClosingCause
 from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.carrier.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
 from ledgerd.carrier.statements.booked_amounts import after_drafts, follows_open_period
 from ledgerd.carrier.statements.period_totals import find_further_periods
-from ledgerd.rating.periods import EPOCH, Cycle, parse_period_days, period_of
+from ledgerd.rating.periods import EPOCH, Calendar, Cycle, parse_period_days, period_of
 
 T = TypeVar("T")
+_AddCauses = Callable[[AffectedPeriod, Sequence[Obstacle], tuple[int, int] | None], None]
 _EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
 """The open items whose calls should still reach their partner's account."""
 REVIEWS_MAX: Final = 6
@@ -82,12 +85,17 @@ class ClosingReport(msgspec.Struct, frozen=True):
     periods: list[PeriodOutcome]
     problems: list[MoneyProblem]
     """The chains whose periods may be missing from the list."""
+    causes: list[ClosingCause] = []
+    """The periods' obstacles and notices, with each cause once."""
 
 
 class _ChainCloser:
     """Closes the periods of one chain, as a user would on each statement's page."""
 
-    def __init__(self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str) -> None:
+    def __init__(
+        self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str, add_causes: _AddCauses
+    ) -> None:
+        self._add_causes = add_causes
         self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
         self._previewed = defaultdict[str, list[StatementReview]](list)
         self._is_behind = False
@@ -126,6 +134,7 @@ class _ChainCloser:
             payments=period.payments,
             obstacles=[],
         )
+        name = AffectedPeriod(partner, blocked.chain, period.period)
         try:
             review = self._review(partner, period, is_in_order=True)
             blocked = replace(blocked, total=review.total, notices=review.notices)
@@ -133,8 +142,13 @@ class _ChainCloser:
                 # If the earlier period is blocked, this one bills the adjustments.
                 review = self._review(partner, period)
             review = after_drafts(review, self._previewed[partner], books)
-            if obstacles := _list_obstacles(review, is_awaiting_partner=is_awaiting_partner):
-                return replace(blocked, obstacles=obstacles)
+            obstacles = _list_obstacles(review, is_awaiting_partner=is_awaiting_partner)
+            has_findings = review.notices or any(each.kind for each in obstacles)
+            self._add_causes(name, obstacles, _span_of(review) if has_findings else None)
+            if obstacles:
+                # Other obstacles have their remedy on the statement's page. Damage is repaired elsewhere.
+                texts = [f"{each.text}. {each.hint}" if each.code == "damaged" else each.text for each in obstacles]
+                return replace(blocked, obstacles=texts)
             blocked = replace(blocked, total=review.total)
             if review.state == "draft":
                 if self._request.is_preview:
@@ -143,6 +157,7 @@ class _ChainCloser:
                 step = BalanceRequest(partner, period.period, "send", review.digest)
                 self._ask(WebPageRequest("state", balance=step, actor=self._actor), StatedBalance)
         except LedgerError as error:
+            self._add_causes(name, [Obstacle("damaged", error.what)], None)
             return replace(blocked, obstacles=[error.what])
         return replace(blocked, state="closed" if review.is_own_records else "sent", payments=review.payments)
 
@@ -177,14 +192,20 @@ def _find_period_for_late_items(account: Account, books: CarrierBooks, last_day:
     return find_further_periods(account, [first_day - 1])
 
 
-def _list_obstacles(review: StatementReview, *, is_awaiting_partner: bool) -> list[str]:
-    # Other obstacles have their remedy on the statement's page. Damage is repaired elsewhere.
-    obstacles = [f"{each.text}. {each.hint}" if each.code == "damaged" else each.text for each in review.obstacles]
+def _span_of(review: StatementReview) -> tuple[int, int]:
+    first_day, last_day = parse_period_days(review.period)
+    calendar = Calendar(((0, review.time_zone),))
+    return calendar.start_ms(first_day), calendar.start_ms(last_day + 1)
+
+
+def _list_obstacles(review: StatementReview, *, is_awaiting_partner: bool) -> list[Obstacle]:
+    obstacles = list(review.obstacles)
     if review.state == "received":
-        obstacles.append("the partner's statement awaits your approval")
+        obstacles.append(Obstacle("order", "the partner's statement awaits your approval"))
     has_adjustments = any(line.period != review.period or line.causes == ["note"] for line in review.lines)
     if review.state == "draft" and is_awaiting_partner and has_adjustments:
-        obstacles.append("an earlier statement, which may bill the same adjustments, awaits the partner's approval")
+        text = "an earlier statement, which may bill the same adjustments, awaits the partner's approval"
+        obstacles.append(Obstacle("order", text))
     return obstacles
 
 
@@ -214,6 +235,7 @@ async def post_closing(request: web.Request) -> ClosingReport:
 
 async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str) -> ClosingReport:
     report = ClosingReport([], [])
+    causes = CauseCollector(service)
     # Read first, so that a call that arrives meanwhile is either here or in its account.
     expected = await _read_expected_calls(service, asked)
     for name, runner in sorted(service.chains.items()):
@@ -225,7 +247,9 @@ async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str)
         removed = runner.listings.keys() - runner.partners
         try:
             books = await asyncio.to_thread(BooksFile(service.carrier.path).read)
-            await asyncio.to_thread(_ChainCloser(runner.chain, pages, asked, actor).add_to, report, removed, books)
+            await asyncio.to_thread(
+                _ChainCloser(runner.chain, pages, asked, actor, causes.add).add_to, report, removed, books
+            )
         except LedgerError as error:
             report.problems.append(MoneyProblem(name, error.what))
         blocked_partners = {period.partner for period in report.periods if period.obstacles}
@@ -234,7 +258,9 @@ async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str)
             for item in expected
             if item.partner in runner.partners and item.partner not in blocked_partners
         )
-    return report
+    # A period that is only tried for late items is not listed if it is empty.
+    listed = {AffectedPeriod(each.partner, each.chain, each.period) for each in report.periods}
+    return replace(report, causes=causes.list_causes(listed))
 
 
 CLOSING_ROUTE: Final = Route(

@@ -39,9 +39,11 @@ def test_the_closing_route_returns_the_notices_of_each_period(alpha, notice):
         assert outcomes == {"beta": (state, [notice]), "gamma": (state, [])}
 
 
-def test_closing_all_partners_prints_the_notices(alpha, notice):
-    assert f"Notice for beta: {notice}" in output_of(alpha, "books", "close", DAY, "--preview")
-    assert f"Notice for beta: {notice}" in output_of(alpha, "books", "close", DAY)
+def test_closing_all_partners_prints_the_notices(alpha):
+    figures = f"4 calls, about {amounts_of(CALLS)['beta']:.2f} EUR, 1 period"
+    notice = f"Notice for beta: Calls on a trunk that has since been removed. {figures}. They are billed as recorded."
+    assert notice in output_of(alpha, "books", "close", DAY, "--preview")
+    assert notice in output_of(alpha, "books", "close", DAY)
     assert alpha.request("GET", REVIEW)["state"] == "agreed"
 
 

@@ -25,16 +25,19 @@ FOREVER: Final = 1 << 32
 FEED_DAYS_MIN: Final = 3
 """A feed with calls on fewer days may have been a trial, so its end stops no closing."""
 _COMPARED_HOURS: Final = COMPARED_DAYS * DAY_HOURS
+_EMPTY_DAYS: Final = (
+    "No calls of {days} (UTC) have arrived, although such days are usually busy. Import the calls of these days, or "
+    "send them again."
+)
+_THIN_DAYS: Final = "{days} (UTC) had far fewer calls than usual. Unless that was a holiday, import the missing calls."
 
 
 def find_empty_days(facts: Facts) -> Iterator[Finding]:
     """Find the days without any call between busy ones."""
     if usual_calls := _undecided(facts, silent_days.find_silent_days(facts.calls_by_day, facts.days)):
-        text = (
-            f"No calls of {format_days(usual_calls)} (UTC) have arrived, although such days are usually busy. Import "
-            "the calls of these days, or send them again."
+        yield from _about_days(
+            facts, _EMPTY_DAYS.format(days=format_days(usual_calls)), usual_calls, stops_closing=True
         )
-        yield from _about_days(facts, text, usual_calls, stops_closing=True)
 
 
 def find_thin_days(facts: Facts) -> Iterator[Finding]:
@@ -81,7 +84,8 @@ def _main_feed(facts: Facts, hours: range) -> str:
 
 def _about_days(facts: Facts, text: str, usual_calls: Mapping[int, int], *, stops_closing: bool) -> Iterator[Finding]:
     confirm = partial(facts.router.sources.files.accept_quiet_hours, ALL_SOURCES, *map(_hours_of, usual_calls))
-    question = Question(question_id("days", sorted(usual_calls), stops_closing), "", text, confirm)
+    summary = _EMPTY_DAYS if stops_closing else _THIN_DAYS
+    question = Question(question_id("days", sorted(usual_calls), stops_closing), "", text, confirm, summary=summary)
     for day, usual in usual_calls.items():
         size = facts.size_of_calls(usual - facts.calls_by_day.get(day, 0))
         span_ms = day * DAY_MS, (day + 1) * DAY_MS
@@ -161,7 +165,11 @@ def find_late_start(facts: Facts) -> Iterator[Finding]:
             f"from before {format_minute(first_hour * HOUR_MS)} UTC. If there were any, import them."
         )
         span_ms = silent.start * HOUR_MS, silent.stop * HOUR_MS
-        question = Question(question_id("start", source), source, text)
+        summary = (
+            f"No calls from before {format_minute(first_hour * HOUR_MS)} UTC have arrived from "
+            f"{facts.title_of(source)}. If there were any, import them."
+        )
+        question = Question(question_id("start", source), source, text, summary=summary)
         yield Finding("silent_days", "", *span_ms, _size_at(pace, len(silent)), stops_closing=False, question=question)
 
 

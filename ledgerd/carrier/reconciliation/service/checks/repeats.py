@@ -84,13 +84,17 @@ def find_uncompared_feeds(facts: Facts) -> Iterator[Finding]:
         other_by_day = _sum_by_day(facts.hours[other], facts.span_hours)
         if not (days := sorted(by_day.keys() & other_by_day.keys())):
             continue
+        summary = (
+            f"On {{days}} (UTC), {facts.title_of(source)} and {facts.title_of(other)} have calls with the same "
+            "partners, but no call in common. All are billed, which is correct if two switches share the traffic. If "
+            "one repeats the other with different times or numbers, undo its import."
+        )
         question = Question(
             id=question_id("uncompared", source, other),
             source=source,
-            text=f"On {format_days(days)} (UTC), {facts.title_of(source)} and {facts.title_of(other)} have calls with "
-            "the same partners, but no call in common. All are billed, which is correct if two switches share the "
-            "traffic. If one repeats the other with different times or numbers, undo its import.",
+            text=summary.replace("{days}", format_days(days)),
             confirm=partial(log.ignore, [decision]),
+            summary=summary,
         )
         for day in days:
             fewer = min(by_day[day], other_by_day[day], key=lambda count: count.calls)
@@ -124,7 +128,8 @@ def find_timed_out_calls(facts: Facts) -> Iterator[Finding]:
             f"A timer ended {format_count(len(calls), 'call')} with {facts.partner} (cause 102), as it does after "
             f"a lost BYE: {starts}. The time until then is billed, unless you correct the duration."
         )
-        question = Question(question_id("timer", facts.partner), "", text)
+        summary = "A timer ended calls on {days} (UTC), as it does after a lost BYE. The time until then is billed."
+        question = Question(question_id("timer", facts.partner), "", text, summary=summary)
         for call in calls:
             span_ms = call.setup_ms, call.setup_ms + 1
             yield Finding(

@@ -65,7 +65,8 @@ def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
     output = close_all(alpha)
     assert len(alpha.request("GET", "/v1/payments")["periods"]) == 4
     assert f"beta {FIRST} closed: beta pays alpha 111 JPY" in output
-    assert f"delta {SECOND} blocked: calls without a price" in output
+    assert f"delta {SECOND} blocked:" in output
+    assert "Obstacle for delta: Some calls with delta have no rate" in output
     assert (output.count(" closed:"), close_all(alpha).count(" closed:")) == (4, 0)
 
     assert "of which 8 is on account" in run(

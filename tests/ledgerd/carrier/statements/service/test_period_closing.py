@@ -16,6 +16,10 @@ from tests.ledgerd.carrier.billing.postings.kit import start_with
 from tests.ledgerd.carrier.settlement.carriers_kit import Carriers, at
 
 
+def ignore_causes(*_):
+    """Collecting causes takes a running service."""
+
+
 @pytest.mark.slow
 def test_statement_is_sent_once_and_a_received_one_is_listed(tmp_path):
     with closing(Carriers(tmp_path, at(34))) as pair:
@@ -30,7 +34,9 @@ def test_statement_is_sent_once_and_a_received_one_is_listed(tmp_path):
             pages = PageService(pair.alpha.tables, pair.alpha.client, tmp_path)
             chain = Chain(Carrier(Path(), CarrierSettings(name="alpha")), "beta")
             request = ClosingRequest(date(2027, 1, 2), is_preview=is_preview)
-            _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set(), books=CarrierBooks())
+            _ChainCloser(chain, pages, request, "ann", ignore_causes).add_to(
+                report, removed=set(), books=CarrierBooks()
+            )
             assert report.periods[0].obstacles == ["the partner's statement awaits your approval"]
             return [period.state for period in report.periods], len(pair.chain.blocks) > height
 
@@ -54,7 +60,9 @@ def test_the_preview_bills_a_late_call_once_as_the_closing_does(tmp_path):
             steps.sync(pair)
             report, pages = ClosingReport([], []), PageService(pair.alpha.tables, pair.alpha.client, tmp_path)
             request = ClosingRequest(date(2027, 1, 3), is_preview=state == "ready")
-            _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set(), books=CarrierBooks())
+            _ChainCloser(chain, pages, request, "ann", ignore_causes).add_to(
+                report, removed=set(), books=CarrierBooks()
+            )
             outcomes = [(period.state, period.payments[0].amount) for period in report.periods]
             assert outcomes == [(state, "12.00"), ("blocked", "3.00")]
 
@@ -81,6 +89,6 @@ def test_a_closing_waits_once_for_accounts_that_are_behind(tmp_path, monkeypatch
         report, pages = ClosingReport([], []), LatePages(pair.alpha.tables, pair.alpha.client, tmp_path)
         chain = Chain(Carrier(Path(), CarrierSettings(name="alpha")), "beta")
         request = ClosingRequest(date(2027, 1, 2), is_preview=True)
-        _ChainCloser(chain, pages, request, "ann").add_to(report, removed=set(), books=CarrierBooks())
+        _ChainCloser(chain, pages, request, "ann", ignore_causes).add_to(report, removed=set(), books=CarrierBooks())
         assert [[text for text in period.obstacles if text == NOT_SYNCED] for period in report.periods] == obstacles
         assert asked == ["review"] * (REVIEWS_MAX + 1)
