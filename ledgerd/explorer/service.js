@@ -23,18 +23,16 @@ import { mountPartners } from "./settlement/partners.js";
 import { listing, section } from "./settlement/parts.js";
 import { mountReconciliation } from "./settlement/reconciliation.js";
 import { mountTrunks } from "./settlement/trunks.js";
+import { mountSettings } from "./team/settings.js";
 import { mountTeam } from "./team/team.js";
 import { mountEnergy } from "./traffic/energy.js";
 import { mountExchangeRates } from "./traffic/exchange_rates.js";
 import { mountTraffic } from "./traffic/traffic.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Close the period"], ["traffic", "Traffic"], ["transit", "Traffic"], ["exchange-rates", "Exchange rates"], ["energy", "Energy"], ["add-partner", "Add partner"], ["add-partners", "Add partners from a spreadsheet"], ["selling-deck", "One deck for many customers"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["import", "Import"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Terms"], ["details", "Company details"], ["ledger", "Ledger"]]);
+const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Closing"], ["traffic", "Traffic"], ["transit", "Traffic"], ["exchange-rates", "Exchange rates"], ["energy", "Energy"], ["add-partner", "Add partner"], ["add-partners", "Add partners from a spreadsheet"], ["selling-deck", "One deck for many customers"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["import", "Import"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Terms"], ["details", "Company details"], ["ledger", "Ledger"]]);
 /** The pages that are among a partner's if the address names one. */
 const PARTNER_PAGES = ["Statement of account", "Payments", "Rates", "Trunks", "Terms", "Company details", "Traffic"];
-/** The menu entry of the pages that have none of their own, unless it is Partners. */
-const ENTRIES = new Map([["Energy", "Traffic"], ["Exchange rates", "Traffic"], ["One deck for many customers", "Rates"]]);
-const WITHOUT_ENTRY = ["Close the period", "Add partner", "Add partners from a spreadsheet", "Invite or join", "Company details"];
 const KINDS = { own: "Your calls with all partners that do not run ledgerd", private: "Private chain", shared: "Shared chain" };
 
 /** @type {any} */
@@ -53,11 +51,11 @@ async function show() {
   requests.abort();
   const { signal } = requests = new AbortController();
   const { path, query } = parseHash(location.hash);
-  const title = TITLES.get(path) ?? "Partners";
   const { partner } = query;
+  const title = path === "settings" && !partner ? "Settings" : TITLES.get(path) ?? "Partners";
   const isOfPartner = Boolean(partner) && PARTNER_PAGES.includes(title);
   document.title = `${title} · ledgerd`;
-  showServiceMenu(isOfPartner || WITHOUT_ENTRY.includes(title) ? "Partners" : ENTRIES.get(title) ?? title);
+  showServiceMenu(isOfPartner ? "Partners" : title);
   const page = h("div", { class: "settlement" });
   try {
     const { status, session } = await readService(signal);
@@ -65,10 +63,10 @@ async function show() {
     const shared = status.chains.flatMap((chain) => (chain.kind === "own" ? [] : chain.partners));
     const unshared = partners.filter((name) => !shared.includes(name));
     const mayEdit = session?.roles.includes("settle") ?? true;
-    if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit, unshared, only: partner });
+    if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit, unshared, only: partner, proposed: query.assign });
     else if (title === "Payments") await mountPayments(page, { partner: partner ?? "", mayEdit }, signal);
     else if (title === "Statement of account") await mountAccount(page, { query, mayEdit }, signal);
-    else if (title === "Close the period") mountClosing(page, { own: status.member, partners, chains: status.chains, mayEdit, gap: status.tasks.find((task) => task.kind === "restore")?.text }, signal);
+    else if (title === "Closing") mountClosing(page, { own: status.member, partners, chains: status.chains, mayEdit, lastDay: query.until, gap: status.tasks.find((task) => task.kind === "restore")?.text }, signal);
     else if (title === "Invite or join") mountInvitations(page, mayEdit, signal);
     else if (title === "Reconciliation") await mountReconciliation(page, status, signal);
     else if (title === "Traffic") await mountTraffic(page, query, signal);
@@ -82,6 +80,7 @@ async function show() {
     else if (title === "Add partners from a spreadsheet") mountPartnerSheet(page, mayEdit);
     else if (title === "One deck for many customers") await mountSellingDeck(page, status, mayEdit);
     else if (title === "Import") mountImport(page, { own: status.member, partners, mayEdit });
+    else if (title === "Settings") mountSettings(page);
     else if (title === "Team") await mountTeam(page, session);
     else if (title === "Erasure") mountErasure(page, signal);
     else if (title === "Ledger") mountLedger(page, status);

@@ -45,7 +45,7 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     await analyst.sees("Booked balance")
     faults[:] = [fault for fault in faults if "401" not in fault]
     await analyst.sees("from 2026-01-01 00:00:00 UTC to 2026-01-01 01:00:00 UTC")
-    await page.get_by_role("link", name="Close the period").click()
+    await page.get_by_role("link", name="Closing").click()
     await analyst.sees("get new IDs")
     await analyst.press("Confirm the books")
     await page.get_by_label("Periods that end").fill(SECOND)
@@ -53,7 +53,7 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     await analyst.press("Close 4 periods")
     await page.get_by_role("button", name="Close 4 periods").wait_for(state="detached")
     await expect(page.get_by_role("cell", name="closed")).to_have_count(4)
-    await analyst.sees("Calls without a price", "beta pays you 111 JPY")
+    await analyst.sees("Some calls with delta have no rate", "111 JPY")
 
     await page.get_by_role("link", name="Partners", exact=True).click()
     await page.get_by_role("link", name="You owe gamma 20.00").click()

@@ -171,21 +171,14 @@ async def test_a_partner_is_renamed_archived_and_given_another_currency(alpha, p
     await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
     await page.keyboard.press("Enter")
     await page.get_by_role("link", name="Terms").click()
-    for label, value, button, note in (
-        # East of UTC, the next period may have begun already.
-        ("Time zone", "America/Chicago", "Save the cycle and time zone", "These terms apply from"),
-        ("Display name", "<b>Beta</b> Ltd", "Rename", "was renamed"),
-        ("You charge in", "usd", "Change the currencies", "were saved"),
-    ):
+    # East of UTC, the next period may have begun already.
+    for label, value in ("Time zone", "America/Chicago"), ("Display name", "<b>Beta</b> Ltd"), ("You charge in", "usd"):
         await page.get_by_role("textbox", name=label).fill(value)
-        await page.get_by_role("button", name=button).click()
-        await expect(page.get_by_role("main")).to_contain_text(note)
     await page.get_by_label("Payment days").fill("14")
-    await page.get_by_role("button", name="Save the payment days").click()
-    await expect(page.get_by_role("main")).to_contain_text("The payment days were saved")
     await page.get_by_label("Price of each call").select_option("2-up")
-    await page.get_by_role("button", name="Save the rounding").click()
-    await expect(page.get_by_role("main")).to_contain_text("The rounding was saved")
+    await page.get_by_role("button", name="Save the terms").click()
+    for text in ("The terms were saved", "Terms with <b>Beta</b> Ltd", "This cycle and time zone apply from"):
+        await expect(page.get_by_role("main")).to_contain_text(text)
     await expect(page.get_by_label("Payment days")).to_have_value("14")
     await expect(page.get_by_label("Price of each call")).to_have_value("2-up")
     await page.get_by_role("button", name="Archive").click()

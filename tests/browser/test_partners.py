@@ -49,10 +49,15 @@ def propose(beta):
     assert status == 200, body
 
 
+async def open_setting(page, title):
+    await page.get_by_role("link", name="Settings").click()
+    await page.get_by_role("link", name=title, exact=True).click()
+
+
 async def pair_with(analyst, beta):
     """Invite beta, whose analyst joins in a second tab."""
     page, guest = analyst.page, Analyst(await analyst.page.context.new_page())
-    await page.get_by_role("link", name="Invite or join").click()
+    await open_setting(page, "Invite or join")
     await page.get_by_label("Partner's name").fill("beta")
     await analyst.press("Create an invitation")
     code = await page.locator("code.id").inner_text()
@@ -81,7 +86,7 @@ async def settle_and_pay(analyst, ours, theirs):
     await expect(tabs).to_have_text(
         ["Overview", "Balance", "Statements", "Calls", "Disputes", "Rates", "Trunks", "Terms"]
     )
-    await expect(menu).to_contain_text(["Partners", "Traffic", "Import", "Ledger"])
+    await expect(menu).to_contain_text(["Partners", "Traffic", "Import", "Settings"])
     for hidden in (page.get_by_role("searchbox"), page.get_by_role("link", name="Genesis")):
         await expect(hidden).to_have_count(0)
     await tabs.get_by_text("Statements").click()
@@ -181,7 +186,7 @@ async def test_one_page_covers_all_partners(page, faults, services):
     await settle_and_pay(analyst, ours, theirs)
     await expect(beta).to_contain_text("You owe beta 1.80\xa0EUR")
     await beta.get_by_role("link", name="beta", exact=True).click()
-    await page.get_by_role("link", name="Ledger", exact=True).click()
+    await open_setting(page, "Ledger")
     await analyst.region("Chains").first.get_by_role("link", name="beta", exact=True).click()
     await page.get_by_role("navigation", name="Ledger").get_by_role("link", name="Records").click()
     # A plain link cannot send the token that this service requires.
@@ -190,7 +195,7 @@ async def test_one_page_covers_all_partners(page, faults, services):
     assert (await (await download.value).path()).read_text().count("alpha") == 4
     await page.get_by_role("link", name="Partners", exact=True).click()
 
-    await page.get_by_role("link", name="Erasure").click()
+    await open_setting(page, "Erasure")
     await page.get_by_label("Telephone number").fill(kamailio_cdr("", CUSTOMER, BETA)["to"])
     await page.get_by_label("Reason").fill("letter")
     await analyst.press("Find data")

@@ -69,6 +69,7 @@ CI_TESTS = (
     "tests/browser/test_explorer.py",
     "tests/browser/test_governance.py",
     "tests/browser/test_month.py",
+    "tests/browser/service/test_closing.py",
     "tests/browser/service/test_start_page.py",
     "tests/browser/service/test_traffic.py",
     # The latest upgrade, and the stored data of every release.

@@ -5,7 +5,7 @@ import { h, setContent } from "../lib/dom.js";
 import { select } from "../settlement/forms.js";
 import { listing } from "../settlement/parts.js";
 
-const HEADINGS = [["Field"], ["Column"], ["Sample values"]];
+const HEADINGS = [["Field"], ["Column", "column-choice"], ["Sample values", "long"]];
 
 /** Return what was decided about a file without a question. */
 export const sourceNotes = ({ source }) => (source.notes.length ? h("ul", { class: "soft" }, source.notes.map((note) => h("li", null, note))) : null);

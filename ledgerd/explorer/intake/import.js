@@ -1,8 +1,9 @@
 // Imports files of the carrier's own calls: a preview of each file with its questions, then the import.
 
 import { field, pageHeading } from "../lib/components.js";
-import { ask, factList, h, setContent } from "../lib/dom.js";
+import { ask, factList, h, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
 import { controlField, controlValue, readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { listing, minutes, utcMinute } from "../settlement/parts.js";
@@ -19,7 +20,7 @@ const DIRECTIONS = [["outgoing", "Calls to the partner"], ["incoming", "Calls fr
  * @param {{own: string, partners: string[], mayEdit: boolean}} carrier
  */
 export function mountImport(page, carrier) {
-  const [previews, sources] = [h("div"), sourceList(carrier.mayEdit)];
+  const [previews, sources] = [h("div"), sourceList(carrier.mayEdit, (files) => showOutcomes(previews, files))];
   previews.addEventListener("imported", sources.refresh);
   const form = signingForm("Add call files", () => {},
     h("p", { class: "soft" }, "Drop your switch's CDR files or call exports here, with calls of up to a year ago. You will see a preview of each file. " +
@@ -31,7 +32,7 @@ export function mountImport(page, carrier) {
     for (const panel of panels) await panel.preview();
   });
   setContent(page, pageHeading("Import calls"), carrier.mayEdit ? form : readOnlyNote(), previews, sources.element,
-    h("datalist", { id: "partners" }, carrier.partners.map((value) => h("option", { value }))));
+    h("datalist", { id: "partners" }, carrier.partners.map((value) => h("option", { value }, displayName(value)))));
 }
 
 function filePanel(file, carrier) {
@@ -42,8 +43,8 @@ function filePanel(file, carrier) {
     report = await upload.run("import", { ...changed, is_preview: isPreview }, progressBar(form));
     request = changed;
     if (report.is_imported) await upload.remove();
-    if (report.is_imported) form.dispatchEvent(new Event("imported", { bubbles: true }));
     setContent(content, report.is_imported ? importedView(report, request, carrier) : previewView());
+    if (report.is_imported) form.dispatchEvent(new Event("imported", { bubbles: true }));
   });
   const entered = () => requestOf(Object.fromEntries(new FormData(form)), report);
   const answer = (choices) => {
@@ -88,7 +89,7 @@ const overlapText = ({ platform, calls, reread, repeated, already_received: rece
 
 function figures(report, { own, partners }) {
   const owner = (name) => (!name ? "on unassigned trunks (held until you assign them)" : name === own ? "without a partner"
-    : `with ${name}${partners.includes(name) ? "" : " (held until you add this partner)"}`);
+    : `with ${displayName(name)}${partners.includes(name) ? "" : " (held until you add this partner)"}`);
   const lines = (counts, describe) => (Object.keys(counts).length ? Object.entries(counts).map(([key, count]) => h("div", null, describe(key, count))) : null);
   return factList(
     ["Format", report.platform || report.source.switch || "Call export"],
@@ -102,9 +103,19 @@ function figures(report, { own, partners }) {
     ["Rejected", lines(report.unreadable, (cause, count) => `${f.plural(count, "row")}: ${cause}`)]);
 }
 
+/** Say for each imported file which of its rows have not reached an account. */
+function showOutcomes(previews, files) {
+  for (const place of previews.querySelectorAll("[data-file]")) {
+    const { held, rejected } = files.find((file) => file.id === place.dataset.file)?.rows ?? {};
+    update(place, held ? warning([`Held until their trunk, partner or rates are set up: ${f.plural(held, "row")}. `, h("a", { href: "#/" }, "See what is missing")]) : null,
+      rejected ? warning([`Rejected, or held as possible duplicates: ${f.plural(rejected, "row")}. `, h("a", { href: "#/" }, "Review them")]) : null);
+  }
+}
+
 const importedView = (report, request, carrier) => [
-  h("p", { class: "banner", role: "status" }, "The file was imported. Its new calls are being added to ", h("a", { href: "#/" }, "the accounts"), ". Calls from before an account's first rates wait until you add rates for those days.",
-    report.by_partner[""] ? [" Next, ", h("a", { href: "#/trunks" }, "assign their trunks"), "."] : null),
+  report.reread && report.reread >= report.calls && !request.includes_reread ? h("p", { class: "banner", role: "status" }, "The file has no new calls.")
+    : h("p", { class: "banner done", role: "status" }, "The file was imported.", report.by_partner[""] ? [" Next, ", h("a", { href: "#/trunks" }, "assign its trunks"), "."] : null),
+  h("div", { "data-file": report.file_id, role: "status" }),
   warning(rereadText(report, request)), figures(report, carrier)];
 
 function settingFields({ names_no_trunks: needsPartner, controls, choices, reread }, request) {

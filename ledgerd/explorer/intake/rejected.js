@@ -3,6 +3,7 @@
 import { fetchJson } from "../lib/api.js";
 import { ask, h, notify } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { utcMinute } from "../settlement/parts.js";
 import { errorText } from "../settlement/settlement_api.js";
 
@@ -34,13 +35,13 @@ function adviceForRecorded(calls) {
  * @param {((groups: any[]) => void) | null} onChanged null if the user may not change anything
  */
 export const rejectedTasks = (groups, onChanged) => groups.map(({ cause, cdrs, retrying, partners, can_retry: canRetry, last_ms: lastMs, may_be_duplicates: mayBeDuplicates, examples, recorded = [], stops_closing: stopsClosing = true }) => {
-  const whose = partners.length > NAMED_PARTNERS ? f.plural(partners.length, "partner") : partners.join(", ");
+  const whose = partners.length > NAMED_PARTNERS ? f.plural(partners.length, "partner") : partners.map(displayName).join(", ");
   const advice = recorded.length ? adviceForRecorded(recorded) + (stopsClosing ? "" : " They may also be separate calls, so they do not stop a closing.")
     : mayBeDuplicates ? `${examples.join(" ")} These CDRs are not billed yet. Discard them if they describe the recorded calls. Otherwise, record them.${cause.includes("time zone") ? ZONE_ADVICE : ""}`
     : cause.includes("too old") ? "If a retry does not help, settle these calls with a credit or debit note."
     : canRetry ? "Retry once the cause is fixed, or import corrected CDRs and discard these." : "Correct these rows, import the file again, and discard these.";
   return {
-    kind: stopsClosing ? "Rejected" : "In doubt", isUrgent: stopsClosing, title: `${f.plural(cdrs, "CDR")}${recorded.length ? "" : " rejected"}: ${cause}`,
+    kind: stopsClosing ? "Rejected" : "In doubt", isUrgent: stopsClosing, stopsClosing, title: `${f.plural(cdrs, "CDR")}${recorded.length ? "" : " rejected"}: ${cause}`,
     detail: `${whose && `Calls with ${whose}. `}Last ${recorded.length ? "found" : "rejected"} ${utcMinute(lastMs)}. ${retrying ? "Retrying…" : advice}`,
     buttons: onChanged && h("span", { class: "buttons", "data-cause": cause, "data-cdrs": cdrs, "data-last": lastMs },
       mayBeDuplicates ? h("button", { type: "button", disabled: retrying === cdrs, value: "record", onclick: (event) => act(event, onChanged) }, "Record as further calls")

@@ -17,7 +17,7 @@ const COUNTS = ["Read", "Recorded", "Repeated", "Rejected", "Held", "Skipped", "
 const STATES = { importing: "Importing", interrupted: "Interrupted", finished: "Finished", read: "Read", undoing: "Undoing", undone: "Undone" };
 
 /** Return the list, which keeps itself up to date while it is shown, and a function that refreshes it at once. */
-export function sourceList(/** @type {boolean} */ mayEdit) {
+export function sourceList(/** @type {boolean} */ mayEdit, /** @type {(files: any[]) => void} */ onListed) {
   const [content, month] = [h("div"), select("month", [["", `Last ${DEFAULT_DAYS} days`], ...lastMonths().map((name) => [name, name])], "")];
   const element = h("section", { class: "sources" }, h("h2", null, "Sources"), h("div", { class: "filter-row" }, field("Calendar", month)), content);
   let [shown, timer] = ["", 0];
@@ -27,6 +27,7 @@ export function sourceList(/** @type {boolean} */ mayEdit) {
     try {
       const listed = await fetchJson(`${PATH}?from_ms=${from}&until_ms=${until}`);
       isBusy = listed.files.some((file) => ["importing", "undoing"].includes(file.state) || Date.now() - file.changed_ms < IDLE_POLL_MS);
+      onListed(listed.files);
       const text = JSON.stringify([from, listed]);
       // Redrawing would discard the reason that the user is entering.
       if (text !== shown && !content.querySelector("form.undo")) {

@@ -2,11 +2,12 @@
 
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { listing } from "../settlement/parts.js";
 
 const FIGURES = [["Calls", "n"], ["Calls that differ", "n"], ["Switch's charge", "n"], ["Our charge", "n"], ["Switch's billed seconds", "n"], ["Our billed seconds", "n"]];
 
-const title = ({ partner, direction }) => `${direction === "incoming" ? "From" : "To"} ${partner}`;
+const title = ({ partner, direction }) => `${direction === "incoming" ? "From" : "To"} ${displayName(partner)}`;
 
 function figures(row, currency) {
   const money = (amount) => (amount === null ? "–" : `${amount} ${currency}`);

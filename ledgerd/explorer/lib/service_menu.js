@@ -5,18 +5,24 @@ import { h, setContent } from "./dom.js";
 import { signOut } from "./sign_in.js";
 
 const MENU = [
-  ["Partners", ""], ["Traffic", "traffic"], ["Rates", "rates"], ["Payments", "payments"], ["Trunks", "trunks"], ["Import", "import"],
-  ["Reconciliation", "reconciliation"], ["Erasure", "erasure"], ["Team", "team"], ["Ledger", "ledger"],
+  ["Partners", ""], ["Closing", "closing"], ["Traffic", "traffic"], ["Rates", "rates"], ["Payments", "payments"], ["Trunks", "trunks"],
+  ["Import", "import"], ["Settings", "settings"],
 ];
+/** The entry of each page that has none of its own, unless it is Partners. */
+const ENTRIES = new Map([
+  ["Reconciliation", "Closing"], ["One deck for many customers", "Rates"], ["Company details", "Settings"], ["Team", "Settings"], ["Exchange rates", "Settings"],
+  ["Energy", "Settings"], ["Invite or join", "Settings"], ["Erasure", "Settings"], ["Ledger", "Settings"],
+]);
 
 /** @param {string} selector @returns {any} */
 const element = (selector) => document.querySelector(selector);
 
-/** Show the menu, with the entry titled `current` marked. @param {string} current */
-export function showServiceMenu(current) {
+/** Show the menu, with the entry for a page marked. @param {string} page its title */
+export function showServiceMenu(page) {
+  const current = MENU.some(([title]) => title === page) ? page : ENTRIES.get(page) ?? "Partners";
   const menu = element("nav.tabs");
   // Replacing the links would take the focus from the one that was just chosen.
-  if (menu.children.length !== MENU.length) setContent(menu, MENU.map(([title, path]) => h("a", { href: `${serviceUrl()}#/${path}` }, title)));
+  if (menu.firstElementChild?.textContent !== MENU[0][0]) setContent(menu, MENU.map(([title, path]) => h("a", { href: `${serviceUrl()}#/${path}` }, title)));
   menu.classList.add("service");
   for (const link of menu.children) link.ariaCurrent = link.textContent === current ? "page" : null;
 }

@@ -9,13 +9,12 @@ import { amountText, listing, section } from "../settlement/parts.js";
 import { headlineAmount, headlineMoney, isZero, periodName } from "../settlement/settlement_api.js";
 import { buttons, doneBanner, grid, note, openForm, reversalForm, rowButton } from "./book_forms.js";
 import * as forms from "./entry_forms.js";
-import { missingBanners, owingText, periodNames } from "./positions.js";
+import { missingBanners, owingText, periodNames, withDisplayName } from "./positions.js";
 
 const ACTIONS = {
   "Payment": forms.transferForm, "Note or fee": forms.noteForm, "Supplier's invoice": forms.invoiceForm,
   "Write-off": forms.writeOffForm, "Monthly fee": forms.monthlyFeeForm, "Opening balance": forms.openingForm,
 };
-const DIGEST_DIGITS_SHOWN = 8;
 
 /**
  * Show a partner's statement of account in `page`.
@@ -50,8 +49,8 @@ function currencyPanels(partner, sums, onAccount, reverse) {
   const { currency, closing_balance: balance } = sums;
   const figure = (amount) => headlineAmount(amount, currency).replace("-", "\u2212");
   const side = (amount) => (isZero(amount) ? emptyCell() : figure(amount));
-  const referenceOf = ({ type, reference }) => (/^(revenue|cost)/.test(type) ? `Statement ${reference.slice(0, DIGEST_DIGITS_SHOWN)}` : reference);
-  const rows = sums.lines.map((line) => [line.date, [line.description, h("span", { class: "second" }, referenceOf(line))], periodNames(line.period) || emptyCell(),
+  const referenceOf = ({ statement, reference }) => (statement ? `Statement ${statement}` : reference);
+  const rows = sums.lines.map((line) => [line.date, [withDisplayName(line.description, partner), h("span", { class: "second" }, referenceOf(line))], periodNames(line.period) || emptyCell(),
     side(line.debit), side(line.credit), figure(line.balance), line.recorded_by, (line.is_reversible && reverse(line)) || emptyCell()]);
   if (!isZero(sums.brought_forward)) rows.unshift([emptyCell(), "Brought forward", emptyCell(), emptyCell(), emptyCell(), figure(sums.brought_forward), emptyCell(), emptyCell()]);
   const owing = isZero(balance) ? "Nothing is owed" : owingText(balance.startsWith("-") ? "payable" : "receivable", partner, balance.replace("-", ""), currency);
@@ -68,7 +67,7 @@ const heldPanel = (held, actions) => (held.length ? section("Held back", null, l
 
 const feesPanel = (partner, fees, end) => (fees.length ? section("Monthly fees", null,
   listing("Monthly fees", [["Fee", "long"], ["Charged by"], ["Amount", "n"], ["First month"], ["Last month"], ["Entered by", "long"], [""]],
-    fees.map((fee) => [fee.reference, fee.creditor === "us" ? "You" : partner, amountText(fee.amount, fee.currency), periodName(fee.first_month),
+    fees.map((fee) => [fee.reference, fee.creditor === "us" ? "You" : displayName(partner), amountText(fee.amount, fee.currency), periodName(fee.first_month),
       periodNames(fee.last_month) || emptyCell(), fee.recorded_by, end(fee) ?? emptyCell()]), "")) : null);
 
 function rangeForm(partner, path, range) {

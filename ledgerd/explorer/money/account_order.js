@@ -24,5 +24,5 @@ export function accountOrder(onChange) {
       .sort((a, b) => Number(!a.size) - Number(!b.size) || a.currency.localeCompare(b.currency) || b.size - a.size).map(({ partner }) => partner);
   }
 
-  return { controls: h("div", { class: "filter-row wide" }, field("Find an account", search), field("Sort by", order)), arrange };
+  return { controls: h("div", { class: "own inline" }, field("Find an account", search), field("Sort by", order)), arrange };
 }

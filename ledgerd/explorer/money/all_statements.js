@@ -4,6 +4,7 @@ import { fetchFile, fetchJson, queryString } from "../lib/api.js";
 import { field, save } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { writeZip } from "../lib/zip_writer.js";
 import { namesFor, readContacts } from "../settlement/addresses.js";
 import { runForm, select, signingForm } from "../settlement/forms.js";
@@ -26,7 +27,7 @@ export function allStatementsForm(chains, signal) {
         omissions.push(...await addStatements(files, account, { ...choice, contacts }, signal));
       } catch (/** @type {any} */ error) {
         signal.throwIfAborted();
-        omissions.push(`${account.partner}: ${error.message}`);
+        omissions.push(`${displayName(account.partner)}: ${error.message}`);
       }
     }
     setContent(result, h("p", { class: files.size ? "banner done" : "note" }, files.size ? `The archive has ${f.plural(files.size, "statement")}.` : "No statements were found for these days."),
@@ -51,6 +52,6 @@ async function addStatements(files, { chain, partner }, { first, last, format, c
     const name = `statement-${partner}-${period}${chain.kind === "own" ? "" : `-${chain.name}`}.${ending}`;
     files.set(name, await fetchFile(`${path}/statements/${partner}/${period}/${kind}${names}`, { signal }));
   }
-  return [...problems.map((problem) => `${partner}: ${problem.text}`),
-    ...periods.filter((row) => row.state !== "agreed").map((row) => `${partner}: ${periodName(row.period)} is not closed`)];
+  return [...problems.map((problem) => `${displayName(partner)}: ${problem.text}`),
+    ...periods.filter((row) => row.state !== "agreed").map((row) => `${displayName(partner)}: ${periodName(row.period)} is not closed`)];
 }

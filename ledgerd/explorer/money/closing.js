@@ -1,16 +1,20 @@
-// Closes the period for all partners, and lists those that have obstacles.
+// Closes the period for all partners: what stops it, the notices, and the amounts.
 
 import { fetchJson } from "../lib/api.js";
-import { emptyCell, field, pageHeading } from "../lib/components.js";
-import { h, setContent } from "../lib/dom.js";
+import { field, muted, pageHeading } from "../lib/components.js";
+import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
-import { capitalised, listing, paymentsText, statementPath, tag, totalOf } from "../settlement/parts.js";
-import { periodName } from "../settlement/settlement_api.js";
+import { displayName } from "../lib/service_menu.js";
+import { readOnlyNote, runForm, signingForm, statusArea, textInput } from "../settlement/forms.js";
+import { listing, section, statementPath, tag, totalOf } from "../settlement/parts.js";
+import { readProposals } from "../settlement/reconciliation.js";
+import { headlineMoney, periodName, sumAmounts } from "../settlement/settlement_api.js";
+import { itemList } from "../settlement/todo.js";
 import { allStatementsForm } from "./all_statements.js";
-import { buttons, grid, note } from "./book_forms.js";
+import { buttons, note } from "./book_forms.js";
+import { causeList, mergeCauses } from "./causes.js";
 import { offerLastClosed, selectClosed } from "./ending_days.js";
-import { missingBanners } from "./positions.js";
+import { readStatementNumbers } from "./positions.js";
 import { statementMailsForm } from "./statement_mails.js";
 
 const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awaiting approval", "warn-tag"], closed: ["closed", "good"] };
@@ -18,52 +22,75 @@ const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awai
 /**
  * Show the closing of a period in `page`.
  * @param {HTMLElement} page
- * @param {{own: string, partners: string[], chains: any[], mayEdit: boolean, gap?: string}} carrier `gap` says what a restore may have lost
+ * @param {{own: string, partners: string[], chains: any[], mayEdit: boolean, lastDay?: string, gap?: string}} carrier `gap` says what a restore may have lost
  * @param {AbortSignal} signal
  */
-export function mountClosing(page, { own, partners, chains, mayEdit, gap }, signal) {
+export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, gap }, signal) {
   if (gap && mayEdit) {
     const confirm = (_, form) => runForm(form, async () => {
       await fetchJson("v1/books/confirmation", { body: {}, signal });
-      mountClosing(page, { own, partners, chains, mayEdit }, signal);
+      mountClosing(page, { own, partners, chains, mayEdit, lastDay }, signal);
     });
-    setContent(page, pageHeading("Close the period"), confirmationForm(gap, confirm));
+    setContent(page, pageHeading("Closing"), confirmationForm(gap, confirm));
     return;
   }
   const result = h("div");
-  const check = ({ last_day: lastDay }, form) => runForm(form, async () => {
-    const reports = new Map();
-    const [progress, list] = [h("p", { class: "note" }), h("div")];
-    // One request for each partner shows progress, and stays within a proxy's timeout. A closing goes on if the user opens another page.
-    const request = async (names, isPreview) => {
-      for (const [done, partner] of [...names].entries()) {
-        progress.textContent = `${isPreview ? "Checking" : "Closing"} account ${done + 1} of ${[...names].length}. Keep this ${isPreview ? "page" : "tab"} open.`;
-        reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: isPreview }, signal: isPreview ? signal : undefined }));
-        setContent(list, reportList([...reports.values()], own));
-      }
-      progress.textContent = "";
-    };
-    const inState = (state) => [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === state);
-    const ready = () => inState("ready");
-    const confirmation = h("div");
-    const close = (_, listForm) => runForm(listForm, async () => {
-      await request(new Set(ready().map((row) => row.partner)), false);
-      setContent(confirmation);
-      if (!signal.aborted) await selectClosed(page, inState("closed"), signal);
-    });
-    setContent(result, signingForm(`Periods up to ${periodName(lastDay)}`, close, list, progress, confirmation));
-    await request(partners.toSorted(), true);
-    if (ready().length) {
-      setContent(confirmation, note("A closed period cannot be reopened: later changes appear on the next statement. Partners that run ledgerd are sent their statements for approval."),
-        buttons(h("button", { class: "primary" }, `Close ${f.plural(ready().length, "period")}`)));
-    }
-  });
-  const endOfLastMonth = f.utcDay(new Date().setUTCDate(0));
-  setContent(page, pageHeading("Close the period"), !mayEdit ? readOnlyNote() : signingForm("All partners", check,
-    grid(field("Periods that end on or before", textInput("last_day", { type: "date", value: endOfLastMonth, required: true }))),
-    buttons(h("button", null, "Check all partners"))), result, allStatementsForm(chains, signal), mayEdit ? statementMailsForm(own, chains, signal) : null);
+  const day = textInput("last_day", { type: "date", value: lastDay ?? f.utcDay(new Date().setUTCDate(0)), required: true });
+  let check = new AbortController();
+  const onsubmit = (event) => {
+    event?.preventDefault();
+    check.abort();
+    check = new AbortController();
+    showReports(page, result, { own, partners, lastDay: day.value }, AbortSignal.any([signal, check.signal]));
+  };
+  const dayForm = h("form", { class: "own inline", "aria-label": "All partners", onsubmit }, field("Periods that end on or before", day), h("button", null, "Check all partners"));
+  setContent(page, h("div", { class: "panel-head" }, pageHeading("Closing"), mayEdit ? dayForm : null), mayEdit ? result : readOnlyNote(),
+    allStatementsForm(chains, signal), mayEdit ? statementMailsForm(own, chains, signal) : null,
+    h("p", null, link("reconciliation", "Reconciliation"), muted(" shows what became of each day's calls.")));
+  if (mayEdit) onsubmit();
   // The forms work with the last month too.
   offerLastClosed(page, signal).catch(() => null);
+}
+
+/** Check the periods of all partners, show the outcome in `result`, and offer to close those that are ready. */
+function showReports(page, result, { own, partners, lastDay }, signal) {
+  const reports = new Map();
+  const findings = h("div");
+  const amounts = h("div");
+  const progress = h("p", { class: "note", role: "status" });
+  const confirmation = h("div");
+  const inState = (state) => [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === state);
+  let proposals = [];
+  const draw = (numbers = new Map()) => {
+    setContent(findings, findingPanels([...reports.values()], proposals));
+    setContent(amounts, amountTable([...reports.values()], own, numbers));
+  };
+  // One request for each partner shows progress, and stays within a proxy's timeout. A closing goes on if the user opens another page.
+  async function request(names, isPreview) {
+    for (const [done, partner] of names.entries()) {
+      progress.textContent = `${isPreview ? "Checking" : "Closing"} account ${done + 1} of ${names.length}. Keep this ${isPreview ? "page" : "tab"} open.`;
+      reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: isPreview }, signal: isPreview ? signal : undefined }));
+      draw();
+    }
+    progress.textContent = "";
+  }
+  const close = () => runForm(panel, async () => {
+    await request([...new Set(inState("ready").map((row) => row.partner))], false);
+    setContent(confirmation);
+    if (signal.aborted) return;
+    await selectClosed(page, inState("closed"), signal);
+    draw(await readStatementNumbers("", signal));
+  });
+  const panel = section(`Periods up to ${periodName(lastDay)}`, null, amounts, confirmation, statusArea());
+  setContent(result, progress, findings, panel);
+  runForm(panel, async () => {
+    proposals = await readProposals(signal);
+    await request(partners.toSorted(), true);
+    draw();
+    if (!inState("ready").length) return;
+    setContent(confirmation, note("A closed period cannot be reopened: later changes appear on the next statement. Partners that run ledgerd are sent their statements for approval."),
+      buttons(h("button", { class: "primary", onclick: close }, `Close ${f.plural(inState("ready").length, "period")}`)));
+  });
 }
 
 const confirmationForm = (gap, confirm) => signingForm("Confirm the restored books", confirm,
@@ -75,20 +102,24 @@ const confirmationForm = (gap, confirm) => signingForm("Confirm the restored boo
   note("After you confirm, close the missing periods again, and then record their payments."),
   buttons(h("button", { class: "primary" }, "Confirm the books")));
 
-/** Return a banner for each different notice, with the partners that it concerns. */
-function noticeBanners(rows) {
-  const notices = rows.flatMap((row) => row.notices.map((text) => ({ text, partner: row.partner })));
-  return [...Map.groupBy(notices, (notice) => notice.text)].map(([text, group]) => {
-    const partners = [...new Set(group.map((notice) => notice.partner))].toSorted();
-    return h("p", { class: "banner" }, h("strong", null, `Notice for ${partners.join(", ")}:`), " ", text);
-  });
+function findingPanels(reports, proposals) {
+  const causes = mergeCauses(reports);
+  const obstacles = causes.filter((cause) => cause.stops_closing);
+  const notices = causes.filter((cause) => !cause.stops_closing);
+  const problems = new Set(reports.flatMap((report) => report.problems).map(({ chain, text }) => `${chain}: ${text}.`));
+  return [problems.size ? section("Periods may be missing from the list", null, itemList([...problems].map((title) => ({ kind: "Warning", title, href: "#/", action: "Review" })))) : null,
+    obstacles.length ? section("What stops the closing", muted("To close a period regardless, open it below"), causeList(obstacles, proposals)) : null,
+    notices.length ? section("Notices", muted("These do not stop the closing"), causeList(notices, proposals)) : null];
 }
 
-function reportList(reports, own) {
-  const rows = reports.flatMap((report) => report.periods).toSorted((one, other) => Number(other.state === "blocked") - Number(one.state === "blocked"));
-  const problems = reports.flatMap((report) => report.problems);
-  return [missingBanners(problems), noticeBanners(rows),
-    listing("Periods", [["Partner"], ["Period", "long"], ["Amount", "long"], ["State"], ["Obstacles", "long"]], rows.map((row) => [row.partner,
-      h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), paymentsText(totalOf(row), own),
-      tag(STATES[row.state][0], STATES[row.state][1]), row.obstacles.map((text) => `${capitalised(text)}.`).join(" ") || emptyCell()]), problems.length ? "No period can be closed yet." : "There are no open periods to close.")];
+function amountTable(reports, own, numbers) {
+  const periods = reports.flatMap((report) => report.periods);
+  const cells = (payments) => [payments.filter(({ to }) => to === own), payments.filter(({ to }) => to !== own)].map((side) =>
+    [...Map.groupBy(side, (payment) => payment.currency)].map(([currency, parts]) => h("div", null, headlineMoney(sumAmounts(parts.map((part) => part.amount)), currency))));
+  const rows = periods.map((row) => [displayName(row.partner), h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)),
+    tag(STATES[row.state][0], STATES[row.state][1]), numbers.get(`${row.partner} ${row.period}`), ...cells(totalOf(row))]);
+  const totals = [...Map.groupBy(periods.flatMap(totalOf), (payment) => payment.currency)]
+    .map(([currency, payments]) => [`Total in ${currency}`, "", "", "", ...cells(payments)].map((cell) => h("strong", null, cell)));
+  return listing("Periods", [["Partner", "long"], ["Period", "long"], ["State"], [numbers.size ? "Statement" : ""], ["Owed to you", "n"], ["You owe", "n"]], [...rows, ...totals],
+    reports.some((report) => report.problems.length) ? "No period can be closed yet." : "There are no open periods to close.");
 }

@@ -4,14 +4,15 @@
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { h, notify } from "../lib/dom.js";
+import { displayName } from "../lib/service_menu.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
-import { headlineMoney, isZero, periodName } from "../settlement/settlement_api.js";
+import { headlineMoney, isZero, periodName, sumAmounts } from "../settlement/settlement_api.js";
 import { amountField, dateField, grid, localToday, newRequestId, note, saveOrCancel, textField } from "./book_forms.js";
-import { owingText } from "./positions.js";
+import { owingText, withDisplayName } from "./positions.js";
 
 const requiredSelect = (name, pairs, value = "") => Object.assign(select(name, [["", "Choose…"], ...pairs], value), { required: true });
 const currencyField = ({ currencies }, value = "") => field("Currency", requiredSelect("currency", currencies.map((code) => [code, code]), currencies.length > 1 ? value : currencies[0]));
-const creditorField = (label, { partner }, value = "") => field(label, requiredSelect("creditor", [["us", "You"], ["partner", partner]], value));
+const creditorField = (label, { partner }, value = "") => field(label, requiredSelect("creditor", [["us", "You"], ["partner", displayName(partner)]], value));
 const monthField = (label, name) => field(label, textInput(name, { type: "month", value: localToday().slice(0, 7), required: true }));
 
 function periodField({ periods }, none, value = "") {
@@ -27,9 +28,9 @@ function entryForm({ title, fixed, fields, remark }, { partner }, done) {
   const submit = ({ dispute, ...values }, form) => runForm(form, async () => {
     const heldBack = dispute === "difference" ? { hold_back: dispute } : {};
     const entry = await fetchJson("v1/books/entries", { body: { ...values, ...heldBack, ...fixed, partner, request_id: requestId } });
-    const change = `changes by ${headlineMoney(entry.amount.replace("-", ""), entry.currency)} in ${entry.amount.startsWith("-") ? `${partner}'s` : "your"} favour`;
-    await done(`${entry.is_new ? "Recorded" : "Already recorded"}: ${entry.description}. The balance ${isZero(entry.amount) ? "is unchanged" : change}.`);
-    if (entry.warning) await notify(entry.warning);
+    const change = `changes by ${headlineMoney(entry.amount.replace("-", ""), entry.currency)} in ${entry.amount.startsWith("-") ? `${displayName(partner)}'s` : "your"} favour`;
+    await done(`${entry.is_new ? "Recorded" : "Already recorded"}: ${withDisplayName(entry.description, partner)}. The balance ${isZero(entry.amount) ? "is unchanged" : change}.`);
+    for (const warning of [entry.warning, ...entry.warnings ?? []].filter(Boolean)) await notify(warning);
   });
   return signingForm(title, submit, grid(...fields, dateField(), textField("Reference", "reference")), note(remark), saveOrCancel("Save the entry"));
 }
@@ -71,7 +72,7 @@ export function invoiceForm(account, done, given = {}) {
 }
 
 export const heldCreditForm = (account, { period, currency, amount }, done) => entryForm({
-  title: `Credit note from ${account.partner} for ${periodName(period)}`,
+  title: `Credit note from ${displayName(account.partner)} for ${periodName(period)}`,
   fixed: { kind: "credit_note", creditor: "partner", period, currency },
   fields: [amountField(`Amount (${currency})`, { value: amount })],
   remark: "It reduces the amount in doubt. Only what exceeds that amount changes the balance.",
@@ -103,7 +104,7 @@ export function feeEndForm(fee, done) {
     note("Any later months that were booked are reversed."), saveOrCancel("End the fee"));
 }
 
-export const paymentText = ({ direction, partner, amount, currency }) => `${headlineMoney(amount, currency)} ${direction === "sent" ? "sent to" : "received from"} ${partner}`;
+export const paymentText = ({ direction, partner, amount, currency }) => `${headlineMoney(amount, currency)} ${direction === "sent" ? "sent to" : "received from"} ${displayName(partner)}`;
 
 /** Record a payment, and return a sentence about it. */
 export async function recordPayment(body) {
@@ -117,10 +118,27 @@ export function transferForm(account, done) {
   const requestId = newRequestId();
   const submit = (values, form) => runForm(form, async () =>
     done(await recordPayment({ ...values, period: new FormData(form).getAll("period").join(","), partner, request_id: requestId })));
-  return signingForm("Payment", submit,
-    grid(field("Direction", requiredSelect("direction", [["received", `Received from ${partner}`], ["sent", `Sent to ${partner}`]])),
+  const unpaid = account.periods.filter((row) => row.state !== "paid").reverse();
+  /** @type {any} */
+  const paymentForm = signingForm("Payment", submit,
+    grid(field("Direction", requiredSelect("direction", [["received", `Received from ${displayName(partner)}`], ["sent", `Sent to ${displayName(partner)}`]])),
       amountField("Amount"), currencyField(account), dateField(), textField("Reference", "reference")),
-    account.periods.filter((row) => row.state !== "paid").reverse().map((row) => h("label", { class: "accept" }, h("input", { type: "checkbox", name: "period", value: row.period }),
-      h("span", null, `${periodName(row.period)}: ${owingText(row.direction, partner, row.outstanding, row.currency)}`))),
+    unpaid.map((row) => h("label", { class: "accept" }, h("input", { type: "checkbox", name: "period", value: row.period }),
+      h("span", null, `${periodName(row.period)}${row.statement && `, statement ${row.statement}`}: ${owingText(row.direction, partner, row.outstanding, row.currency)}`))),
     note("Select any periods that the payment is for. The rest stays on account, and settles the periods that are due first."), saveOrCancel("Save the payment"));
+  const { amount, direction, currency } = paymentForm.elements;
+  let isAmountTyped = false;
+  paymentForm.addEventListener("input", ({ target }) => {
+    if (target === amount) isAmountTyped = Boolean(amount.value);
+    if (target.name !== "period" || isAmountTyped) return;
+    const boxes = paymentForm.querySelectorAll("[name=period]");
+    const selected = unpaid.filter((_, place) => boxes[place].checked);
+    amount.value = "";
+    if (new Set(selected.map((row) => row.currency)).size !== 1) return;
+    const net = sumAmounts(selected.map((row) => (row.direction === "payable" ? `-${row.outstanding}` : row.outstanding)));
+    amount.value = Math.abs(Number(net)).toFixed(selected[0].outstanding.split(".")[1]?.length ?? 0);
+    direction.value = net.startsWith("-") ? "sent" : "received";
+    currency.value = selected[0].currency;
+  });
+  return paymentForm;
 }

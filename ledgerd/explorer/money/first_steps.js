@@ -1,5 +1,6 @@
 // Leads a new installation to its first checked invoice.
 
+import { displayName } from "../lib/service_menu.js";
 import { section } from "../settlement/parts.js";
 import { isZero } from "../settlement/settlement_api.js";
 import { itemList } from "../settlement/todo.js";
@@ -22,7 +23,8 @@ export function firstSteps({ calls, chains, without_trunks: withoutTrunks, has_c
   const account = chains.findLast((chain) => chain.partners.includes(supplier));
   if (calls.delivered && !account || chains.some((chain) => chain.kind !== "own")) return null;
   const steps = [
-    { isDone: hasCountry, ...COUNTRY_TASK },
+    // Once calls arrive, this is among the tasks.
+    ...calls.delivered ? [] : [{ isDone: hasCountry, ...COUNTRY_TASK }],
     { isDone: Object.values(calls).some(Boolean), title: "Load your calls", href: "#/import", action: "Load calls",
       detail: "Drop an export from your switch, up to a year old. Calls are held until their partner is known." },
     { isDone: partners.size > 0, title: "Set up a customer or supplier", href: "#/add-partner", action: "Set up",
@@ -30,7 +32,7 @@ export function firstSteps({ calls, chains, without_trunks: withoutTrunks, has_c
     { isDone: partners.size > withoutTrunks.length, title: "Say which calls are that partner's", href: "#/trunks", action: "Choose",
       detail: "Trunks are proposed from your calls." },
     { isDone: false, title: "Check your first invoice", href: account && `chains/${account.name}/#/settlement/invoices`, action: "Start",
-      detail: account ? `Drop an invoice from ${supplier}. For another supplier, open its account below.` : "Once a supplier's calls are priced, drop its invoice to compare the two." },
+      detail: account ? `Drop an invoice from ${displayName(supplier)}. For another supplier, open its account.` : "Once a supplier's calls are priced, drop its invoice to compare the two." },
   ];
   return section("First steps", null, itemList(steps.map((step, place) => (step.isDone ? { kind: "Done", title: step.title } : { ...step, kind: `Step ${place + 1}` }))));
 }

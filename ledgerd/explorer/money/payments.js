@@ -30,7 +30,7 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
     const credit = await fetchJson(CREDIT_PATH, { signal });
     setContent(editor);
     setContent(page, pageHeading("Payments", partner ? ` with ${displayName(partner)}` : ""),
-      partner ? h("div", { class: "tools" }, choiceLinks("Partner", [[partner, location.hash, true], ["All partners", "#/payments", false]]),
+      partner ? h("div", { class: "tools" }, choiceLinks("Partner", [[displayName(partner), location.hash, true], ["All partners", "#/payments", false]]),
         h("a", { href: viewUrl("account", { partner }) }, "Statement of account")) : null,
       missingBanners(books.problems), doneBanner(message), editor,
       periodsPanel(books.periods, mayEdit && ((period) => edit(paymentForm(period, draw)))),
@@ -48,8 +48,8 @@ const awaitingNote = (row) => (row.awaits_statement || !Number(row.awaiting_amou
 
 function periodsPanel(periods, onRecord) {
   const unpaidFirst = [...periods.filter((row) => row.state !== "paid").reverse(), ...periods.filter((row) => row.state === "paid")];
-  return section("Agreed periods", null, longListing("Agreed and closed periods", [["Partner"], ["Period", "long"], ["Due"], ["Amount", "n"], ["Paid", "n"], ["Outstanding", "long"], [""]],
-    unpaidFirst.map((row) => [h("a", { href: viewUrl("payments", { partner: row.partner }) }, row.partner), periodName(row.period),
+  return section("Agreed periods", null, longListing("Agreed and closed periods", [["Partner", "long"], ["Period", "long"], ["Due"], ["Amount", "n"], ["Paid", "n"], ["Outstanding", "long"], [""]],
+    unpaidFirst.map((row) => [h("a", { href: viewUrl("payments", { partner: row.partner }) }, displayName(row.partner)), [periodName(row.period), h("span", { class: "second" }, row.statement)],
       [row.awaits_statement ? "With the next statement" : row.due_date, " ", tag(row.state, STATES[row.state])],
       [headlineMoney(row.amount, row.currency), awaitingNote(row)], headlineMoney(row.paid, row.currency),
       row.state === "paid" ? emptyCell() : h("strong", null, owingText(row.direction, row.partner, row.outstanding, row.currency)),
@@ -57,7 +57,7 @@ function periodsPanel(periods, onRecord) {
 }
 
 const onAccountPanel = (credits) => (credits.length ? section("On account", null, longListing("Money on account", [["Partner"], ["Not yet set against a period", "long"]],
-  credits.map((row) => [h("a", { href: viewUrl("account", { partner: row.partner }) }, row.partner), owingText(row.direction, row.partner, row.amount, row.currency)]), "")) : null);
+  credits.map((row) => [h("a", { href: viewUrl("account", { partner: row.partner }) }, displayName(row.partner)), owingText(row.direction, row.partner, row.amount, row.currency)]), "")) : null);
 
 const paymentsPanel = (payments, onReverse) => section("Recorded payments", null,
   longListing("Recorded payments", [["Date"], ["Payment", "long"], ["Period", "long"], ["Reference", "long"], ["Recorded by", "long"], ["", "long"]], payments.map((row) => [
@@ -69,7 +69,7 @@ const paymentsPanel = (payments, onReverse) => section("Recorded payments", null
 function paymentForm({ partner, period, currency, direction, outstanding }, done) {
   const requestId = newRequestId();
   const submit = (values, form) => runForm(form, async () => done(await recordPayment({ ...values, partner, period, currency, request_id: requestId })));
-  return signingForm(`Payment ${direction === "payable" ? "sent to" : "received from"} ${partner} for ${periodName(period)}`, submit,
+  return signingForm(`Payment ${direction === "payable" ? "sent to" : "received from"} ${displayName(partner)} for ${periodName(period)}`, submit,
     grid(amountField(`Amount (${currency})`, { value: outstanding }), dateField(), textField("Reference", "reference")),
     note(["Record a payment for several periods, or a prepayment, on the ", h("a", { href: viewUrl("account", { partner }) }, "statement of account"), "."]),
     saveOrCancel("Save the payment"));
@@ -79,11 +79,11 @@ function termsForm(termDays, done) {
   const partners = Object.keys(termDays);
   if (!partners.length) return null;
   const days = textInput("days", { type: "number", min: 0, max: 366, required: true, value: termDays[partners[0]] });
-  const choice = select("partner", partners.map((name) => [name, name]), partners[0]);
+  const choice = select("partner", partners.map((name) => [name, displayName(name)]), partners[0]);
   choice.addEventListener("change", () => { days.value = termDays[choice.value]; });
   const submit = (values, form) => runForm(form, async () => {
     await fetchJson(`v1/payment-terms/${values.partner}`, { body: { days: Number(values.days), first_day: values.first_day || null } });
-    await done(`Payment terms with ${values.partner}: ${f.plural(Number(values.days), "day")}.`);
+    await done(`Payment terms with ${displayName(values.partner)}: ${f.plural(Number(values.days), "day")}.`);
   });
   return signingForm("Payment terms", submit,
     grid(field("Partner", choice), field("Days after the period ends", days), field("For periods ending from (optional)", textInput("first_day", { type: "date" }))),

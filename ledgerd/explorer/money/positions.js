@@ -1,10 +1,11 @@
 // Who owes whom: the totals by currency, the amounts with each partner, and revenue and cost by day.
 
-import { viewUrl } from "../lib/api.js";
+import { fetchJson, queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { pairedBarChart, withLabels } from "../lib/charts.js";
-import { emptyCell, muted } from "../lib/components.js";
+import { emptyCell } from "../lib/components.js";
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { section, statementPath, utcMinute } from "../settlement/parts.js";
 import { headlineAmount, headlineMoney, isZero, periodName, sumAmounts } from "../settlement/settlement_api.js";
 
@@ -23,11 +24,11 @@ export const COLUMNS = [
 
 /** Return who owes an amount to whom. */
 export const owingText = (direction, partner, amount, currency) =>
-  `${direction === "payable" ? `You owe ${partner}` : `${partner} owes you`} ${headlineMoney(amount, currency)}`;
+  `${direction === "payable" ? `You owe ${displayName(partner)}` : `${displayName(partner)} owes you`} ${headlineMoney(amount, currency)}`;
 
 function labelOf(field, direction, partner) {
   if (field === "in_doubt") return direction === "payable" ? "Against you" : "In your favour";
-  return direction === "payable" ? `You owe ${partner}`.trim() : partner ? `${partner} owes you` : "Owed to you";
+  return direction === "payable" ? `You owe ${displayName(partner)}`.trim() : partner ? `${displayName(partner)} owes you` : "Owed to you";
 }
 
 /** Return a position in which the fees and notes of open periods are running, like their calls. */
@@ -46,8 +47,11 @@ function amountsIn({ fields }, positions) {
       h("strong", null, headlineMoney(position[field][direction], position.currency)), remark ? [" ", h("span", { class: "who" }, `awaits ${remark}`)] : null))));
 }
 
+/** Return the columns in which some positions have an amount. */
+export const usedColumns = (positions) => COLUMNS.filter((column) => amountsIn(column, positions).length);
+
 /** Return a partner's cell in each column. */
-export const partnerCells = (positions) => COLUMNS.map((column) => amountsIn(column, positions)).map((cell) => (cell.length ? cell : emptyCell()));
+export const partnerCells = (columns, positions) => columns.map((column) => amountsIn(column, positions)).map((cell) => (cell.length ? cell : emptyCell()));
 
 /** Return the closing balances with a partner, as a link to its statement of account. */
 export function balanceCell(partner, positions) {
@@ -55,15 +59,21 @@ export function balanceCell(partner, positions) {
   return h("a", { href: viewUrl("account", { partner }), title: "Statement of account" }, amounts.length ? amounts : "No balance");
 }
 
+/** Return the numbers of the statements, by partner and period; none if they cannot be read. */
+export async function readStatementNumbers(partner, signal) {
+  const books = await fetchJson(`${serviceUrl()}v1/payments${queryString({ partner })}`, { signal }).catch(() => null);
+  return new Map(books?.periods.map((row) => [`${row.partner} ${row.period}`, row.statement]));
+}
+
+/** Return a text of the service, such as "Credit note to beta", with the partner's display name. */
+export const withDisplayName = (text, partner) => text.replace(new RegExp(`(?<= (?:to|by|from|with) )${partner}(?= |$)`), () => displayName(partner));
+
 /** Return the names of periods that are separated by commas. */
 export const periodNames = (periods) => periods.split(",").filter(Boolean).map(periodName).join(", ");
 
-/** Return each column's totals, with a figure for each currency. */
-export const totalTiles = ({ totals }) => (!totals.length ? null : h("section", { class: "tiles money", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` },
-  COLUMNS.map((column) => {
-    const amounts = amountsIn(column, totals);
-    return h("div", { class: "tile" }, h("h2", null, column.title), amounts.length ? amounts : h("span", { class: "owing" }, muted("None")));
-  })));
+/** Return the totals of each column that has any, with a figure for each currency. */
+export const totalTiles = ({ totals }) => (!usedColumns(totals).length ? null : h("section", { class: "tiles money", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` },
+  usedColumns(totals).map((column) => h("div", { class: "tile" }, h("h2", null, column.title), amountsIn(column, totals)))));
 
 /** Return a chart for each currency. */
 export function dayCharts({ days, today }) {
@@ -87,7 +97,6 @@ export function moneyTask({ kind, partner, period, periods, currency, chain, due
   const name = period && `${periodName(period)}${periods > 1 ? ` and ${f.plural(periods - 1, "later period")}` : ""}`;
   const task = { stake: Number(amount), kind: "Statement", href: `chains/${chain}/#/${statementPath(partner, period)}`, detail: `${owing}.`, action: "Review" };
   if (kind === "approve") return { ...task, title: `${partner} sent a statement for ${name}` };
-  if (kind === "prepare") return { ...task, title: `The account with ${partner} has no statement for ${name} yet`, detail: `${owing}, according to the ${periods > 1 ? "drafts" : "draft"}.`, action: "Prepare" };
   if (kind === "outdated") {
     return { ...task, kind: "Outdated", title: `The statement with ${partner} for ${name} is out of date`, href: `${task.href}?draft=true`, action: "Replace",
       detail: `${owing} according to it, but its calls or rates have changed since it was sent.` };

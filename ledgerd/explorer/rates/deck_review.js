@@ -14,18 +14,28 @@ const isAnswered = ({ review }) => !review.questions.length && !review.mode_ques
 /**
  * Show the previews of decks in `area`. Emptying `area` discards them, even while they are loading.
  * @param {HTMLElement} area
- * @param {{partner: string, requests: any[], label: string, save: (fields: any) => Promise<void>, onAnswer?: (changes: any) => void}} job
+ * @param {{partner: string, requests: any[], label: string, save: (fields: any) => Promise<void>, onAnswer?: (changes: any) => void,
+ *   earliestDay?: string, followsFile?: boolean}} job
  *   `requests` are those for the previews, and `save` gets the fields with which the decks are stored as they were previewed.
+ *   With `earliestDay`, a deck can start on an earlier day that its file states. With `followsFile`, an amendment does so by itself.
  */
-export async function reviewDecks(area, { partner, requests, label, save, onAnswer }) {
+export async function reviewDecks(area, { partner, requests, label, save, onAnswer, earliestDay, followsFile }) {
   const content = h("div", { class: "deck-review" });
-  const load = async (request) => ({ request, review: await fetchJson(`v1/partners/${encodeURIComponent(partner)}/rates/preview`, { body: request }) });
+  async function load(request) {
+    const review = await fetchJson(`v1/partners/${encodeURIComponent(partner)}/rates/preview`, { body: request });
+    const stated = review.preview?.changes.postponed_from.slice(0, 10);
+    const statedDay = earliestDay && stated >= earliestDay && stated < request.first_day ? stated : "";
+    // A full deck may have dates of years ago, from which it would also close the codes that it lacks.
+    if (!statedDay || !followsFile || review.preview.mode !== "amend" || !isAnswered({ review })) return { request, review, statedDay };
+    if (content.isConnected) onAnswer?.({ first_day: statedDay });
+    return load({ ...request, first_day: statedDay });
+  }
   setContent(area, content);
   const decks = await Promise.all(requests.map(load));
   const show = (focused) => {
     const revise = (index) => async (changes) => {
       decks[index] = await load({ ...decks[index].request, ...changes });
-      onAnswer?.(changes);
+      onAnswer?.({ ...changes, first_day: changes.first_day && decks[index].request.first_day });
       show(index);
     };
     setContent(content, decks.map((deck, index) => [questionPanel(deck, revise(index)), deck.review.preview && previewView(deck.review.preview)]),
@@ -45,6 +55,7 @@ function questionPanel(deck, revise) {
     h("p", { class: "soft" }, isAnswered(deck) ? "Nothing changes until you confirm below." : "Resolve the following to continue. Your answers are saved for this partner's next deck."),
     questions.map(({ text, answers }) => question(text, answers.map((answer) => button(answer.label, { settings: withAnswer(settings, answer.settings) })))),
     modeQuestion ? question(`${modeQuestion}.`, [button("Keep the other codes", { mode: "amend" }), button("Close the other codes", { mode: "replace" })]) : null,
+    deck.statedDay ? question(`The file has changes from ${deck.statedDay}.`, button(`Start on ${deck.statedDay}`, { first_day: deck.statedDay })) : null,
     settingsForm(settings, preview?.columns.map((column) => column.text), (changed) => change({ settings: changed })), statusArea());
   return panel;
 }

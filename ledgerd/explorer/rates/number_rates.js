@@ -4,6 +4,7 @@ import { fetchJson } from "../lib/api.js";
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { runForm, signingForm, textInput } from "../settlement/forms.js";
 import { listing, longListing, section } from "../settlement/parts.js";
 import { rateCell } from "./deck_preview.js";
@@ -16,7 +17,7 @@ export function mountNumberRates(page, { chains }) {
     setContent(results, resultView(await fetchJson("v1/rates/lookup", { body })));
   });
   const partners = chains.filter((chain) => chain.state === "running").flatMap((chain) => chain.partners.map((partner) => (chain.kind === "own"
-    ? [h("a", { href: `#/rates?partner=${partner}` }, partner), "Uploading a deck"]
+    ? [h("a", { href: `#/rates?partner=${partner}` }, displayName(partner)), "Uploading a deck"]
     : [h("a", { href: `chains/${chain.name}/#/settlement/rates` }, partner), "Rate notice"])));
   setContent(page, pageHeading("Rates"),
     signingForm("Look up a number", lookUp,
@@ -38,7 +39,7 @@ function resultView({ rates, missing_chains: missing }) {
 
 function rateRow(entry) {
   const second = (text) => h("span", { class: "second" }, text);
-  const partner = [entry.partner, second(entry.product)];
+  const partner = [displayName(entry.partner), second(entry.product)];
   if (!entry.rate) return [partner, emptyCell(), emptyCell(), muted("no rate"), emptyCell(), emptyCell()];
   const { rate, terms } = entry.rate;
   return [partner, `+${entry.prefix}`, entry.destination || emptyCell(), rateCell({ rate: terms ? `${rate} ${entry.currency}` : rate, terms }),

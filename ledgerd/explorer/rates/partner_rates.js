@@ -6,7 +6,7 @@ import { ask, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, statusArea, textInput } from "../settlement/forms.js";
-import { listing, section, tag } from "../settlement/parts.js";
+import { listing, longListing, section, tag } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
 
 const MODES = [["", "As the file says"], ["amend", "Amendment: keep other codes"], ["replace", "Full deck: close other codes"]];
@@ -20,16 +20,16 @@ export async function mountPartnerRates(page, account, notes = []) {
   const { partner, mayEdit } = account;
   const path = `v1/partners/${encodeURIComponent(partner)}/rates`;
   const rateByPath = `v1/partners/${encodeURIComponent(partner)}/rate-by`;
-  const [{ uploads, first_day: firstDay }, { rates }] = await Promise.all([fetchJson(path), fetchJson(rateByPath)]);
+  const [{ uploads, first_day: firstDay }, { rates }, { declared }] = await Promise.all([fetchJson(path), fetchJson(rateByPath), fetchJson("v1/trunks")]);
   const done = async (messages) => {
     await mountPartnerRates(page, account, messages);
     page.querySelector("h1")?.focus();
   };
-  const context = { ...account, path, uploads, firstDay, done };
+  const context = { ...account, path, uploads, firstDay, trunks: Object.values(declared), done };
   setContent(page, pageHeading(`Rates with ${displayName(partner)}`),
     notes.length ? h("div", { class: "banner done", role: "status" }, notes.map((note) => h("p", null, note))) : null,
     rates.length ? portedNumbers({ ...context, path: rateByPath }, rates) : null,
-    mayEdit ? uploadForm(context) : readOnlyNote(), uploadList(context));
+    uploads.length || !mayEdit ? uploadList(context) : null, mayEdit ? uploadForm(context) : readOnlyNote());
 }
 
 /** Return the answers and open questions about the number by which ported calls are rated. */
@@ -41,7 +41,7 @@ function portedNumbers({ partner, mayEdit, path, done }, rates) {
   const isOpen = (rate) => !rate.rate_by || rate.calls_in_doubt > 0;
   const buttons = (rate) => Object.entries(RATED_NUMBERS).filter(([value]) => isOpen(rate) || value !== rate.rate_by)
     .map(([value, name]) => [h("button", { type: "button", onclick: () => answer(rate, value) }, `Rate by ${name}`), " "]);
-  const rows = rates.map((rate) => [rate.direction === "incoming" ? "you" : partner, rate.product || muted("default"),
+  const rows = rates.map((rate) => [rate.direction === "incoming" ? "you" : displayName(partner), rate.product || muted("default"),
     rate.rate_by ? RATED_NUMBERS[rate.rate_by] : [tag("not specified", "warn"), h("span", { class: "second" }, `${f.plural(rate.calls_in_doubt, "call")} in doubt`)],
     mayEdit ? buttons(rate) : ""]);
   const list = section("Ported numbers", null, h("p", null, "Where a deck does not specify it, choose whether its rates apply to the location routing number (LRN) or to the dialled number."),
@@ -55,26 +55,36 @@ export function usualStart({ uploads, firstDay }, direction, product) {
   return hasRates ? f.utcDay(Date.now()) : firstDay;
 }
 
-function uploadForm({ partner, path, uploads, firstDay, done }) {
+/** Return the direction of all a partner's rates and trunks; empty if they have both, or none. */
+function knownDirection(partner, uploads, trunks) {
+  const known = [...uploads.filter((upload) => upload.undone_ms === null), ...trunks.filter((trunk) => trunk.partner === partner)];
+  const directions = new Set(known.map((each) => each.direction).filter(Boolean));
+  return directions.size === 1 ? [...directions][0] : "";
+}
+
+function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
   const [warning, area] = [h("div"), h("div")];
   const [day, dayNote] = [h("input", { type: "date", name: "first_day", required: true }), h("p", { class: "note" })];
   const preview = (values) => runForm(form, async () => {
     const shared = { first_day: values.first_day, product: values.product.trim(), notice_days: values.notice_days ? Number(values.notice_days) : null };
     const request = { ...shared, direction: values.direction, mode: values.mode || null, file: await readUpload(values.file) };
-    const save = async (fields) => done((await fetchJson(path, { body: { ...shared, ...fields } })).notes);
-    setContent(warning, shared.product ? productWarning(Object.values((await fetchJson("v1/trunks")).declared), partner, shared.product) : null);
-    await reviewDecks(area, { partner, requests: [request], label: "Apply the rates", save, onAnswer });
+    const save = async (fields) => done((await fetchJson(path, { body: { ...shared, ...fields, first_day: day.value } })).notes);
+    setContent(warning, shared.product ? productWarning(trunks, partner, shared.product) : null);
+    await reviewDecks(area, { partner, requests: [request], label: "Apply the rates", save, onAnswer, earliestDay: firstDay, followsFile: !isDayChosen });
   });
   const modeSelect = select("mode", MODES);
   // The answer must outlast a second preview, e.g. from another day.
-  const onAnswer = ({ mode }) => {
+  const onAnswer = ({ mode, first_day: statedDay }) => {
     if (mode) modeSelect.value = mode;
+    if (!statedDay) return;
+    day.value = statedDay;
+    dayNote.textContent = "The effective day was taken from the file.";
   };
   const products = [...new Set(uploads.map((upload) => upload.product))].filter(Boolean);
   const form = signingForm("New rate deck", preview,
     h("div", { class: "fields-grid wide" },
       field("Rate deck (CSV or Excel)", h("input", { type: "file", name: "file", required: true })),
-      field("Direction", select("direction", [["outgoing", `${partner} charges you`], ["incoming", `You charge ${partner}`]], uploads[0]?.direction)),
+      field("Direction", Object.assign(select("direction", [["", "Choose…"], ["outgoing", `${displayName(partner)} charges you`], ["incoming", `You charge ${displayName(partner)}`]], knownDirection(partner, uploads, trunks)), { required: true })),
       field("Product", textInput("product", { list: "products", maxlength: 32, placeholder: "default" })),
       field("Type of deck", modeSelect),
       field("Effective day (rows may have later dates)", day),
@@ -117,9 +127,9 @@ function uploadList({ partner, mayEdit, path, uploads, done }) {
     return mayEdit ? h("button", { type: "button", "aria-label": `Undo upload ${upload.number}`, onclick: () => undo(upload) }, "Undo") : tag("applied", "good");
   };
   const columns = [["Upload"], ["File", "long"], ["Charged by"], ["Product"], ["Type"], ["From"], ["Rates", "n"], ["Uploaded, UTC"], ["State"]];
-  const rows = uploads.map((upload) => [String(upload.number), upload.file || muted("unknown"), upload.direction === "incoming" ? "you" : partner,
+  const rows = uploads.map((upload) => [String(upload.number), upload.file || muted("unknown"), upload.direction === "incoming" ? "you" : displayName(partner),
     upload.product || muted("default"), upload.mode === "amend" ? "amendment" : "full deck", upload.start, `${f.count(upload.rates)} in ${upload.currency}`,
     [f.utcHour(upload.time_ms), h("span", { class: "second" }, upload.actor)], state(upload)]);
-  const list = section("Uploads", h("a", { href: "#/rates" }, "Look up a number"), listing("Uploaded rate decks", columns, rows, "No rate decks."), statusArea());
+  const list = section("Uploads", h("a", { href: "#/rates" }, "Look up a number"), longListing("Uploaded rate decks", columns, rows, "No rate decks."), statusArea());
   return list;
 }

@@ -112,7 +112,10 @@ export function callCorrectionForm(call) {
 
 function noteForm(accounts, query) {
   const periods = lastMonths(NOTE_MONTHS);
-  const send = (values, form) => submitForm(form, "/notes", { ...values, currency: values.currency.trim().toUpperCase() }, (note) => { location.hash = `#/settlement/note/${note.id}`; });
+  const send = (values, form) => submitForm(form, "/notes", { ...values, currency: values.currency.trim().toUpperCase() }, async (note) => {
+    for (const warning of note.warnings ?? []) await notify(warning);
+    location.hash = `#/settlement/note/${note.id}`;
+  });
   return signingForm("Propose a note", send,
     h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, { ...query, periods }),
       field("Type", select("kind", [["credit", "Credit note (you owe the partner)"], ["debit", "Debit note (the partner owes you)"]])),

@@ -4,7 +4,9 @@ import { fetchJson } from "../lib/api.js";
 import { emptyCell } from "../lib/components.js";
 import { ask, h, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { listing, longListing, section } from "./parts.js";
+import { proposalName } from "./reconciliation.js";
 import { errorText } from "./settlement_api.js";
 import { declarationForm, formatName, priceText, trunkPath } from "./trunk_form.js";
 
@@ -17,10 +19,10 @@ const TRUNK_COLUMNS = [["Conditions", "long"], ["Direction"], ["Tech prefix"], [
 
 /**
  * Return the sections of the page, and a function that reads them again.
- * @param {{owners: string[][], own: string, unshared: string[], mayEdit: boolean, readDeclared: () => Record<string, any>,
+ * @param {{owners: string[][], own: string, unshared: string[], mayEdit: boolean, proposed: string, readDeclared: () => Record<string, any>,
  *   readUnnamed: () => any[][], readPolicy: () => string, onChanged: (text: string, former?: string) => Promise<void>}} options
  */
-export function declaredTrunks({ owners, own, unshared, mayEdit, readDeclared, readUnnamed, readPolicy, onChanged }) {
+export function declaredTrunks({ owners, own, unshared, mayEdit, proposed, readDeclared, readUnnamed, readPolicy, onChanged }) {
   const [open, list] = [h("div"), h("div")];
   const { form, fill } = declarationForm({ owners, own, unshared, onSaved: (name) => onChanged(`Saved ${name}.`, readDeclared()[name]?.partner) });
   const action = (/** @type {string} */ text, /** @type {string} */ subject, /** @type {() => unknown} */ run) => (mayEdit
@@ -48,7 +50,7 @@ export function declaredTrunks({ owners, own, unshared, mayEdit, readDeclared, r
     };
     const rows = example.readings.map((/** @type {any} */ reading) => [h("code", null, reading.number), formatName(reading.number_format), priceText(reading), action("Choose", reading.number, () => answer(reading.number_format))]);
     return section(`Which number is ${example.dialled}?`, action("Set another format or prefix", `for ${name}`, () => edit(name, trunk)),
-      h("p", null, `Calls ${example.direction === "incoming" ? "from" : "to"} ${trunk.partner} (${conditionsOf(trunk) || name}) to such numbers are held. Your answer applies to the whole trunk in this direction.`),
+      h("p", null, `Calls ${example.direction === "incoming" ? "from" : "to"} ${displayName(trunk.partner)} (${conditionsOf(trunk) || name}) to such numbers are held. Your answer applies to the whole trunk in this direction.`),
       listing("Possible readings", [["Number"], ["Number format"], ["Price of this call", "long"], ["Action", "n"]], rows, "It fits none of the expected formats. It may have a tech prefix."));
   }
 
@@ -60,7 +62,7 @@ export function declaredTrunks({ owners, own, unshared, mayEdit, readDeclared, r
     };
     const confirm = async () => await ask("Treat all calls with only one side as your own subscribers' calls? You will no longer be warned if a transit call lacks a side.", "Confirm") && decide("own");
     if (readPolicy() === "own") return h("p", { class: "note" }, "Calls with only one side count as your own subscribers' calls. ", action("Ask again", "about calls with only one side", () => decide("ask")));
-    const rows = groups.map(({ partner, direction, calls }) => [`${direction === "incoming" ? "From" : "To"} ${partner}`, direction === "incoming" ? "supplier" : "customer", f.count(calls)]);
+    const rows = groups.map(({ partner, direction, calls }) => [`${direction === "incoming" ? "From" : "To"} ${displayName(partner)}`, direction === "incoming" ? "supplier" : "customer", f.count(calls)]);
     return rows.length ? section("Calls with only one side", action("Confirm as own subscribers' calls", "for all partners", confirm),
       h("p", null, "Their CDRs name no trunk at the other side. If they are transit calls, send the CDRs of their other side, or assign a trunk by its tech prefix or a CDR field."),
       listing("Held calls with only one side", [["Calls"], ["Missing side"], ["Sampled calls", "n"]], rows, "")) : null;
@@ -68,7 +70,7 @@ export function declaredTrunks({ owners, own, unshared, mayEdit, readDeclared, r
 
   function drawList() {
     const named = Object.entries(readDeclared()).map(([name, trunk]) => [
-      [trunk.partner === own ? "Not a partner" : trunk.partner, trunk.product ? h("span", { class: "second" }, trunk.product) : null], name, ...trunkCells(trunk),
+      [trunk.partner === own ? "Not a partner" : displayName(trunk.partner), trunk.product ? h("span", { class: "second" }, trunk.product) : null], name, ...trunkCells(trunk),
       [action("Edit", name, () => edit(name, trunk)), " ", action("Remove", name, () => remove(name, trunk))],
     ]);
     const unnamed = readUnnamed().map(([partner, trunk, direction, removal]) => [partner, emptyCell(), trunk, direction, emptyCell(), formatName(), removal]);
@@ -85,7 +87,9 @@ export function declaredTrunks({ owners, own, unshared, mayEdit, readDeclared, r
       ties.map((/** @type {string[]} */ names) => h("p", { class: "banner warn" }, `Calls are held because they match ${names.join(" and ")} equally well. Add a condition to one of these trunks.`)),
       questions.map(questionSection), oneSidedSection(oneSided),
       rows.length ? section("Proposed from held calls", null, listing("Proposed trunks", [...TRUNK_COLUMNS, ["Example"], ["Sampled calls", "n"], ["Action", "n"]], rows, "")) : null);
+    const asked = mayEdit && proposals.find(({ trunk }) => proposalName(trunk) === proposed);
+    if (asked) edit("", asked.trunk);
   }
 
-  return { sections: [open, mayEdit ? form : null, section("Assigned", null, list)], refresh };
+  return { sections: [open, section("Assigned", null, list), mayEdit ? form : null], refresh };
 }

@@ -3,6 +3,7 @@
 import { fetchFile, fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { field, pageHeading, save } from "../lib/components.js";
 import { h, setContent, table } from "../lib/dom.js";
+import { displayName } from "../lib/service_menu.js";
 import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
 import { periodOf } from "./disputes.js";
 import { controlField, controlValue, runForm, select, signingForm, statusArea } from "./forms.js";
@@ -76,7 +77,7 @@ const sentences = (texts) => h("ul", { class: "gaps" }, texts.map((text) => h("l
 function resultPanels({ check, outcome }, session, retry, show) {
   if (!check) return [h("p", { class: "banner warn", role: "alert" }, outcome.refusal), settingsForm(outcome, retry, true)];
   const findings = outcome?.findings;
-  const summary = section(`${KINDS[check.kind]} from ${check.partner}, ${daysOf(check)}`, stateTag(check),
+  const summary = section(`${KINDS[check.kind]} from ${displayName(check.partner)}, ${daysOf(check)}`, stateTag(check),
     h("p", null, h("strong", null, findings?.verdict ?? `Difference: ${amountText(check.difference, check.currency)}`)),
     h("p", { class: "note" }, `Checked by ${check.checked_by}, ${utcMinute(check.checked_ms)}. `,
       check.resolved_by ? `Resolved by ${check.resolved_by}, ${utcMinute(check.resolved_ms)}. ` : "",

@@ -1,18 +1,19 @@
 // All partners of a carrier's service on one page: who owes whom, and what needs action.
 
 import { REJECTED_PATH, rejectedTasks } from "../intake/rejected.js";
-import { fetchJson } from "../lib/api.js";
+import { fetchJson, viewUrl } from "../lib/api.js";
 import { muted, pageHeading } from "../lib/components.js";
 import { h, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { isAboutToken } from "../lib/sign_in.js";
 import { accountOrder } from "../money/account_order.js";
 import { COUNTRY_TASK, firstSteps } from "../money/first_steps.js";
 import { ALARMS_PATH, alarmTasks } from "../money/alarms.js";
-import { COLUMNS, balanceCell, dayCharts, missingBanners, moneyTask, partnerCells, totalTiles } from "../money/positions.js";
+import { balanceCell, dayCharts, missingBanners, moneyTask, partnerCells, totalTiles, usedColumns } from "../money/positions.js";
 import { taskList } from "../money/task_groups.js";
 import { isDoubt, FIRST_ROWS, listing, offerPath, section, showAllButton, tag } from "./parts.js";
-import { reconciliationTasks } from "./reconciliation.js";
+import { lacksTrunk, readProposals, reconciliationTasks } from "./reconciliation.js";
 import { errorText } from "./settlement_api.js";
 import { byStake, findOtherTasks } from "./todo.js";
 
@@ -57,6 +58,8 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
     alarms = alarmTasks(response, mayEdit ? showAlarms : null);
     draw();
   };
+  /** @type {any[]} */
+  let proposals = [];
   let isCurrent = false;
   let hasRefreshed = false;
   let lacksChecks = false;
@@ -66,14 +69,19 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
     draw();
   };
   const [content, accounts, below] = [h("div"), h("div"), h("div")];
+  const closing = h("span");
   const { controls, arrange } = accountOrder(() => draw());
   const draw = () => {
-    update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null, overview(status, { books, reconciled, rejected, alarms, money, isCurrent, lacksChecks }));
     const amounts = money?.totals ? money : null;
+    const steps = firstSteps(status, amounts, lacksChecks);
+    const isStarting = !status.calls.delivered;
+    update(closing, mayEdit ? closingButton(books) : null);
+    update(content, problem ? h("p", { class: "banner warn", role: "alert" }, `${problem} This page may be out of date.`) : null,
+      overview(status, { books, reconciled, proposals, rejected, alarms, money, isCurrent, steps: isStarting ? steps : null }));
     const { active, archived, count } = accountTables(status, books, amounts, { arrange, showAll: showsAll ? null : showAll });
     controls.hidden = count <= PLAIN_ACCOUNTS_MAX;
     update(accounts, active);
-    update(below, amounts ? dayCharts(amounts) : null, archived);
+    update(below, isStarting ? null : steps, amounts ? dayCharts(amounts) : null, archived);
   };
   // A response that is cut off, by leaving the page or by the timeout, is null.
   const request = async (path) => await fetchJson(path, { signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]) })
@@ -114,7 +122,13 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
   async function refresh() {
     showAlarms(await request(ALARMS_PATH).catch((error) => ({ failures: isAboutToken(error) ? [] : [errorText(error)] })));
     showRejected(await request(REJECTED_PATH).then(({ groups }) => groups, () => null));
+    const knownItems = JSON.stringify(hasRefreshed && reconciled?.items?.filter(lacksTrunk));
     await readOverview({ isPrevious: false });
+    // Proposing trunks reads many held calls, so it is repeated only when these have changed.
+    if (reconciled?.items?.some(lacksTrunk) && JSON.stringify(reconciled.items.filter(lacksTrunk)) !== knownItems) {
+      proposals = await readProposals(signal);
+      draw();
+    }
     const ownChain = status.chains.find((chain) => chain.view_of && chain.state === "running")?.view_of;
     if (mayEdit && ownChain && firstSteps(status, money?.totals ? money : null, true)) {
       lacksChecks = await request(`v1/chains/${ownChain}/invoice-checks`).then(({ checks }) => !checks.length, () => false);
@@ -128,43 +142,55 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
     refresh();
   }
 
-  setContent(page, h("div", { class: "panel-head" }, pageHeading("Partners"), h("a", { class: "button", href: "#/invite" }, "Invite or join")), content,
-    h("div", { class: "accounts" }, section("Accounts", h("span", null, h("a", { href: "#/closing" }, "Close the period"), " · ", h("a", { href: "#/add-partner" }, "Add partner")), controls, accounts)), below);
+  setContent(page, h("div", { class: "panel-head" }, pageHeading("Partners"), h("span", { class: "buttons" }, h("a", { class: "button", href: "#/add-partner" }, "Add partner"), closing)),
+    content, h("div", { class: "accounts" }, section("Accounts", controls, accounts)), below);
   draw();
   open();
 }
 
-function overview(status, { books, reconciled, rejected, alarms, money, isCurrent, lacksChecks }) {
+/** Return the link that closes the last month or, if that is closed, the shorter periods that have ended since. */
+function closingButton(books) {
+  const due = [...books.values()].flatMap((book) => book.accounts ?? []).flatMap((account) => account.periods).filter((row) => row.state === "due");
+  if (!due.length) return null;
+  const monthEnd = f.utcDay(new Date().setUTCDate(0));
+  const isMonthOpen = due.some((row) => row.last_day <= monthEnd);
+  const month = new Date(monthEnd).toLocaleDateString("en-GB", { month: "long", timeZone: "UTC" });
+  const until = isMonthOpen ? "" : due.map((row) => row.last_day).toSorted().at(-1);
+  return h("a", { class: "button primary", href: viewUrl("closing", { until }) }, isMonthOpen ? `Close ${month}` : `Close ${f.plural(due.length, "period")}`);
+}
+
+function overview(status, { books, reconciled, proposals, rejected, alarms, money, isCurrent, steps }) {
   const running = status.chains.filter((chain) => chain.state === "running" && chain.partners.length);
   const offers = new Map(running.flatMap((chain) => openOffers(chain, books.get(chain.name))));
   const amounts = money?.totals ? money : null;
-  const steps = firstSteps(status, amounts, lacksChecks);
-  const tasks = byStake(withOneProposal([...alarms, ...(amounts?.tasks ?? []).map(moneyTask),
+  const tasks = byStake(withOneProposal([...alarms, ...(amounts?.tasks ?? []).filter((task) => task.kind !== "prepare").map(moneyTask),
     ...status.chains.flatMap((chain) => chainTasks(chain, running.includes(chain) && books.get(chain.name), status.member)), ...trunkTasks(status), ...status.tasks.map(serviceTask),
     ...(status.has_country || steps ? [] : [{ kind: "Energy", ...COUNTRY_TASK }]),
-    ...rejected ?? [], ...callTasks(reconciled, status).filter((task) => !rejected || task.kind !== "Rejected")], offers));
+    ...rejected ?? [], ...callTasks(reconciled, status, proposals).filter((task) => !rejected || task.kind !== "Rejected")], offers));
   const isLoading = !reconciled || running.some((chain) => !books.has(chain.name));
   return [
     status.problems.length ? h("p", { class: "banner warn" }, "Some of the service's settings are invalid and have " +
       "not been applied. Ask your operator to check them.") : null,
     money?.error ? h("p", { class: "banner warn", role: "alert" }, `The amounts could not be loaded. ${money.error}`) : null,
     !money || amounts?.loading.length ? h("p", { class: "banner", role: "status" }, "The amounts are still being added up.") : null,
-    amounts ? [missingBanners(amounts.problems), totalTiles(amounts)] : null,
+    amounts ? missingBanners(amounts.problems) : null,
     steps,
     section("Needs action", muted(isLoading ? "Loading…" : !isCurrent ? "Updating…" : tasks.length ? f.plural(tasks.length, "item") : ""),
-      tasks.length ? taskList(tasks) : !isLoading && isCurrent && h("p", { class: "empty-note" }, "No action is needed.")),
+      tasks.length ? taskList(tasks) : !isLoading && isCurrent && h("p", { class: "empty-note" }, closingButton(books) ? "Only the closing is left." : "No action is needed.")),
+    amounts ? totalTiles(amounts) : null,
   ];
 }
 
 function accountTables(status, books, amounts, { arrange, showAll }) {
   const positions = Map.groupBy(amounts?.partners ?? [], (position) => position.partner);
-  const rowOf = (partner) => [partnerCell(partner, status, books), ...partnerCells(positions.get(partner) ?? []), amounts ? balanceCell(partner, positions.get(partner) ?? []) : null];
+  const used = usedColumns(amounts?.partners ?? []);
+  const rowOf = (partner) => [partnerCell(partner, status, books), ...partnerCells(used, positions.get(partner) ?? []), amounts ? balanceCell(partner, positions.get(partner) ?? []) : null];
   const active = new Set(status.chains.flatMap((chain) => (chain.is_archived ? [] : chain.partners)));
   const archived = status.chains.flatMap((chain) => chain.partners).filter((partner) => !active.has(partner));
   const shown = [...new Set([...active, ...positions.keys()])].filter((partner) => !archived.includes(partner));
   const titles = new Map(status.chains.filter((chain) => chain.title).map((chain) => [chain.partners[0], chain.title]));
   const [rows, archivedRows] = [shown, archived].map((partners) => arrange(partners, positions, titles).map(rowOf));
-  const columns = [["Partner", "long"], ...COLUMNS.map(({ title }) => [title, "long"]), ["Booked balance", "long"]];
+  const columns = [["Partner", "long"], ...used.map(({ title }) => [title, "long"]), ["Booked balance", "long"]];
   return {
     count: shown.length + archived.length,
     active: [listing("Accounts by partner", columns, showAll ? rows.slice(0, FIRST_ROWS) : rows, shown.length ? "No account matches." : "You have no partners yet."),
@@ -195,13 +221,13 @@ function chainTasks(chain, book, own) {
   return [...book.problems.map(({ partner, text }) => unreadable(partner, text)), ...findOtherTasks(book, own).map((task) => ({ ...task, href: chainUrl(chain, task.href) }))];
 }
 
-function callTasks(reconciled, status) {
+function callTasks(reconciled, status, proposals) {
   if (reconciled?.error) return [{ kind: "Error", title: "The received calls could not be reconciled", detail: reconciled.error, isUrgent: true }];
-  return reconciled ? reconciliationTasks(reconciled, status) : [];
+  return reconciled ? reconciliationTasks(reconciled, status, proposals) : [];
 }
 
 const trunkTasks = ({ without_trunks: partners }) => partners.map((partner) => ({
-  kind: "Trunks", title: `No trunk is assigned to ${partner}`, detail: "Calls with this partner will not be settled " +
+  kind: "Trunks", cause: "No trunk", title: `No trunk is assigned to ${displayName(partner)}`, detail: "Calls with this partner will not be settled " +
     "until you assign its trunks or IP addresses.", href: "#/trunks", action: "Assign",
 }));
 

@@ -4,6 +4,7 @@ import { muted } from "../lib/components.js";
 import { h, link, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
+import { displayName } from "../lib/service_menu.js";
 import { headlineMoney, isZero, money, periodName } from "./settlement_api.js";
 
 /** Return a panel with a heading, and optionally a link or note beside it. */
@@ -45,7 +46,7 @@ export const amountText = (amount, currency = "") => money(isZero(amount) ? "0" 
 /** Return who pays whom, as seen by the member `own`. */
 export function paymentText({ pays, to, amount, currency }, own) {
   if (isZero(amount)) return `nothing to pay in ${currency}`;
-  return `${pays === own ? `you pay ${to}` : `${pays} pays you`} ${headlineMoney(amount, currency)}`;
+  return `${pays === own ? `you pay ${displayName(to)}` : `${displayName(pays)} pays you`} ${headlineMoney(amount, currency)}`;
 }
 
 /** Return a text about payments as a sentence. Members' names keep their case. */

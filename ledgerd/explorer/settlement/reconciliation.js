@@ -1,9 +1,10 @@
 // Where the answered calls that the service received are now: each day's sum, and the calls that are in no account.
 
-import { fetchJson, parseHash, queryString, viewUrl } from "../lib/api.js";
+import { fetchJson, parseHash, queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { emptyCell, field, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { taskList } from "../money/task_groups.js";
 import { lastMonths, select } from "./forms.js";
 import { capitalised, listing, minutes, section } from "./parts.js";
@@ -20,6 +21,9 @@ const KINDS = { unassigned: "Trunks", expired: "Expired", no_customer: "No custo
 const SOURCE_KINDS = ["silent_days", "unread_files", "unfinished_import", "skipped_rows", "misread", "undoing", "dropped_copies", "parallel_sources"];
 /** @type {Record<string, string>} */
 const WORTH = { misread: "They are billed at", no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to", rate_by: "In doubt: up to" };
+/** @type {Record<string, string[]>} */
+const UNKNOWN_SIDES = { unassigned: ["incoming", "outgoing"], no_customer: ["incoming"], no_supplier: ["outgoing"] };
+const NAMED_TRUNKS = 3;
 const DAY_MS = 86_400_000;
 const URGENT_MS = 14 * DAY_MS;
 
@@ -32,7 +36,7 @@ const URGENT_MS = 14 * DAY_MS;
  */
 export function remedyLink(kind, chainRoot, serviceRoot, partner) {
   if (kind === "rate_by") return [`${serviceRoot}#/rates?partner=${partner}`, "Answer"];
-  if (["unassigned", "no_customer", "no_supplier"].includes(kind)) return [`${serviceRoot}#/trunks`, "Assign"];
+  if (kind in UNKNOWN_SIDES) return [`${serviceRoot}#/trunks`, "Assign"];
   if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
   if (kind === "dead_letters") return [`${serviceRoot}#/`, "Review"];
   if (kind === "moving") return [`${serviceRoot}#/trunks`, "Apply"];
@@ -43,6 +47,22 @@ export function remedyLink(kind, chainRoot, serviceRoot, partner) {
   return ["unreferenced", "recorded_twice", "unshifted"].includes(kind) ? [`${chainRoot}#/settlement/corrections`, "Correct"] : [];
 }
 
+/** Return the trunks that held calls suggest. Without them, the causes are described in general terms. */
+export const readProposals = (signal) => fetchJson(`${serviceUrl()}v1/trunk-proposals`, { signal }).then(({ proposals }) => proposals, () => []);
+
+/** Return the name by which a proposed trunk is known. */
+export const proposalName = ({ address = [], fields = {}, tech_prefix: prefix }) => [...address, ...Object.values(fields), prefix && `with the prefix ${prefix}`].filter(Boolean).join(" ");
+
+/** Return a sentence about the unknown trunks behind a kind of item, and the link that assigns the busiest; null if there are none. */
+export function unknownTrunks(kind, proposals) {
+  const names = [...new Set(proposals.filter(({ trunk }) => UNKNOWN_SIDES[kind]?.includes(trunk.direction)).map(({ trunk }) => proposalName(trunk)))];
+  if (!names.length) return null;
+  const listed = new Intl.ListFormat("en-GB").format(names.length > NAMED_TRUNKS ? [...names.slice(0, NAMED_TRUNKS), `${names.length - NAMED_TRUNKS} more`] : names);
+  return { text: `${listed} ${names.length > 1 ? "are not known trunks" : "is not a known trunk"}`, href: serviceUrl() + viewUrl("trunks", { assign: names[0] }) };
+}
+
+export const lacksTrunk = ({ kind }) => kind in UNKNOWN_SIDES;
+
 /** @param {string} command */
 export const operatorCommand = (command) => (command ? [" Your operator can do this with ", h("code", null, command), "."] : null);
 
@@ -50,8 +70,9 @@ export const operatorCommand = (command) => (command ? [" Your operator can do t
  * Return the tasks for the calls that are in no account, and for trunks that match no call.
  * @param {any} found the response to v1/reconciliation
  * @param {any} status the response to v1/chains
+ * @param {any[]} proposals the result of `readProposals`
  */
-export function reconciliationTasks({ items, unmatched_trunks: trunks }, status) {
+export function reconciliationTasks({ items, unmatched_trunks: trunks }, status, proposals) {
   const isOpen = (/** @type {any} */ item) => item.size.calls > 0 && (item.kind !== "waiting" || status.waiting[item.partner]);
   const calls = items.filter(isOpen).map((/** @type {any} */ item) => {
     const chain = status.chains.find((/** @type {any} */ each) => each.state === "running" && each.partners.includes(item.partner));
@@ -59,15 +80,16 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status)
     const leftMs = item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
     const expiry = typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind) ? "" : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
     const worth = item.worth ? `${!item.worth.is_estimate && WORTH[item.kind] || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
-    const remedy = item.kind === "waiting" ? "The chain with this partner is missing or not running" : item.remedy;
+    const unknown = unknownTrunks(item.kind, proposals);
+    const remedy = item.kind === "waiting" ? "The chain with this partner is missing or not running" : unknown?.text ?? item.remedy;
     return {
-      kind: KINDS[item.kind] ?? (SOURCE_KINDS.includes(item.kind) ? "Sources" : "Waiting"), title: capitalised(item.text), href, action, isUrgent: !expiry || leftMs < URGENT_MS,
+      kind: KINDS[item.kind] ?? (SOURCE_KINDS.includes(item.kind) ? "Sources" : "Waiting"), title: capitalised(item.text), href: unknown?.href ?? href, action, stopsClosing: true, cause: item.kind, isUrgent: !expiry || leftMs < URGENT_MS,
       stake: Number(item.worth?.amount ?? 0), proposeTo: item.kind === "no_agreement" && !item.needs_rates ? item.partner : undefined,
       detail: [`${worth}${expiry} ${remedy}.`, href ? null : operatorCommand(item.command)],
     };
   });
   return [...calls, ...trunks.map((/** @type {any} */ { partner, trunk }) => ({
-    kind: "Trunks", title: `No call has matched ${partner}'s trunk ${trunk}`, detail: "Correct the trunk, or remove it if it is not in use.", href: "#/trunks", action: "Review",
+    kind: "Trunks", title: `No call has matched ${displayName(partner)}'s trunk ${trunk}`, detail: "Correct the trunk, or remove it if it is not in use.", href: "#/trunks", action: "Review",
   }))];
 }
 
@@ -86,7 +108,7 @@ export async function mountReconciliation(page, status, signal) {
   period.addEventListener("change", () => { location.hash = viewUrl("reconciliation", { month: period.value }); });
   /** @type {any[]} */
   const days = found.days;
-  const tasks = reconciliationTasks(found, status);
+  const tasks = reconciliationTasks(found, status, found.items.some(lacksTrunk) ? await readProposals(signal) : []);
   const used = Object.keys(OUTCOMES).filter((name) => days.some((day) => day.outcomes[name]));
   const size = (/** @type {any} */ part, kind = "") => (part?.calls || part?.seconds ? [h("span", { class: kind }, f.count(part.calls)), part.seconds ? h("span", { class: "second" }, `${minutes(part.seconds)} min`) : null] : emptyCell());
   setContent(page, pageHeading("Reconciliation"),

@@ -6,13 +6,14 @@ import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
 import { displayName } from "../lib/service_menu.js";
+import { readStatementNumbers } from "../money/positions.js";
 import { headlineAmount, isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
 import { namesFor, readContacts, storeAddress, storedAddress } from "./addresses.js";
 import { disputesTable } from "./disputes.js";
 import { readOnlyNote, runForm, signingForm, submitStep } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { amountText, capitalised, doubtBanners, invoiceTexts, isDoubt, minutes, paymentsText, periodTag, section, signatureList, statementPath, totalOf } from "./parts.js";
-import { operatorCommand, remedyLink } from "./reconciliation.js";
+import { lacksTrunk, operatorCommand, readProposals, remedyLink, unknownTrunks } from "./reconciliation.js";
 import { gapList } from "./statements.js";
 
 export const showReview = settlementPage("Statements", async (page, { partner, period, query, session }, signal) => {
@@ -21,10 +22,12 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
   const request = () => requestSettlement(`/statements/${partner}/${period}${queryString(isDraft ? { draft: "true" } : { in_order: "true" })}`, { signal });
   const draw = async (review) => {
     const { disputes } = await requestSettlement("/disputes", { signal });
+    const proposals = serviceUrl() && review.obstacles.some(lacksTrunk) ? await readProposals(signal) : [];
+    const number = serviceUrl() && review.state === "agreed" ? (await readStatementNumbers(partner, signal)).get(`${partner} ${period}`) : "";
     shown = review;
     const isReplaced = query.digest && !review.digest.startsWith(query.digest);
     setContent(page, isReplaced ? h("p", { class: "banner warn", role: "alert" }, "Statement " +
-      `${query.digest.slice(0, 12)} is not in force. The current statement for the same period is shown instead.`) : null, reviewView(review, disputes, session, async () => {
+      `${query.digest.slice(0, 12)} is not in force. The current statement for the same period is shown instead.`) : null, reviewView({ ...review, proposals, number }, disputes, session, async () => {
       isDraft = false;
       history.replaceState(history.state, "", `#/${statementPath(partner, period)}`);
       await draw(await request());
@@ -58,7 +61,7 @@ function reviewView(review, disputes, session, onSigned) {
   if (overlap) return [heading, h("p", { class: "banner warn" }, explanation(overlap))];
   return [
     heading,
-    h("p", { class: "lead" }, periodTag(state), ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
+    h("p", { class: "lead" }, periodTag(state), review.number ? [" ", h("strong", null, `Statement ${review.number}.`)] : null, ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
     isSignable ? null : review.obstacles.map((obstacle) => h("p", { class: "banner warn" }, explanation(obstacle))),
     doubtBanners(review.gaps), invoiceTexts(review).map((text) => h("p", { class: "banner" }, text)), amountsPanel(review, own),
     state === "agreed" && serviceUrl() ? h("p", { class: "lead" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due date and payments")) : null,
@@ -86,7 +89,7 @@ function amountsPanel({ partner, state, total, payments: ofCalls, our_payments: 
   const currencies = [...new Set([...payments, ...ours].map((payment) => payment.currency))];
   const figure = (title, amount, currency, note, kind) => h("div", { class: kind }, h("h2", null, title),
     h("p", { class: "value" }, headlineAmount(amount.replace("-", ""), currency), h("span", { class: "unit" }, ` ${currency}`)), h("p", { class: "note" }, note));
-  const payer = (amount) => (isZero(amount) ? "Nothing to pay" : amount.startsWith("-") ? `You pay ${partner}` : `${partner} pays you`);
+  const payer = (amount) => (isZero(amount) ? "Nothing to pay" : amount.startsWith("-") ? `You pay ${displayName(partner)}` : `${displayName(partner)} pays you`);
   const isCompared = ours.length > 0;
   return currencies.map((currency) => {
     const [stated, expected] = [payments, ours].map((side) => owedTo(own, side, currency));
@@ -134,13 +137,13 @@ function linesPanel(review, own) {
   };
   const lineRow = ([stated, ours]) => {
     const line = stated ?? ours;
-    return [[lineText(line, review), stated ? null : h("span", { class: "second warn" }, "not on the statement")], line.charged_by === own ? "you" : line.charged_by,
+    return [[lineText(line, review), stated ? null : h("span", { class: "second warn" }, "not on the statement")], line.charged_by === own ? "you" : displayName(line.charged_by),
       both(stated, ours, (side) => f.count(side.calls)), both(stated, ours, (side) => minutes(side.seconds)), ...amounts(signed(stated), signed(ours), line.currency)];
   };
   const isEmpty = (line) => !line || (line.causes.includes("calls") && !line.calls && isZero(line.amount));
   const pairs = pairLines(review).filter((pair) => !pair.every(isEmpty));
   const rows = [...payments.values()].flatMap(({ currency, to }) => [...pairs.filter(([stated, ours]) => (stated ?? ours).currency === currency).map(lineRow),
-    [`Total, payable to ${to === own ? "you" : to}`, "", "", "", ...amounts(owedTo(to, review.payments, currency), owedTo(to, review.our_payments, currency), currency)].map((cell) => h("strong", null, cell))]);
+    [`Total, payable to ${to === own ? "you" : displayName(to)}`, "", "", "", ...amounts(owedTo(to, review.payments, currency), owedTo(to, review.our_payments, currency), currency)].map((cell) => h("strong", null, cell))]);
   const columns = [["Line", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ...(isCompared ? [[review.state === "received" ? "Their statement" : "Statement", "n"], ["Your records", "n"], ["Difference", "n"]] : [["Amount", "n"]])];
   return section("Lines", h("a", { href: viewUrl("settlement", { period: review.period, partner: review.partner }) }, "Calls by destination"),
     table("Statement lines", columns, rows, { hidden: true }));
@@ -174,9 +177,17 @@ const ACCEPTANCES = {
   unexplained: (value, currency) => `Accept an unexplained difference of up to ${money(value, currency)}`,
 };
 
-function remedy({ kind, command }, partner) {
-  const [href, label] = remedyLink(kind, "", "../../", partner);
-  return href ? [" ", h("a", { href }, label)] : operatorCommand(command);
+function fixOf({ code, kind }, { partner, period }) {
+  if (code === "order") return [viewUrl(statementPath(partner, period), { draft: "true" }), "Bill them with this period instead"];
+  return code === "unpriced" ? [viewUrl("settlement/unpriced", { partner }), "Show the calls"] : remedyLink(kind, "", "../../", partner);
+}
+
+function obstacleItem(obstacle, review) {
+  const trunks = unknownTrunks(obstacle.kind, review.proposals);
+  const [href, label] = trunks ? [trunks.href, "Assign"] : fixOf(obstacle, review);
+  const hint = obstacle.code === "unpriced" ? "They are billed once they have a rate" : trunks?.text ?? obstacle.hint;
+  return h("li", null, h("p", null, explanation({ text: obstacle.text, hint }), href ? null : operatorCommand(obstacle.command)),
+    href ? h("a", { class: obstacle.accept ? "button primary" : "button", href }, label) : null);
 }
 
 /** Return the obstacle if a closing was refused for numbers that the vault has lost. Only the closing itself looks for these. */
@@ -186,7 +197,7 @@ function lostNumbers({ document: problem }) {
   return value && { accept: "missing", value, kind: "lost_numbers", text: `The period was not closed: ${problem.summary}`, hint };
 }
 
-/** Return the form that signs exactly the figures shown. Each obstacle that can be accepted has its own box. */
+/** Return the form that signs exactly the figures shown. Each obstacle has its fix, and below them are the overrides. */
 function approvalForm(review, own, onSigned) {
   const { partner, period, digest, obstacles } = review;
   const isOurs = review.state === "draft";
@@ -206,14 +217,12 @@ function approvalForm(review, own, onSigned) {
     };
     runForm(form, () => submitStep("/balances", { partner, period, step: isOurs ? "send" : "agree", digest, ...accepted }).then(onSigned, askAgain));
   };
+  const acceptances = new Set(obstacles.filter(({ accept }) => accept).map(({ accept, value, kind }) => ACCEPTANCES[accept](value, currency, kind)));
   return signingForm(title, sign,
-    obstacles.map((obstacle) => (obstacle.accept
-      ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }),
-        h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency, obstacle.kind)), h("span", { class: "second" }, explanation(obstacle), remedy(obstacle, partner))))
-      : h("p", { class: "banner warn" }, explanation(obstacle), obstacle.code !== "order" ? null
-        : [" ", h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Bill them with this period instead")]))),
+    obstacles.length ? h("ul", { class: "tasks causes" }, obstacles.map((obstacle) => obstacleItem(obstacle, review))) : null,
+    [...acceptances].map((text) => h("label", { class: "accept override" }, h("input", { type: "checkbox", required: true }), h("span", null, text))),
     h("p", null, effect, " Later changes will appear as adjustments on the next statement."),
-    h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(totalOf(review), own)}`),
+    h("p", { class: "filter-end" }, h("button", { class: obstacles.length ? null : "primary", disabled: isBlocked(review) }, `${verb}: ${paymentsText(totalOf(review), own)}`),
       isOurs ? null : h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Send your own statement instead")));
 }
 
@@ -226,16 +235,16 @@ function filesPanel(review, { roles }) {
   const cdrButton = (label, direction) => downloadButton(label, `cdrs-${partner}-${period}-${direction}.csv`,
     () => requestFile(`/statements/${partner}/${period}/cdrs${queryString({ ...version, direction })}`));
   return section("Documents", null,
-    isAlone && state === "agreed" ? [h("p", { class: "downloads" }, button(`Statement for ${partner}, with proof (ZIP)`, "zip", proofPath), " · ",
+    isAlone && state === "agreed" ? [h("p", { class: "downloads" }, button(`Statement for ${displayName(partner)}, with proof (ZIP)`, "zip", proofPath), " · ",
       downloadButton("Offline verification page", "verify-statement.html", () => requestFile("/statement-verifier"))),
-    h("p", { class: "note" }, `The ZIP file lists every call. With the page, ${partner} can check your signature and each price, without installing anything. ` +
+    h("p", { class: "note" }, `The ZIP file lists every call. With the page, ${displayName(partner)} can check your signature and each price, without installing anything. ` +
         "This does not prove that the calls took place.")] : null,
     h("p", { class: "downloads" }, button("PDF", "pdf", async () => `/statements/${partner}/${period}/pdf${queryString({ ...version, ...namesFor(await readContacts(), partner) })}`), " · ",
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, ...version })}`), " · ",
       button("All calls (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString(version)}`)),
     h("p", { class: "note" }, "The PDF, the workbook and the CSV file contain the lines above. The amount column in the CSV file adds " +
       (isAlone ? "up to the total without fees and notes." : "up to the total.")),
-    roles.includes("private") ? [h("p", { class: "downloads" }, cdrButton(`CDRs from ${partner}, with numbers`, "incoming"), " · ", cdrButton(`CDRs to ${partner}, with numbers`, "outgoing")),
+    roles.includes("private") ? [h("p", { class: "downloads" }, cdrButton(`CDRs from ${displayName(partner)}, with numbers`, "incoming"), " · ", cdrButton(`CDRs to ${displayName(partner)}, with numbers`, "outgoing")),
       h("p", { class: "note" }, "These CSV files contain personal data. Each download is logged with your name.")] : null,
     serviceUrl() ? h("p", null, h("a", { href: serviceUrl() + viewUrl("details", { partner }) }, "Names, addresses and bank details for the PDF"))
       : h("details", { class: "own" }, h("summary", null, "Names, addresses and bank details for the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));

@@ -6,6 +6,7 @@ import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
 import { displayName } from "../lib/service_menu.js";
+import { readStatementNumbers } from "../money/positions.js";
 import { periodName, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
 import { showProblem, statusArea, textInput } from "./forms.js";
@@ -16,24 +17,25 @@ const DAY_MS = 86_400_000;
 
 export const showStatements = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { accounts, problems } = await requestSettlement(`/accounts${queryString({ partner: query.partner })}`, { signal });
+  const numbers = serviceUrl() ? await readStatementNumbers(query.partner ?? "", signal) : new Map();
   setContent(page, pageHeading("Statements", query.partner ? ` with ${displayName(query.partner)}` : ""), problemBanners(problems),
-    accounts.map((account) => accountPanel(account, session)),
+    accounts.map((account) => accountPanel(account, session, numbers)),
     accounts.length + problems.length ? null : h("p", { class: "panel empty-note" }, "You have no agreement with a partner yet."));
   return "Statements";
 });
 
-function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, { member_id: own, maySign }) {
-  return section(`Account with ${partner}`, muted(`Billing cycle: ${CYCLES[cycle]}, ${zone}`),
+function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, { member_id: own, maySign }, numbers) {
+  return section(`Account with ${displayName(partner)}`, muted(`Billing cycle: ${CYCLES[cycle]}, ${zone}`),
     doubtBanners(gaps),
-    listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
+    listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Statement"]], periods.map((row) => [
       link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
       [asSentence(paymentsText(totalOf(row), own)), row.digest ? null : muted(" (draft)"), invoiceNotes(row)],
-      row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()]), "No calls yet."),
+      row.state === "agreed" && numbers.get(`${partner} ${row.period}`) || (row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell())]), "No calls yet."),
     serviceUrl() ? h("p", { class: "note" }, h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due dates and payments")) : null,
     maySign ? datesForm(partner, periods.findLast((row) => ["due", "running"].includes(row.state))) : null,
     adjustments.length ? [h("h3", null, "On the next statement"),
       listing(`Open adjustments with ${partner}`, [["Adjustment", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ["Amount", "n"]],
-        adjustments.map((line) => [line.text, line.charged_by, f.count(line.calls), minutes(line.seconds), amountText(line.amount, line.currency)]))] : null,
+        adjustments.map((line) => [line.text, displayName(line.charged_by), f.count(line.calls), minutes(line.seconds), amountText(line.amount, line.currency)]))] : null,
     gaps.some((gap) => !isDoubt(gap)) ? [h("h3", null, "Not billed"), gapList(gaps, partner)] : null);
 }
 
@@ -74,7 +76,7 @@ export const showUnpriced = settlementPage("Statements", async (page, { query, s
     section("By cause", allows("propose") ? link("settlement/rates", "Rates") : null,
       listing("Calls without a price", [["Partner"], ["Direction"], ["Cause", "long"], ["Months", "long"], ["Calls", "n"], ["Minutes", "n"], ["Example"]],
         [...Map.groupBy(groups, (group) => `${group.partner} ${group.direction} ${cause(group)}`).values()].map((alike) => [
-          alike[0].partner, alike[0].direction || emptyCell(), [capitalised(cause(alike[0])), prefixList(alike)], [...new Set(alike.map((group) => periodName(group.month)))].join(", "),
+          displayName(alike[0].partner), alike[0].direction || emptyCell(), [capitalised(cause(alike[0])), prefixList(alike)], [...new Set(alike.map((group) => periodName(group.month)))].join(", "),
           f.count(sum(alike, "calls")), minutes(sum(alike, "seconds")), link(`settlement/call/${alike[0].record}`, "Call")]), "All calls have a price."),
       h("p", { class: "note" }, advice)));
   return "Calls without a price";

@@ -4,6 +4,7 @@ import { fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { emptyCell, muted, pageHeading } from "../lib/components.js";
 import { h, link, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { moneyTask, totalTiles } from "../money/positions.js";
 import { errorText, headlineMoney, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
@@ -47,8 +48,8 @@ export function findOtherTasks({ accounts, disputes, partners }, own) {
 export const byStake = (tasks) => tasks.toSorted((a, b) =>
   precedence(b) - precedence(a) || (b.stake ?? 0) - (a.stake ?? 0) || Number(!!b.isUrgent) - Number(!!a.isUrgent));
 
-/** An alarm that has not ended comes before larger amounts, because its own is still growing. */
-const precedence = ({ kind, isUrgent }) => (kind === "Error" ? 2 : Number(kind === "Alarm" && isUrgent));
+/** An alarm that has not ended comes before larger amounts, because its own is still growing. What stops a closing is next. */
+const precedence = ({ kind, isUrgent, stopsClosing = false }) => (kind === "Error" ? 3 : kind === "Alarm" && isUrgent ? 2 : Number(stopsClosing));
 
 const stakeOf = (payments) => Math.max(0, ...payments.map((payment) => Number(payment.amount)));
 
@@ -127,7 +128,7 @@ const sentItems = (account, own) => inState(account, "sent").map(({ period, paym
 function dueItems(account, own) {
   const [oldest, ...later] = inState(account, "due");
   return oldest ? [{
-    kind: "Statement", stake: stakeOf(totalOf(oldest)), title: `The account with ${account.partner} has no statement for ${periodName(oldest.period)} yet`,
+    kind: "Statement", stake: stakeOf(totalOf(oldest)), title: `The account with ${displayName(account.partner)} has no statement for ${periodName(oldest.period)} yet`,
     detail: `According to the draft, ${paymentsText(totalOf(oldest), own)}.${later.length ? ` ${f.plural(later.length, "later period")} also ${later.length === 1 ? "needs" : "need"} a statement.` : ""}`,
     href: `#/${statementPath(account.partner, oldest.period)}`, action: "Prepare",
   }] : [];
@@ -140,17 +141,17 @@ const noteItems = ({ partner, notes }, own) => notes.filter((note) => note.turn.
 
 const doubtItems = ({ partner, gaps, periods }) => gaps.filter(isDoubt).map((gap) => ({
   kind: "In doubt", stake: stakeOf(periods.filter((row) => !["agreed", "superseded"].includes(row.state)).flatMap((row) => row.payments)),
-  title: `The balance with ${partner} may be wrong`, detail: `${gap.text}.`,
+  title: `The balance with ${displayName(partner)} may be wrong`, detail: `${gap.text}.`,
   isUrgent: true, href: viewUrl("settlement/statements", { partner }), action: "View",
 }));
 
 const unpricedItems = ({ partner, gaps }) => gaps.filter((gap) => gap.kind === "unpriced").map((gap) => ({
-  kind: "Unpriced", title: `${f.plural(gap.calls, "call")} with ${partner} ${gap.calls === 1 ? "has" : "have"} no price`,
-  detail: `${minutes(gap.seconds)} minutes are not billed.`, isUrgent: true, href: viewUrl("settlement/unpriced", { partner }), action: "View",
+  kind: "Unpriced", title: `${f.plural(gap.calls, "call")} with ${displayName(partner)} ${gap.calls === 1 ? "has" : "have"} no price`,
+  detail: `${minutes(gap.seconds)} minutes are not billed.`, isUrgent: true, stopsClosing: true, href: viewUrl("settlement/unpriced", { partner }), action: "View",
 }));
 
 const lateItems = ({ partner, adjustments }) => adjustments.filter((line) => line.causes.includes("late")).map((line) => ({
-  kind: "Late calls", stake: Math.abs(line.amount), title: `${line.text} (${partner})`,
+  kind: "Late calls", stake: Math.abs(line.amount), title: `${line.text} (${displayName(partner)})`,
   detail: `${f.plural(line.calls, "call")}, ${minutes(line.seconds)} minutes. The next statement will include ` +
     `${money(line.amount, line.currency)}, charged by ${line.charged_by}.`,
   href: viewUrl("settlement/statements", { partner }), action: "View",
@@ -185,6 +186,6 @@ function accountsPanel(accounts, own) {
     return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(totalOf(row), own), doubtTag(account, row)), invoiceNotes(row)] : emptyCell();
   };
   return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Current period", "long"], ["Last agreed", "long"], ["Open adjustments", "n"]],
-    accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${CYCLES[account.cycle]}, ${account.time_zone}`,
+    accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, displayName(account.partner)), `${CYCLES[account.cycle]}, ${account.time_zone}`,
       cell(account, "running"), cell(account, "agreed"), f.count(account.adjustments.length)]), "You have no agreement with a partner yet."));
 }

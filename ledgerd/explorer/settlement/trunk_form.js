@@ -88,6 +88,7 @@ const controls = (owners) => h("div", { class: "fields-grid wide" },
 export function declarationForm({ owners, own, unshared, onSaved }) {
   const [preview, button] = [h("div"), h("button", null, "Preview")];
   let [editedName, isPreviewed] = ["", false];
+  let suggestedName = "";
 
   function clearPreview() {
     isPreviewed = false;
@@ -125,5 +126,11 @@ export function declarationForm({ owners, own, unshared, onSaved }) {
   const form = signingForm("Assign a trunk", (/** @type {any} */ values) => runForm(form, () => submit(values)), controls(owners), preview,
     h("p", { class: "filter-end" }, button, muted("A call must meet all conditions. Saving adds the held calls to the partner's account.")));
   form.addEventListener("input", clearPreview);
+  form.elements.partner.addEventListener("change", () => {
+    const { partner, name, address, tech_prefix: prefix, fields } = form.elements;
+    if (name.value && name.value !== suggestedName) return;
+    suggestedName = [partner.value, address.value || fields.value.split("=")[1], prefix.value].join(" ").trim().replace(/[^\w-]+/g, "-").slice(0, name.maxLength);
+    name.value = suggestedName;
+  });
   return { form, fill };
 }

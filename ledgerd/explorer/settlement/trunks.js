@@ -2,8 +2,9 @@
 
 import { ApiError, fetchJson, serviceUrl } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
-import { ask, h, notify, setContent } from "../lib/dom.js";
+import { ask, h, link, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { declaredTrunks } from "./declared_trunks.js";
 import { earlierCallsForm } from "./earlier_calls.js";
 import { readOnlyNote, select, signingForm, textInput } from "./forms.js";
@@ -38,11 +39,11 @@ export const showTrunks = settlementPage("Trunks", async (page, { session }, sig
 /**
  * Show the trunks in `page`.
  * @param {HTMLElement} page
- * @param {{path: string, own: string, partners: string[], mayEdit: boolean, unshared?: string[], only?: string}} options `own` stands for
- *   "not a partner", and `unshared` are the partners that see no calls. `only` hides the trunks of other partners.
+ * @param {{path: string, own: string, partners: string[], mayEdit: boolean, unshared?: string[], only?: string, proposed?: string}} options `own` stands for
+ *   "not a partner", and `unshared` are the partners that see no calls. `only` hides the trunks of other partners. `proposed` names a proposed trunk to assign.
  */
-export async function mountTrunks(page, { path, own, partners, mayEdit, unshared = [], only = "" }) {
-  const ownerName = (name) => (name === own ? "Not a partner" : name);
+export async function mountTrunks(page, { path, own, partners, mayEdit, unshared = [], only = "", proposed = "" }) {
+  const ownerName = (name) => (name === own ? "Not a partner" : displayName(name));
   const owners = [["", "Choose…"], ...[...partners, own].map((name) => [name, ownerName(name)])];
   const [summary, seen, assigned, status] = [h("div"), h("div"), h("div"), h("p", { class: "unseen", role: "status" })];
   const notice = h("div", { role: "status" });
@@ -51,14 +52,14 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   // Only a carrier's service has declared trunks.
   const isShown = (partner) => !only || !partner || partner === only;
   const readDeclared = () => Object.fromEntries(Object.entries(state.declared).filter(([, trunk]) => isShown(trunk.partner)));
-  const declared = state.declared && declaredTrunks({ owners, own, unshared, mayEdit, readDeclared, readUnnamed, readPolicy: () => state.one_sided_calls, onChanged });
+  const declared = state.declared && declaredTrunks({ owners, own, unshared, mayEdit, proposed, readDeclared, readUnnamed, readPolicy: () => state.one_sided_calls, onChanged });
   const earlier = declared && mayEdit && partners.length ? earlierCallsForm(partners) : null;
 
   async function onChanged(done, former) {
     state = await fetchJson(path);
     draw();
     setContent(status, done);
-    setContent(notice, former ? earlierCallsBanner(former, own, earlier) : null);
+    setContent(notice, former ? earlierCallsBanner(former, own, earlier) : proposed && h("p", { class: "banner done" }, `${done} `, link("closing", "Go to Closing")));
   }
 
   async function onTransferred(trunk, isBackdated) {

@@ -31,7 +31,8 @@ export async function mountExchangeRates(page, { currency, mayEdit }, notice = "
   page.classList.add("traffic");
   setContent(page, pageHeading("Exchange rates"),
     h("p", null, "The ", link("traffic", "Traffic page"), " converts each call at the rate of its day. A rate applies until the next one, but for at most 31 days. Accounts stay in their own currency."),
-    notice ? h("p", { class: "banner", role: "status" }, notice) : null, mayEdit ? [importForm, entryForm] : readOnlyNote(),
+    notice ? h("p", { class: "banner", role: "status" }, notice) : null,
     section(currency ? `Rates of ${currency}` : "Latest rates", currency ? link("exchange-rates", "All currencies") : null,
-      listing("Exchange rates", [["Valid from"], ["Rate", "long"], ["Actions"]], rows, "No exchange rates yet.")));
+      listing("Exchange rates", [["Valid from"], ["Rate", "long"], ["Actions"]], rows, "No exchange rates yet.")),
+    mayEdit ? [importForm, entryForm] : readOnlyNote());
 }

@@ -4,6 +4,7 @@ import { fetchFile, fetchJson, queryString } from "../lib/api.js";
 import { choiceLinks, downloadButton, emptyCell, muted, tile } from "../lib/components.js";
 import { h, link } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { listing, minutes, section } from "../settlement/parts.js";
 import { methodTable } from "./energy_methods.js";
 import { amount, changed, delay, DIMENSIONS, energy, mass, NONE, omissionBanner, percent, scaleName, second, selectionOf } from "./parts.js";
@@ -67,7 +68,7 @@ function groupTable({ groups, total, mos_side: side }, query) {
 function groupRow(group, query, namesScales, side) {
   const value = group.key[query.by];
   const narrowed = { ...query, by: "", sort: "", ...(query.by === "day" ? { from: value, until: value } : { [query.by]: value || NONE }) };
-  const name = value || muted(query.by.endsWith("product") ? "default" : "none");
+  const name = (["customer", "supplier"].includes(query.by) ? displayName(value) : value) || muted(query.by.endsWith("product") ? "default" : "none");
   const excluded = group.lacks_exchange_rate ? "no exchange rate" : group.calls_without_margin && `excludes ${f.plural(group.calls_without_margin, "call")}`;
   return [h("a", { href: changed(narrowed, { view: nextGrouping(narrowed) ? "" : "calls" }) }, name),
     [h("a", { href: changed(narrowed, { view: "calls" }), title: "List these calls" }, f.count(group.attempts)), second(`${minutes(group.seconds)} min`)],

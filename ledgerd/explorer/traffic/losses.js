@@ -4,6 +4,7 @@ import { fetchJson, queryString } from "../lib/api.js";
 import { muted } from "../lib/components.js";
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { listing, section, utcMinute } from "../settlement/parts.js";
 import { amount, changed, NONE, omissionBanner, second, selectionOf } from "./parts.js";
 
@@ -23,7 +24,7 @@ export async function lossesView(query, signal) {
 
 function causeCell(cause) {
   if (!cause) return muted("No rate change explains the loss. Compare the selling and buying rates, and check the billing increments and the exchange rate.");
-  const whose = cause.direction === "outgoing" ? `${cause.partner}'s rate` : `Your rate to ${cause.partner}`;
+  const whose = cause.direction === "outgoing" ? `${displayName(cause.partner)}'s rate` : `Your rate to ${displayName(cause.partner)}`;
   const change = cause.old_rate === cause.new_rate ? "changed its fees or increments" : `went from ${cause.old_rate} to ${cause.new_rate} ${cause.currency}`;
   return [`${whose} for +${cause.prefix} ${change}`, second(utcMinute(cause.from_ms), cause.file ? `, ${cause.file}` : "")];
 }

@@ -111,9 +111,11 @@ async def test_first_steps_lead_from_unpriced_calls_to_a_booked_invoice(alpha, p
         await page.get_by_label("Product").fill("gold")
         if age == 80:
             await page.get_by_role("button", name="Preview", exact=True).click()
-            await expect(page.get_by_role("alert")).to_contain_text(f"set the effective day to {day(age)}")
-        await page.get_by_label("Effective day").fill(str(day(age)))
-        await page.get_by_role("button", name="Preview", exact=True).click()
+            await page.get_by_role("button", name=f"Start on {day(age)}").click()
+            await expect(page.get_by_label("Effective day")).to_have_value(str(day(age)))
+        else:
+            await page.get_by_label("Effective day").fill(str(day(age)))
+            await page.get_by_role("button", name="Preview", exact=True).click()
         await page.get_by_role("button", name="Apply the rates").click()
         await expect(main).to_contain_text(f"From {day(age)}, beta charges")
     until_equal(lambda: alpha.owed_to("beta"), 1)

@@ -122,13 +122,13 @@ async def leave_during_a_closing(page, analyst):
             closed.append(asked["partner"])
         period = {"partner": asked["partner"], "period": str(DAY), "state": "ready", "chain": "any"}
         period |= {"total": [], "payments": [], "obstacles": [], "notices": []}
-        await route.fulfill(json={"periods": [period], "problems": []})
+        await route.fulfill(json={"periods": [period], "problems": [], "causes": []})
 
     await page.route("**/v1/books/closing", respond)
     await analyst.press("Check all partners")
     await analyst.press("Close 4 periods")
-    await page.get_by_role("link", name="Team").click()
-    await expect(page.get_by_role("heading", name="Team")).to_be_visible()
+    await page.get_by_role("link", name="Settings").click()
+    await expect(page.get_by_role("heading", name="Settings")).to_be_visible()
     has_left.set()
     return closed
 
@@ -151,7 +151,7 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
     )
 
     await page.get_by_role("link", name="Partners", exact=True).click()
-    await page.get_by_role("link", name="Close the period").click()
+    await page.get_by_role("link", name="Closing").click()
     await page.get_by_label("Periods that end").fill(str(DAY))
     await analyst.press("Check all partners")
     await analyst.press("Close 3 periods")
@@ -170,7 +170,7 @@ async def test_from_a_spreadsheet_to_all_statements(alpha, smtp, page, faults):
                 text = document.pages[0].extract_text()
             assert f"{amount} EUR" in text
             assert "Alpha Carrier GmbH" in text
-    await analyst.sees("The archive has 3 statements", "Not included:supply:", "is not closed")
+    await analyst.sees("The archive has 3 statements", "Not included:Supply:", "is not closed")
 
     await analyst.press("Review the statements")
     await analyst.press("Send the selected statements")

@@ -40,11 +40,12 @@ def alpha(tmp_path, monkeypatch):
 
 
 async def repeat_a_notice(route):
-    """Answer for each partner with two periods that have the same notice."""
-    period = {"partner": route.request.post_data_json["partner"], "state": "ready", "chain": "any"}
-    period |= {"total": [], "payments": [], "obstacles": [], "notices": ["One day had few calls."]}
-    periods = [period | {"period": str(day)} for day in (REAL_DAY - timedelta(1), REAL_DAY)]
-    await route.fulfill(json={"periods": periods, "problems": []})
+    """Answer for each partner with two periods that have the same notice, whose value differs."""
+    partner = route.request.post_data_json["partner"]
+    periods = [{"partner": partner, "chain": "any", "period": str(day)} for day in (REAL_DAY - timedelta(1), REAL_DAY)]
+    cause = {"id": "1", "kind": "silent_days", "text": "One day had few calls", "is_shared": True, "periods": periods}
+    cause |= {"calls": len(partner), "worth": [{"amount": str(len(partner)), "currency": "EUR"}]}
+    await route.fulfill(json={"periods": [], "problems": [], "causes": [cause]})
 
 
 async def test_notices_are_shown_before_and_at_the_closing(alpha, page, faults):
@@ -65,15 +66,17 @@ async def test_notices_are_shown_before_and_at_the_closing(alpha, page, faults):
     await page.goto(f"{url}/#/closing")
     await page.get_by_label("Periods that end").fill(str(REAL_DAY))
     await analyst.press("Check all partners")
+    notice = analyst.region("Notices").get_by_role("listitem")
     await expect(notice).to_contain_text(value, timeout=CHAIN_MS)
     await analyst.press("Close 2 periods")
     await expect(page.get_by_role("cell", name="closed", exact=True)).to_have_count(2, timeout=CHAIN_MS)
-    await expect(notice).to_contain_text("Notice for beta: 4 calls")
+    await expect(notice).to_contain_text(f"{REMOVED}. 4 calls, about {value}, 1 period (beta)")
 
     await page.route("**/v1/books/closing", repeat_a_notice)
     await analyst.press("Check all partners")
-    repeated = page.locator(".banner").filter(has_text="few calls")
-    await expect(repeated).to_have_text("Notice for beta, gamma: One day had few calls.")
+    await expect(notice).to_have_text(
+        ["One day had few calls. 5 calls, about 5.00 EUR, 4 periods (beta, gamma).Review"]
+    )
 
     fee = {"kind": "fee", "partner": "beta", "amount": "4", "reference": "Porting", "creditor": "us"}
     await asyncio.to_thread(

@@ -28,6 +28,6 @@ async def test_old_links_open_their_pages(tmp_path, monkeypatch, page, faults):
             await page.goto(f"{alpha.carrier.api_url}/{address}")
             await expect(page.get_by_role("heading", level=1)).to_have_text(heading)
             menu = page.get_by_role("navigation", name="Views").get_by_role("link")
-            await expect(menu).to_contain_text(["Partners", "Traffic", "Ledger"])
+            await expect(menu).to_contain_text(["Partners", "Closing", "Settings"])
         await page.goto("about:blank")
         faults[:] = [fault for fault in faults if "401" not in fault]
