@@ -48,7 +48,7 @@ export function remedyLink(kind, chainRoot, serviceRoot, partner) {
 }
 
 /** Return the trunks that held calls suggest. Without them, the causes are described in general terms. */
-export const readProposals = (signal) => fetchJson(`${serviceUrl()}v1/trunk-proposals`, { signal }).then(({ proposals }) => proposals, () => []);
+export const readProposals = (signal) => fetchJson(`${serviceUrl()}v1/trunk-proposals`, { signal }).then(({ proposals }) => proposals).catch(() => []);
 
 /** Return the name by which a proposed trunk is known. */
 export const proposalName = ({ address = [], fields = {}, tech_prefix: prefix }) => [...address, ...Object.values(fields), prefix && `with the prefix ${prefix}`].filter(Boolean).join(" ");
