@@ -24,6 +24,7 @@ from ledgerd.carrier.billing.formats.balance import statement_payments
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.journal.own_steps import Closing
 from ledgerd.carrier.billing.postings.entries import Cause, Entry, Side, other_side
+from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
 from ledgerd.carrier.billing.sums.account_calls import OwnCall, iter_own_calls
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.booked_amounts import read_payment_days
@@ -81,6 +82,16 @@ def store_closed_files(journal: OwnJournal, schedule: Schedule, account: Account
         records_root=root_of_set(leaves).hex(),
     )
     journal.write_file(f"statement-{digest}", msgspec.json.format(msgspec.json.encode(closed)) + b"\n")
+
+
+def format_own_number(partner: str, place: int) -> str:
+    """Return the number of an own account's statement. place: among the account's closings, from 1."""
+    return f"{partner}-{place:04}"
+
+
+def format_agreed_number(last_day: str, digest: str) -> str:
+    """Return the number of a statement on a chain. Both carriers derive the same, also after moving to another."""
+    return f"{last_day.replace('-', '')}-{digest[:ID_DIGITS_SHOWN]}"
 
 
 def closed_digests(journal: OwnJournal) -> list[str]:

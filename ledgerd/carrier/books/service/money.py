@@ -19,7 +19,6 @@ from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.accounts.follower import AccountFollower
-from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
 from ledgerd.carrier.books.balances import Balances, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.books_file import BooksFile
@@ -31,7 +30,7 @@ from ledgerd.carrier.books.views import MoneyOverview, MoneyProblem
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.invoice_checks import CheckSummary, StoredChecks, open_disputes
 from ledgerd.carrier.service.carrier_service import CarrierService
-from ledgerd.carrier.statements.closed_files import closed_digests
+from ledgerd.carrier.statements.closed_files import closed_digests, format_agreed_number, format_own_number
 from ledgerd.carrier.statements.period_totals import with_due_adjustments, with_due_totals
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import EPOCH, Days, format_day
@@ -158,7 +157,7 @@ class MoneyKeeper:
     def statement_numbers(self) -> dict[str, str]:
         """Return the number of each statement in the books, by digest. Raises StoreError."""
         numbers = {
-            period.digest: f"{format_day(period.days[1]).replace('-', '')}-{period.digest[:ID_DIGITS_SHOWN]}"
+            period.digest: format_agreed_number(format_day(period.days[1]), period.digest)
             for period in self.books.read().periods
         }
         for runner in self._service.chains.values():
@@ -168,7 +167,7 @@ class MoneyKeeper:
                 # A damaged account is among the problems of ``refresh``.
                 with suppress(LedgerError):
                     for place, digest in enumerate(closed_digests(runner.accounts.of(partner).journal), 1):
-                        numbers[digest] = f"{partner}-{place:04}"
+                        numbers[digest] = format_own_number(partner, place)
         return numbers
 
     def currencies(self, partner: str) -> list[str]:

@@ -10,9 +10,8 @@ import msgspec
 
 from ledgerd.audit.statements.files import ClosedStatement
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
-from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
 from ledgerd.carrier.billing.postings.views import AccountPeriod, Line, Payment, StatementReview
-from ledgerd.carrier.statements.closed_files import read_closed_statement
+from ledgerd.carrier.statements.closed_files import format_agreed_number, format_own_number, read_closed_statement
 
 STATES: Final = {
     "draft": "Draft: not sent",
@@ -47,10 +46,9 @@ def read_number(journal: OwnJournal | None, partner: str, statement: StatementRe
     if statement.state != "agreed":
         return ""
     if journal is None:
-        # Both carriers derive the same number, also after they have moved to another chain.
-        return f"{statement.last_day.replace('-', '')}-{statement.digest[:ID_DIGITS_SHOWN]}"
+        return format_agreed_number(statement.last_day, statement.digest)
     closed = read_closed_statement(journal, statement.digest)
-    return f"{partner}-{msgspec.json.decode(closed, type=ClosedStatement).number:04}" if closed else ""
+    return format_own_number(partner, msgspec.json.decode(closed, type=ClosedStatement).number) if closed else ""
 
 
 def describe_state(review: StatementReview) -> str:

@@ -20,7 +20,7 @@ from ledgerd.carrier.reconciliation.dead_calls import calls_of
 from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.routed_calls.table import KEEP_MS
-from ledgerd.carrier.router.local_workers import READ_DOCUMENTS
+from ledgerd.carrier.router.step_size import READ_DOCUMENTS
 from ledgerd.carrier.router.unjoined_calls import earliest_ms
 from ledgerd.carrier.trunks.service.moves.completion import find_unexpected
 from ledgerd.carrier.trunks.service.moves.resumption import find_unfinished
