@@ -3,7 +3,7 @@
     python examples/submit_csv.py calls.csv
 
 The first line names the columns: call_id,from_tag,from,to,start_time,end_time,sip_code (times in seconds since 1970).
-docs/connect/kamailio.md lists further columns. It is safe to submit a file twice: each call counts once.
+docs/reference/cdr-fields.md lists further columns. It is safe to submit a file twice: each call counts once.
 """
 
 import csv

@@ -18,6 +18,11 @@ def read_page(name: str) -> str:
     return page_path(name).read_text()
 
 
+def read_section(name: str, title: str) -> str:
+    """Return the text below a second-level heading of a page."""
+    return read_page(name).split(f"\n## {title}\n")[1].split("\n## ")[0]
+
+
 def commands_of(text: str) -> list[list[str]]:
     """Return the ledgerctl commands in the code of a document, words as a shell splits them."""
     code = "\n".join(line[4:] for line in text.splitlines() if line.startswith("    "))

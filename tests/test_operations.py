@@ -25,7 +25,7 @@ PAGES = (
     "network",
     "configuration",
     "upkeep",
-    "troubleshooting",
+    "runbook",
     "messages",
 )
 TEXT = "\n".join(read_page(page) for page in PAGES)

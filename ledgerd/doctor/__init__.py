@@ -2,5 +2,5 @@
 
 ``gather.py`` sends the requests; everything else has no I/O.
 
-Source: docs/operate/troubleshooting.md, "Run the doctor".
+Source: docs/operate/runbook.md, "Run the doctor".
 """

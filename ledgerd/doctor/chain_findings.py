@@ -1,6 +1,6 @@
 """The findings about the chain as a whole.
 
-Source: docs/operate/troubleshooting.md, "Run the doctor".
+Source: docs/operate/runbook.md, "Run the doctor".
 """
 
 from __future__ import annotations
@@ -358,10 +358,7 @@ def _check_members(producers: Producers) -> Iterator[Finding]:
             "governance",
             struck.member_id,
             "the member was ejected for proven misbehaviour and has not been readmitted",
-            (
-                "Run ledgerctl evidence to see what it signed. See docs/operate/troubleshooting.md, A "
-                "producer was ejected"
-            ),
+            ("Run ledgerctl evidence to see what it signed. See docs/operate/runbook.md, A producer was ejected"),
         )
 
 

@@ -1,6 +1,6 @@
 """Examines the answers of nodes and agents, and returns findings.
 
-Source: docs/operate/troubleshooting.md, "Run the doctor".
+Source: docs/operate/runbook.md, "Run the doctor".
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
     if agent.vault_damaged:
         todo = (
             "The agent's log has the details. Restore the vault from a backup. See "
-            "docs/operate/troubleshooting.md, The store is damaged"
+            "docs/operate/runbook.md, The store is damaged"
         )
         yield warn("agent", about, f"the vault is damaged in {format_count(agent.vault_damaged, 'place')}", todo)
     backlog = (

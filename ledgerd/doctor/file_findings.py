@@ -1,6 +1,6 @@
 """Examines the files of a carrier's directory that nothing can rebuild. The service need not be running.
 
-Source: docs/operate/troubleshooting.md, "A file is damaged".
+Source: docs/operate/runbook.md, "A file is damaged".
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from ledgerd.node.backup.books_gap import read_books_gap
 
 RESTORE: Final = (
     "Restore this file from your latest backup, and repeat any later changes to it. See "
-    "docs/operate/troubleshooting.md, A file is damaged"
+    "docs/operate/runbook.md, A file is damaged"
 )
 RESTORE_VAULT: Final = (
     "Restore the whole directory of this file from your latest backup, and resend the later CDRs. See "
-    "docs/operate/troubleshooting.md, A file is damaged"
+    "docs/operate/runbook.md, A file is damaged"
 )
 _SQLITE_HEAD: Final = b"SQLite format 3\0"
 

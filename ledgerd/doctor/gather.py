@@ -1,6 +1,6 @@
 """Requests the status of all nodes and agents for the doctor, at the same time and with a time limit.
 
-Source: docs/operate/troubleshooting.md, "Run the doctor".
+Source: docs/operate/runbook.md, "Run the doctor".
 """
 
 from __future__ import annotations

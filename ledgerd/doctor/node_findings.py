@@ -1,6 +1,6 @@
 """The findings about each node, and about nodes compared with each other.
 
-Source: docs/operate/troubleshooting.md, "Run the doctor".
+Source: docs/operate/runbook.md, "Run the doctor".
 """
 
 from __future__ import annotations
@@ -194,7 +194,7 @@ def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
     what = f"{sync.state}: at block {node.status.head.height:,}"
     if sync.behind_blocks:
         what += f", {format_count(sync.behind_blocks, 'block')} behind"
-    todo = SYNC_TODO.get(sync.state, "See docs/operate/troubleshooting.md, The node lags")
+    todo = SYNC_TODO.get(sync.state, "See docs/operate/runbook.md, The node lags")
     if sync.state == "joining" and node.status.member_id is not None:
         what += ", and its key is no longer valid"
         todo = (
@@ -229,7 +229,7 @@ def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
     what = f"{signing.state}: {signing.reason}; waiting for {signing.waits_for}"
     if signing.until_ms is not None:
         what += f", {duration_text(max(0, signing.until_ms - node.status.now_ms))} at most"
-    todo = SIGNING_TODO.get(signing.state, "See docs/operate/troubleshooting.md, The node does not sign")
+    todo = SIGNING_TODO.get(signing.state, "See docs/operate/runbook.md, A node does not sign")
     yield (warn if signing.state in {"asking", "new"} else bad)("signing", node.name, what, todo)
 
 
@@ -244,7 +244,7 @@ def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
             "If other nodes have the chain, stop this one, move everything except the vault and archive "
             "subdirectories out of its data directory, and start it (with --await-admission if its "
             "member joined after genesis). Otherwise restore a backup. See "
-            "docs/operate/troubleshooting.md, The store is damaged"
+            "docs/operate/runbook.md, The store is damaged"
         )
         yield bad("disk", node.name, STORE_DAMAGED, todo)
 
@@ -264,10 +264,7 @@ def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
     if scrub is None:
         return
     for found in scrub.found:
-        todo = (
-            "Damaged data is fetched from peers. If this persists, see "
-            "docs/operate/troubleshooting.md, The store is damaged"
-        )
+        todo = "Damaged data is fetched from peers. If this persists, see docs/operate/runbook.md, The store is damaged"
         yield warn("scrub", node.name, found, todo)
     if scrub.finished_ms is None:
         yield good("scrub", node.name, f"the first disk scan is in progress, {scrub.done_percent} % done")

@@ -1,6 +1,6 @@
 """The findings about what runs out with time: disk space, and the record window of calls that wait.
 
-Source: docs/operate/troubleshooting.md, "Run the doctor".
+Source: docs/operate/runbook.md, "Run the doctor".
 """
 
 from __future__ import annotations

@@ -28,8 +28,8 @@ Cdr = Annotated[
     Meta(
         title="Cdr",
         description=(
-            "A CDR as written by Kamailio's acc_json module. All values are strings; docs/connect/kamailio.md lists "
-            "the optional fields."
+            "A CDR as written by Kamailio's acc_json module. All values are strings; docs/reference/cdr-fields.md "
+            "lists the optional fields."
         ),
         extra_json_schema={
             "properties": {"call_id": _NON_EMPTY, "from_tag": _NON_EMPTY, "start_time": _SECONDS, "end_time": _SECONDS},

@@ -3,7 +3,7 @@
 Its blocks cannot be fetched again. The accounts and the router would still count the calls of lost blocks, and refuse
 their CDRs as duplicates, so its store is restored only together with them.
 
-Source: docs/operate/troubleshooting.md, "The store is damaged".
+Source: docs/operate/runbook.md, "The store is damaged".
 """
 
 from __future__ import annotations

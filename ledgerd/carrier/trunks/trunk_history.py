@@ -3,7 +3,7 @@
 The file ``trunks.history`` has a keyed hash of each trunk that there ever was, and of each whole set of them. If one
 that was changed or removed comes back other than by a command, no period can be closed until a person confirms it.
 
-Source: docs/operate/troubleshooting.md, "A file is damaged".
+Source: docs/operate/runbook.md, "A file is damaged".
 """
 
 from __future__ import annotations

@@ -94,7 +94,7 @@ def _fail_if_any(problems: list[str], backup_name: str) -> None:
     for problem in dict.fromkeys(problems):
         typer.echo(problem, err=True)
     if problems:
-        hint = "Keep your earlier backups, and restore damaged files from them. See docs/operate/troubleshooting.md"
+        hint = "Keep your earlier backups, and restore damaged files from them. See docs/operate/runbook.md"
         raise StoreDamaged("the backup was written, but failed verification", where=backup_name, hint=hint)
 
 
@@ -264,7 +264,7 @@ def resent(
 
 
 def _warn_of_unrecognised(carrier: Carrier) -> None:
-    """List the erased calls that may be billed again. Source: docs/operate/troubleshooting.md, "A file is damaged"."""
+    """List the erased calls that may be billed again. Source: docs/operate/runbook.md, "A file is damaged"."""
     import msgspec
 
     from ledgerd.carrier.installation.reconciliation import Reconciliation

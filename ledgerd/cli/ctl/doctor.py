@@ -1,6 +1,6 @@
 """``ledgerctl doctor``: examines nodes and agents, and says what to do about each problem.
 
-Source: docs/operate/troubleshooting.md, "Run the doctor".
+Source: docs/operate/runbook.md, "Run the doctor".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds a column that has the numbers of another one together with the country codes that those lack.
 
-Source: docs/connect/import.md, "Questions".
+Source: docs/reference/exports.md, "Questions".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds the columns of a call file that say where each call came from and where it went.
 
-Source: docs/connect/import.md, "Transit calls".
+Source: docs/reference/exports.md, "Transit calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reads what an export has besides times and numbers: causes, post-dial delay, MOS, LRN, and the outgoing side.
 
-Source: docs/connect/import.md, "Further columns".
+Source: docs/reference/exports.md, "Further columns".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds the rows of an export that are failed attempts, after which the switch tried another route.
 
-Source: docs/connect/import.md, "Failover".
+Source: docs/reference/exports.md, "Failover".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds a further column that has the called numbers of an export with a tech prefix, which may select other rates.
 
-Source: docs/connect/import.md, "Questions".
+Source: docs/reference/exports.md, "Questions".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reads the voice quality of each side of a call from the columns of an export.
 
-Source: docs/connect/import.md, "Further columns".
+Source: docs/reference/exports.md, "Further columns".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Shows the unused columns of an export that have few values, and asks whether one of them marks inbound calls.
 
-Source: docs/connect/import.md, "Unused columns".
+Source: docs/reference/exports.md, "Unused columns".
 """
 
 from __future__ import annotations

@@ -202,7 +202,7 @@ class NodeConfig:
     scrub_interval: int = option(
         30 * DAY_MS, parse_duration, "How often to read and verify all stored data.", default_text="30d"
     )
-    """See docs/operate/troubleshooting.md, "The store is damaged"."""
+    """See docs/operate/runbook.md, "The store is damaged"."""
     rebuild: str = option(
         "yes",
         parse_choice("yes", "keep", "no"),
@@ -211,7 +211,7 @@ class NodeConfig:
             "damaged index."
         ),
     )
-    """See docs/operate/troubleshooting.md, "The store is damaged"."""
+    """See docs/operate/runbook.md, "The store is damaged"."""
     listen: Address = option(Address("127.0.0.1", 9090), parse_address, "HOST:PORT to listen on for peers.")
     """Port 0 selects a free port."""
     api: Address = option(Address("127.0.0.1", 8080), parse_address, "HOST:PORT of the API and the explorer.")
@@ -298,15 +298,15 @@ class NodeConfig:
     stir_roots: Path | None = option(
         None, parse_path, "PEM file of the STIR certificate authorities trusted to attest caller numbers."
     )
-    """See docs/connect/calls.md, "Calls from other networks"."""
+    """See docs/connect/stir.md, "Calls from other networks"."""
     stir_key: Path | None = option(None, parse_path, "PEM file of the key that signs your calls (STIR).", secret=True)
-    """See docs/connect/calls.md, "Calls from other networks"."""
+    """See docs/connect/stir.md, "Calls from other networks"."""
     stir_certificate: str = option("", parse_text, "HTTPS URL from which other networks fetch your STIR certificate.")
     """Required with ``stir_key``."""
     stir_cps_list: Path | None = option(
         None, parse_path, "JSON file that maps called numbers to STIR call placement services."
     )
-    """For networks that drop STIR signatures in transit. See docs/connect/calls.md, "Out-of-band signatures"."""
+    """For networks that drop STIR signatures in transit. See docs/connect/stir.md, "Out-of-band signatures"."""
     stir_cps_listen: Address | None = option(
         None, parse_address, "HOST:PORT where other networks post STIR signatures of calls to your numbers."
     )

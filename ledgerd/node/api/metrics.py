@@ -158,7 +158,7 @@ class _NodeCollector(Collector):
             "ledgerd_sync",
             (
                 "1 for the current sync `state` (`in-step`, `syncing`, `joining`, `alone` or `stalled`), "
-                'otherwise 0. See docs/operate/troubleshooting.md, "The node lags".'
+                'otherwise 0. See docs/operate/runbook.md, "The node lags".'
             ),
             SYNC_STATES,
             sync.state,
@@ -186,7 +186,7 @@ class _NodeCollector(Collector):
         yield _gauge("ledgerd_disk_full", "1 while the disk is full.", status.is_disk_full)
         yield _gauge(
             "ledgerd_store_damaged",
-            '1 while any part of the store is damaged; see docs/operate/troubleshooting.md, "The store is damaged".',
+            '1 while any part of the store is damaged; see docs/operate/runbook.md, "The store is damaged".',
             status.is_store_damaged,
         )
         if status.disk is not None:
@@ -219,7 +219,7 @@ class _NodeCollector(Collector):
         yield _gauge(
             "ledgerd_scrub_finished_timestamp_seconds",
             "Unix time of the last completed disk scrub; 0 if none has completed. See "
-            'docs/operate/troubleshooting.md, "The store is damaged".',
+            'docs/operate/runbook.md, "The store is damaged".',
             finished,
         )
         yield _gauge(
@@ -257,7 +257,7 @@ class _NodeCollector(Collector):
             (
                 "1 for the current signing `state` (`clear`, `asking`, `new`, `lost`, `old` or `clock-off`), "
                 "otherwise 0. `clear` means that the node votes and seals blocks. See "
-                'docs/operate/troubleshooting.md, "The node does not sign".'
+                'docs/operate/runbook.md, "A node does not sign".'
             ),
             SIGNING_STATES,
             status.signing.state,

@@ -2,7 +2,7 @@
 
 Everything received is verified against its id and signature. A peer that does not answer is skipped for a while.
 
-Source: docs/operate/troubleshooting.md, "The store is damaged".
+Source: docs/operate/runbook.md, "The store is damaged".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Each round takes at most the configured period; a small store is read within sec
 continues. ``segment_repair`` repairs damaged transactions, ``block_archiver`` damaged archive
 files.
 
-Source: docs/operate/troubleshooting.md, "The store is damaged".
+Source: docs/operate/runbook.md, "The store is damaged".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The damaged file is deleted last, so after a crash the repair simply starts again.
 
-Source: docs/operate/troubleshooting.md, "The store is damaged".
+Source: docs/operate/runbook.md, "The store is damaged".
 """
 
 from __future__ import annotations

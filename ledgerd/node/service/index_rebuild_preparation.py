@@ -4,7 +4,7 @@ Also detects when the new index has caught up with the chain. No other rows need
 block bodies again, and everything else is computed from these and the transactions, which have files of their own.
 During the rebuild, the node signs and confirms nothing, so the damaged index can be used again if the rebuild fails.
 
-Source: docs/operate/troubleshooting.md, "The store is damaged"; docs/adr/0028.
+Source: docs/operate/runbook.md, "The store is damaged"; docs/adr/0028.
 """
 
 from __future__ import annotations

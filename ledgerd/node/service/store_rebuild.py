@@ -1,6 +1,6 @@
 """Rebuilds the damaged index of a node's store from peers; meanwhile its API reports the progress.
 
-Source: docs/operate/troubleshooting.md, "The store is damaged".
+Source: docs/operate/runbook.md, "The store is damaged".
 """
 
 from __future__ import annotations

@@ -93,7 +93,6 @@ ELSEWHERE = {
         1,
         "tests/integration/cluster/test_upgrade_and_rollback.py",
     ),
-    ("docs/operate/troubleshooting.md", "Run the doctor"): (1, "tests/integration/operations/test_runbook.py"),
     ("docs/operate/separate-services.md", "Separate services"): (1, "tests/integration/operations/test_runbook.py"),
     ("docs/operate/members.md", "Practise"): (1, "tests/integration/cluster/test_govern_alone.py"),
     ("docs/connect/own-number.md", "1. A key and a number certificate (5 minutes)"): (

@@ -28,6 +28,7 @@ from tests.integration.proxy_kit import (
     proxy_with,
 )
 from tests.integration.sip.existing_kit import check_added_lines, insert_before, refuse, register
+from tests.manual import read_section
 from tests.waiting import WAIT_S, until
 
 pytestmark = NEEDS_PROGRAMS
@@ -223,7 +224,7 @@ async def test_proxy_with_its_own_modules_records_calls_and_keeps_working(wholes
     ties = [kind for kind in ("min", "max") if cdr[f"mos_{kind}_a"] == cdr[f"mos_{kind}_b"]]
     compared = [name for name in names if name.endswith(("_a", "_b")) or not any(kind in name for kind in ties)]
     assert {name: figures[name] for name in compared} == {name: own_cdr[name] for name in compared}
-    assert [name for name in figures if f"`{name}`" not in GUIDE] == []
+    assert [name for name in figures if f"`{name}`" not in read_section("cdr-fields", "Kamailio")] == []
     assert parse_cdr(cdr).notes == ()
     del cdr["lrn"]
     assert KamailioAdapter().is_ordinary(json.dumps(cdr).encode()) == _IS_NATIVE

@@ -15,8 +15,9 @@ from siplab.sip import Dialog, Endpoint, Message, new_branch, reply, uri_of
 
 from tests.integration.proxy_kit import CONFIG
 from tests.integration.sip.wholesale_model import CALLS, CUSTOMERS, GATEWAYS, SILENT, WITH_REINVITE, WITHOUT_ACK, Trunk
+from tests.manual import read_section
 
-GUIDE = (CONFIG.parents[1] / "connect" / "kamailio.md").read_text().split("\n## Failover\n")[1].split("\n## ")[0]
+GUIDE = read_section("kamailio-proxy", "Failover")
 RING_MS = 500
 SILENT_MS = 8_000
 """When the proxy gives up on a gateway. The others must respond by then, also on a busy machine."""

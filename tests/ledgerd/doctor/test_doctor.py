@@ -6,7 +6,6 @@ import json
 import re
 from collections.abc import Callable
 from dataclasses import asdict, replace
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -61,6 +60,7 @@ from ledgerd.doctor.examine import examine, findings_of_agent
 from ledgerd.doctor.findings import CHECKS, Finding, Level, bytes_text, duration_text, worst_level
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
+from tests.manual import read_page, read_section
 
 
 def answer_of(kind, **fields):
@@ -862,11 +862,10 @@ def test_quiet_output_shows_the_problem_the_fix_and_a_summary(doctor: Doctor) ->
 
 
 def test_the_guide_shows_what_is_printed_and_explains_every_check() -> None:
-    guide = (Path(__file__).parents[3] / "docs" / "operate" / "troubleshooting.md").read_text()
-    section = guide.split("\n## Run the doctor\n")[1].split("\n## ")[0]
+    section = read_section("runbook", "Run the doctor")
     (finding,) = told(Answers(everywhere(votes_of(delta=HEIGHT - 4))))
     assert [line for line in format_finding(finding).splitlines() if f"    {line}\n" not in section] == []
-    assert re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE) == list(CHECKS)
+    assert re.findall(r"^\| `(\w+)` \|", read_page("doctor"), re.MULTILINE) == list(CHECKS)
 
 
 def test_json_output_contains_all_findings_and_the_overall_level(doctor: Doctor) -> None:

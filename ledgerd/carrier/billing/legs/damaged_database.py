@@ -1,6 +1,6 @@
 """Recognises a damaged settlement database, and sets it aside, so that it is rebuilt from the chain.
 
-Source: docs/operate/troubleshooting.md, "A file is damaged".
+Source: docs/operate/runbook.md, "A file is damaged".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Verifies STIR signatures of calls from carriers that are no members, and reads the key that signs own calls.
 
-Source: docs/connect/calls.md, "Calls from other networks".
+Source: docs/connect/stir.md, "Calls from other networks".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A signature comes with the call, or by way of a call placement service (CPS) if a network on the way has dropped it.
 
-Source: docs/connect/calls.md, "Calls from other networks".
+Source: docs/connect/stir.md, "Calls from other networks".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Applies the options for signed calls (STIR).
 
-Source: docs/connect/calls.md, "Calls from other networks".
+Source: docs/connect/stir.md, "Calls from other networks".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Types for the status of a node, as shown by API, commands and metrics.
 
-Source: docs/operate/troubleshooting.md, "The node lags".
+Source: docs/operate/runbook.md, "The node lags".
 """
 
 from __future__ import annotations

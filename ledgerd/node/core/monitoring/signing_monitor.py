@@ -1,6 +1,6 @@
 """Describes and logs whether this node may vote and seal.
 
-Source: docs/operate/troubleshooting.md, "The node does not sign".
+Source: docs/operate/runbook.md, "A node does not sign".
 """
 
 from __future__ import annotations

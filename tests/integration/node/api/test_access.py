@@ -1,4 +1,4 @@
-"""Who gets an answer from which route: the server against the table in docs/operate/security.md, route by route."""
+"""Who gets an answer from which route: the server against the table in docs/reference/api-roles.md, route by route."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ from ledgerd.node.api.public_api import make_public_app
 from tests.integration.api_node import MEMBER, SECRET, ApiNode
 
 SECURITY_MD = (Path(__file__).parents[4] / "docs" / "operate" / "security.md").read_text()
+ROUTES_MD = (Path(__file__).parents[4] / "docs" / "reference" / "api-roles.md").read_text()
 TOKENS = {role: new_token(role, [role]) for role in ROLES}
 CREDENTIALS = {"none": "", "unknown": "lt_unknown", **{role: text for role, (text, _) in TOKENS.items()}}
 VALUES = {
@@ -51,8 +52,8 @@ def roles_in(needs: str) -> list[str]:
 
 
 def table() -> dict[Route, str]:
-    """Return what each route needs, as docs/operate/security.md says."""
-    rows = re.findall(r"^\| ([^|]+) \| (`(?:GET|POST|PUT) /.+) \|$", SECURITY_MD, flags=re.MULTILINE)
+    """Return what each route needs, as docs/reference/api-roles.md says."""
+    rows = re.findall(r"^\| ([^|]+) \| (`(?:GET|POST|PUT) /.+) \|$", ROUTES_MD, flags=re.MULTILINE)
     found = [(route, needs) for needs, routes in rows for route in routes_in(routes)]
     assert len(found) == len(dict(found)), "a route has two rows"
     return dict(found)

@@ -8,13 +8,15 @@ from pathlib import Path
 import pytest
 
 from ledgerd.intake.cdr.platforms.registry import Adapters
+from tests.manual import read_page, read_section
 
 ROOT = Path(__file__).parents[4]
 CONFIG, INCLUDE, ACC, REPORTS, CALLS = (
     (ROOT / "docs" / "kamailio" / f"{name}.cfg").read_text()
     for name in ("kamailio", "ledger", "kamailio-acc", "vq-reports", "calls")
 )
-DOCUMENT = (ROOT / "docs" / "connect" / "kamailio.md").read_text()
+DOCUMENT = read_page("kamailio") + read_page("kamailio-proxy")
+FIELDS = read_section("cdr-fields", "Kamailio")
 VOICE_METRICS = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
 ARRANGED = (ROOT / "docs" / "connect" / "calls.md").read_text()
 
@@ -31,7 +33,7 @@ def cdr_fields() -> list[str]:
 
 def documented() -> set[str]:
     """Return every name in the first column of the document's tables."""
-    first = [line.split("|")[1] for line in DOCUMENT.splitlines() if line.startswith("|")]
+    first = [line.split("|")[1] for line in FIELDS.splitlines() if line.startswith("|")]
     return {name for cell in first for name in re.findall(r"`([a-z0-9_]+)`", cell)}
 
 
@@ -74,7 +76,7 @@ def test_accounting_by_transaction_is_documented():
     """Each field that kamailio-acc.cfg adds has its row; so have those that acc writes by itself."""
     found = re.search(r'"acc_extra", "([^"]+)"', ACC)
     assert found
-    section = DOCUMENT.split("## Accounting by transaction")[1].split("\n## ")[0]
+    section = read_section("cdr-fields", "Kamailio by transaction")
     first = " ".join(line.split("|")[1] for line in section.splitlines() if line.startswith("|"))
     written = {"time", "method", "from_tag", "to_tag", "callid", "sip_code", "sip_reason"}
     assert set(re.findall(r"`(\w+)`", first)) == written | {pair.partition("=")[0] for pair in found[1].split(";")}

@@ -19,10 +19,13 @@ from ledgerd.intake.cdr.platforms.mapping import mapping_file as mapping
 from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from tests.ledgerd.intake.cdr.documents import split_documents
+from tests.manual import read_page, read_section
 
 ROOT = Path(__file__).parents[4]
 MAPPING = (ROOT / "docs" / "connect" / "mapping.md").read_text()
 CUCM = (ROOT / "docs" / "connect" / "cucm.md").read_text()
+FORMAT = read_page("mapping-format")
+CUCM_FIELDS = read_section("cdr-fields", "Cisco CUCM")
 FILES = sorted((ROOT / "tests" / "ledgerd" / "fixtures" / "cucm").iterdir())
 
 
@@ -50,19 +53,19 @@ def blocks(document: str, language: str) -> list[str]:
     ],
 )
 def test_every_key_of_a_mapping_is_documented(names):
-    assert set(names) - documented(MAPPING) == set()
+    assert set(names) - documented(MAPPING + FORMAT) == set()
 
 
 @pytest.mark.parametrize(
     "words", [mapping.CLOCKS, mapping.SPAN_UNITS, mapping.DELAY_UNITS, mapping.LOSS_UNITS, ["iso", "h:m:s"]]
 )
 def test_every_unit_is_documented(words):
-    assert [word for word in words if f'`"{word}"`' not in MAPPING] == []
+    assert [word for word in words if f'`"{word}"`' not in FORMAT] == []
 
 
 def test_every_choice_is_documented():
     names = [*mapping.METHODS, *(member.name.lower() for choices in mapping.CHOICES.values() for member in choices)]
-    assert [name for name in names if f"`{name}`" not in MAPPING] == []
+    assert [name for name in names if f"`{name}`" not in FORMAT] == []
 
 
 def test_quick_start_mapping_parses_its_sample():
@@ -140,9 +143,9 @@ def test_every_column_of_cucm_that_is_read_is_documented():
     columns = {name.strip('"') for file in FILES for name in file.read_text().splitlines()[0].split(",")}
     read = {name for name in columns if re.search(rf'"{name}"', code, flags=re.IGNORECASE)}
     assert len(read) > 25
-    assert {name.lower() for name in read} - {name.lower() for name in documented(CUCM)} == set()
+    assert {name.lower() for name in read} - {name.lower() for name in documented(CUCM_FIELDS)} == set()
 
 
 def test_cucm_document_shows_the_generated_call_id():
     call = make_cucm_cdr({"cluster": "vienna"}).parse(split_documents(make_cucm_cdr({}), FILES[0].read_bytes())[0][1])
-    assert call.call_id in CUCM
+    assert call.call_id in CUCM_FIELDS

@@ -12,6 +12,7 @@ import pytest
 from ledgerd.intake.cdr.platforms.opensips import make_opensips
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from tests.ledgerd.intake.cdr.field_names import note_fields
+from tests.manual import read_section
 
 ROOT = Path(__file__).parents[4]
 FIXTURES = Path(__file__).parents[2] / "fixtures" / "opensips"
@@ -19,6 +20,7 @@ CALLS = (ROOT / "docs" / "opensips" / "calls.cfg").read_text()
 INCLUDE = (ROOT / "docs" / "opensips" / "ledger.cfg").read_text()
 CONFIG = (ROOT / "docs" / "opensips" / "opensips.cfg").read_text() + INCLUDE
 DOCUMENT = (ROOT / "docs" / "connect" / "opensips.md").read_text()
+FIELDS = read_section("cdr-fields", "OpenSIPS")
 MODULES = json.loads(Path(__file__).with_name("opensips_modules.json").read_text())
 """What each module exports in all of 3.2.19, 3.3.10, 3.4.18, 3.5.9 and 3.6.8: names taken from their sources."""
 EVENTS = [json.loads(line) for line in (FIXTURES / "events.jsonl").read_bytes().splitlines()]
@@ -136,6 +138,6 @@ def test_every_field_is_documented(monkeypatch: pytest.MonkeyPatch) -> None:
     found = note_fields(monkeypatch)
     calls(b"\n".join(json.dumps(event).encode() for event in EVENTS))
     looked_for = {name.removeprefix("params.") for name in found}
-    first = " ".join(line.split("|")[1] for line in DOCUMENT.splitlines() if line.startswith("|"))
+    first = " ".join(line.split("|")[1] for line in FIELDS.splitlines() if line.startswith("|"))
     assert len(looked_for) > 25
     assert looked_for - set(re.findall(r"`([a-z0-9_]+)`", first)) == set()

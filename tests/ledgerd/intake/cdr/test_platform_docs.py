@@ -28,12 +28,14 @@ from ledgerd.intake.cdr.platforms.row_documents import read_row
 from ledgerd.intake.cdr.platforms.table_format import ASTERISK as MASTER_CSV
 from tests.ledgerd.intake.cdr.documents import split_documents, split_rows
 from tests.ledgerd.intake.cdr.field_names import note_fields
-from tests.manual import read_page
+from tests.manual import read_page, read_section
 
 ROOT = Path(__file__).parents[4]
 FIXTURES = Path(__file__).parents[2] / "fixtures"
 FREESWITCH, ASTERISK, OPENSIPS = (read_page(name) for name in ("freeswitch", "asterisk", "opensips"))
 DOCUMENTS = {"freeswitch": FREESWITCH, "asterisk": ASTERISK, "opensips": OPENSIPS}
+FREESWITCH_FIELDS = read_section("cdr-fields", "FreeSWITCH")
+ASTERISK_FIELDS = read_section("cdr-fields", "Asterisk")
 INGEST = "/v1/ingest/"
 
 JSON_CDR_PARAMETERS = frozenset(
@@ -174,7 +176,7 @@ def test_every_variable_of_freeswitch_is_documented(looked_for):
             adapter.parse(document)
     names = {name.rpartition(".")[2] for name in looked_for if not name.lower().startswith(("callstats", "call-stats"))}
     assert len(names) > 30
-    assert names - documented(FREESWITCH) == set()
+    assert names - documented(FREESWITCH_FIELDS) == set()
 
 
 # -- Asterisk ----------------------------------------------------------------------------------------------------------
@@ -271,7 +273,9 @@ def test_dialplan_uses_only_defined_subroutines_and_node_endpoints():
 
 
 def test_every_disposition_is_documented():
-    rows = re.findall(r"^\| (`[A-Z ]+`(?:, `[A-Z ]+`)*) \| (\d+|none) \| (\d+|none) \|", ASTERISK, flags=re.MULTILINE)
+    rows = re.findall(
+        r"^\| (`[A-Z ]+`(?:, `[A-Z ]+`)*) \| (\d+|none) \| (\d+|none) \|", ASTERISK_FIELDS, flags=re.MULTILINE
+    )
     found = {
         name: tuple(0 if number == "none" else int(number) for number in numbers)
         for names, *numbers in rows
@@ -286,7 +290,7 @@ def test_every_column_of_asterisk_is_documented(looked_for):
     calls(make_asterisk(CUSTOM_OPTIONS), CUSTOM_ROWS.read_bytes())
     calls(make_asterisk_json({}), (folder / "cdr.jsonl").read_bytes())
     assert len(looked_for) > 15
-    assert looked_for - documented(ASTERISK) == set()
+    assert looked_for - documented(ASTERISK_FIELDS) == set()
 
 
 def calls(adapter: Any, body: bytes) -> list[SourceCall]:

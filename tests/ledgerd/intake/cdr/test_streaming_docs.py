@@ -14,6 +14,7 @@ from ledgerd.intake.cdr.platforms.streaming import logs as streaming_logs
 from ledgerd.intake.cdr.platforms.streaming.player_reports import NAMES, make_player
 from ledgerd.node.programs.ledger_agent import read_join_timeouts
 from tests.ledgerd.intake.cdr.documents import split_documents
+from tests.manual import read_section
 
 ROOT = Path(__file__).parents[4]
 DOCUMENT = (ROOT / "docs" / "connect" / "streaming.md").read_text()
@@ -45,7 +46,7 @@ def test_default_join_wait_matches_the_document():
 
 
 def test_every_member_is_documented():
-    table = between("### Fields of the document", "\n## ")
+    table = read_section("quality-reports", "Player reports")
     first = " ".join(line.split("|")[1] for line in table.splitlines() if line.startswith("|"))
     assert set(re.findall(r"`(\w+)`", first)) == {*NAMES, "IGen", "I11", "I13", "I23"}
 

@@ -20,8 +20,9 @@ from tests.manual import read_page
 
 ROOT = Path(__file__).parents[4]
 DOCUMENT = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
+FORMATS = read_page("quality-reports")
 RTPENGINE, REPORT, XR = (
-    DOCUMENT.split(f"\n## {title}")[1].split("\n## ")[0] for title in ("rtpengine", "RFC 6035", "RFC 3611")
+    FORMATS.split(f"\n## {title}")[1].split("\n## ")[0] for title in ("rtpengine", "RFC 6035", "RFC 3611")
 )
 
 
@@ -68,7 +69,7 @@ def test_every_member_of_rtpengines_answer_is_documented():
 
 
 def test_documented_vq_report_is_parsed():
-    (text,) = blocks("vq-rtcpxr")
+    (text,) = blocks("vq-rtcpxr", REPORT)
     part = make_vq_report({}).parse(text.encode())
     (quality,) = part.qualities
     assert (quality.observer, quality.kind, quality.r_milli, quality.one_way_us) == (

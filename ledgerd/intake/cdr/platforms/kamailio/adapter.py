@@ -1,7 +1,7 @@
 """Adapter for Kamailio's CDRs in JSON (``acc_json``), with the quality figures of rtpengine.
 
 All values in such a document are strings, and ``""`` means null. docs/kamailio/kamailio.cfg defines the field names,
-and docs/connect/kamailio.md their meaning. Unknown fields are kept in ``raw`` and otherwise ignored.
+and docs/reference/cdr-fields.md their meaning. Unknown fields are kept in ``raw`` and otherwise ignored.
 
 A CDR is refused if its Call-ID, From tag or times are missing or invalid, or if its SIP status is invalid. Any other
 invalid field is left out with a note.

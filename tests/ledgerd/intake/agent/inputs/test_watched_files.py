@@ -27,6 +27,7 @@ from ledgerd.intake.agent.inputs.watches import Watches
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.node.programs.agent_sources import adapter_for
 from tests.ledgerd.intake.agent.inputs.watch_kit import ADAPTERS, Place
+from tests.manual import read_page, read_section
 from tests.waiting import until
 
 CDR = b'{"call_id":"c%d","from_tag":"f","start_time":"10","end_time":"11"}'
@@ -309,14 +310,14 @@ def test_invalid_watch_table_is_rejected_with_the_reason(name: str, table: Any, 
 
 
 def test_the_document_shows_tables_that_work_and_names_every_option() -> None:
-    document = (Path(__file__).parents[5] / "docs" / "connect" / "agent.md").read_text()
+    document = "".join(read_page(page) for page in ("agent", "freeswitch", "cucm"))
     shown = [tomllib.loads(text) for text in re.findall(r"^```toml\n(.*?)^```", document, re.MULTILINE | re.DOTALL)]
     watched = [
         parse_file_watch_settings(name, table) for text in shown for name, table in text.get("watch", {}).items()
     ]
     assert len(watched) >= 5
     assert all(adapter_for(watch, ADAPTERS) for watch in watched)
-    table = document.partition("\n## Watched files\n")[2].partition("\n## ")[0]
+    table = read_section("agent-options", "Watches")
     named = re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE)
     assert sorted(named) == sorted(watched_files._FOLDER_OPTIONS | watched_files._FOLLOW_OPTIONS)
 
