@@ -59,9 +59,10 @@ def test_every_example_parses(helps, parse):
 
 
 def test_the_help_of_every_everyday_command_ends_with_an_example(commands, helps):
-    sections = list(LedgerctlCommands.sections.items())
-    titles = [title for title, _ in sections]
-    names = [name for _, section in sections[: titles.index("Running a carrier") + 1] for name in section]
+    for_experts = {"Calls", "Blocks", "Governance", "Node files", "Ending a chain"}
+    names = [
+        name for title, section in LedgerctlCommands.sections.items() if title not in for_experts for name in section
+    ]
     names.append("copy-database")
     everyday = ("ledger-settle ", "ledger-verify ", "ledgerd serve", *(f"ledgerctl {name} " for name in names))
     leaves = [words for words in helps if f"{words} ".startswith(everyday) and not hasattr(commands[words], "commands")]
@@ -72,6 +73,12 @@ def test_the_help_of_every_everyday_command_ends_with_an_example(commands, helps
 def test_the_separate_services_list_only_their_run_command(helps, program):
     assert [words for words in helps if words.startswith(f"{program} ")] == [f"{program} run"]
     assert re.findall(r"^  (\w[\w-]*)  ", helps[program].partition("Commands:")[2], re.MULTILINE) == ["run"]
+
+
+def test_the_first_screen_of_the_help_has_the_everyday_commands(helps):
+    first_screen = helps["ledgerctl"].splitlines()[:24]
+    listed = {line.split()[0] for line in first_screen if line.startswith("  ")}
+    assert listed >= LedgerctlCommands.sections["Everyday commands"].keys() >= {"init", "status", "books"}
 
 
 def test_ledgerctl_lists_each_of_its_commands_once(helps):

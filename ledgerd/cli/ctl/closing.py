@@ -117,11 +117,12 @@ def close(
     *,
     at: ChainOptions,
 ) -> None:
-    """Leave a chain for good, and write an archive that ledger-verify can check.
+    """End a chain for good, and write an archive that ledger-verify can check.
 
     Example: ledgerctl close beta.closing --chain beta
 
     Your node will never sign on this chain again. The chain ends once the remaining producers are no quorum.
+    To close a billing period, use ledgerctl books close.
     """
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.carrier.leaving.close import close_chain

@@ -205,7 +205,10 @@ def approve(
     *,
     signing: SigningOptions,
 ) -> None:
-    """Approve a proposal, a rule or an upgrade. It is adopted once members with two thirds of the weight approve."""
+    """Approve a proposal, a rule or an upgrade. It is adopted once members with two thirds of the weight approve.
+
+    Example: ledgerctl approve 3f21c0 --governance-key govern.pem
+    """
     signer = open_signer(signing)
     is_offline = signing.genesis is not None and bool(signing.out or signing.is_dry_run) and len(proposal) == 64
     decision_ids = [] if is_offline else [one["decision_id"] for one in signer.get("/v1/decisions")["decisions"]]

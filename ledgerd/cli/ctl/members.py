@@ -61,7 +61,10 @@ def candidates(node: NodeQueryOptions) -> None:
 
 @expand_option_classes
 def proposals(node: NodeQueryOptions) -> None:
-    """Show every open vote: what it changes, whose approval is missing, and when it lapses."""
+    """Show every open vote: what it changes, whose approval is missing, and when it lapses.
+
+    Example: ledgerctl proposals --node http://127.0.0.1:7501
+    """
     # Imported late: the other commands of this module need no rules.
     from ledgerd.remote.votes import open_votes
 
