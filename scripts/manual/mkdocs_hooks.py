@@ -26,6 +26,8 @@ from manual.http_api import http_api_page
 from manual.markup import DOCS, ROOT
 
 LINK = re.compile(r"\[(?P<text>[^\]]*)\]\((?P<path>[^)#:\s]+)(?P<anchor>#[^)]*)?\)")
+ENTRY = re.compile(r"^- \[(.+?)\]\((.+?)\)", re.MULTILINE)
+"""The title and the link of a page in docs/README.md."""
 PROJECT = "project"
 """The site's directory for files of the repository that are outside docs/."""
 MERMAID = ROOT / "node_modules" / "@mermaid-js" / "tiny" / "dist" / "mermaid.tiny.js"
@@ -85,13 +87,13 @@ def _navigation(pages: list[str]) -> list[object]:
     """Return the sections of docs/README.md. Pages that it does not list follow the others of their directory."""
     contents = DOCS / "README.md"
     navigation: list[object] = [{"Contents": contents.name}]
-    for section in contents.read_text().split("\n## ")[1:]:
-        listed = {
-            _uri_of(_target(link, contents)): title
-            for title, link in re.findall(r"^- \[(.+?)\]\((.+?)\)", section, re.MULTILINE)
-        }
+    text = contents.read_text()
+    all_listed = {_uri_of(_target(link, contents)) for _, link in ENTRY.findall(text)}
+    unlisted = [uri for uri in pages if uri not in all_listed]
+    for section in text.split("\n## ")[1:]:
+        listed = {_uri_of(_target(link, contents)): title for title, link in ENTRY.findall(section)}
         directory = Path(next(iter(listed))).parent
-        others = [uri for uri in pages if Path(uri).parent == directory and uri not in listed]
+        others = [uri for uri in unlisted if Path(uri).parent == directory]
         navigation.append({section.partition("\n")[0]: [*({title: uri} for uri, title in listed.items()), *others]})
     return navigation
 
