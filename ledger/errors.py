@@ -32,6 +32,8 @@ If a peer sent the cause of an error, [REJECT] means that the peer is penalised,
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, ClassVar, Literal, Self
 
 from ledger.texts import Setting, Text
@@ -282,3 +284,12 @@ class InputError(ConfigError):
 
     It shares the code of ``ConfigError`` and is a subclass of it, because programs written for 1.0.0 catch that class.
     """
+
+
+@contextmanager
+def config_errors(what: str, where: str | Setting, hint: str | Text = "") -> Iterator[None]:
+    """Turn an OSError into a ConfigError that says ``what``, followed by the reason of the operating system."""
+    try:
+        yield
+    except OSError as error:
+        raise ConfigError(f"{what}: {error.strerror}", where=where, hint=hint) from None

@@ -1,19 +1,23 @@
-"""Writes files so that a crash or a power cut leaves them whole, and converts errors of the disk to StoreError."""
+"""Reads and locks small files, writes them so that a crash leaves them whole, and converts errors of the disk."""
 
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
+
+import msgspec
 
 from ledger.errors import StoreError, StoreFull
 
 FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of the operating system for a disk without space."""
 DISK_FULL_HINT: Final = "Nothing was written. Free some disk space and retry"
+T = TypeVar("T")
 
 
 def replace_file(path: Path, data: bytes | Iterable[bytes], *, mode: int = 0o600) -> None:
@@ -41,6 +45,28 @@ def replace_file(path: Path, data: bytes | Iterable[bytes], *, mode: int = 0o600
     sync_directory(path.parent)
 
 
+def store_file(path: Path, data: bytes | Iterable[bytes]) -> None:
+    """Call ``replace_file``. Raises StoreError."""
+    with disk_errors(path):
+        replace_file(path, data)
+
+
+def read_if_present(path: Path) -> bytes | None:
+    """Return the contents of a file; None if it does not exist. Raises StoreError."""
+    with disk_errors(path), suppress(FileNotFoundError):
+        return path.read_bytes()
+    return None
+
+
+def read_json_file(path: Path, kind: type[T], damaged: StoreError) -> T | None:
+    """Return the value in a file; None if it does not exist. Raises ``damaged`` if it is no ``kind``, or StoreError."""
+    data = read_if_present(path)
+    try:
+        return None if data is None else msgspec.json.decode(data, type=kind)
+    except (msgspec.DecodeError, ValueError):
+        raise damaged from None
+
+
 def write_all(fd: int, data: bytes, offset: int) -> None:
     """Write ``data`` at ``offset``, in several calls if the disk is nearly full and writes only parts."""
     view = memoryview(data)
@@ -57,6 +83,26 @@ def sync_directory(path: Path) -> None:
         os.fsync(fd)
     finally:
         os.close(fd)
+
+
+@contextmanager
+def locked(directory: Path, operation: int = fcntl.LOCK_EX) -> Iterator[None]:
+    """Hold a directory's lock, for which other processes and threads wait. Raises OSError."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(fd, operation)
+        yield
+    finally:
+        os.close(fd)
+
+
+@contextmanager
+def disk_errors(where: Path | str, *, names_file: bool = False) -> Iterator[None]:
+    """Turn an OSError into a StoreError about ``where``. names_file: about the OSError's own file, if it has one."""
+    try:
+        yield
+    except OSError as error:
+        raise store_error_of(error, (names_file and error.filename) or where) from error
 
 
 def store_error_of(error: OSError, where: Path | str) -> StoreError:

@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.data_directory import check_free_space, lock, read_format_version, write_format
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledger.storage.leveldb_handle import (
     SCAN_ROWS,
     SIZE_KEY,
@@ -110,18 +110,14 @@ class LevelStore(Store):
         self._damages: dict[int, StoreDamaged] = {}
         if not create and not (self._path / "FORMAT").exists():
             raise StoreError("no store found", where=str(self._path))
-        try:
+        with disk_errors(self._path):
             self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._lock_fd = lock(self._path)
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
         self._recent = RecentBodies()
         self._segments = Segments((bodies_from or self._path) / "segments", is_read_only=bodies_from is not None)
         try:
-            self._open()
-        except OSError as error:
-            self.close()
-            raise store_error_of(error, self._path) from error
+            with disk_errors(self._path):
+                self._open()
         except BaseException:
             self.close()
             raise

@@ -19,7 +19,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledger.storage.leveldb_handle import SIZE_KEY, TAIL, TAIL_KEY, LevelView, open_database, write_rows
 from ledger.storage.segments import FRAME_BYTES, POINTER, Segments
 from ledger.storage.store import StoreView, transaction_key
@@ -48,14 +48,12 @@ def begin_rebuild(path: Path) -> Path:
     The new store uses the segment files of the old one, but appends only to new files. Raises StoreError.
     """
     new = path / REBUILD_DIRECTORY
-    try:
+    with disk_errors(new):
         discard_rebuild(path)
         new.mkdir(mode=0o700)
         (new / "segments").symlink_to(Path("..") / "segments", target_is_directory=True)
         # Before the store is opened: without rows it would delete the segments, since nothing points at them.
         write_rows(new, _initial_rows(Segments(path / "segments", is_read_only=True)))
-    except OSError as error:
-        raise store_error_of(error, new) from error
     return new
 
 
@@ -87,13 +85,11 @@ def replace_rows(path: Path) -> None:
 
     After a crash, the store has either all old rows or all new ones.
     """
-    try:
+    with disk_errors(path):
         (path / REBUILD_DIRECTORY / "db").rename(path / NEW_DIRECTORY)
         sync_directory(path)
         finish_interrupted_replacement(path)
         discard_rebuild(path)
-    except OSError as error:
-        raise store_error_of(error, path) from error
 
 
 def finish_interrupted_replacement(path: Path) -> None:

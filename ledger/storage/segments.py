@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.durable_files import store_error_of, sync_directory, write_all
+from ledger.storage.durable_files import disk_errors, store_error_of, sync_directory, write_all
 from ledger.storage.store import BodyReader
 
 if sys.version_info >= (3, 14):
@@ -267,11 +267,9 @@ class Segments:
     def delete(self, segment: int) -> None:
         """Delete the file of a segment, if it is still there. Raises StoreError."""
         path = self.path(segment)
-        try:
+        with disk_errors(path):
             path.unlink(missing_ok=True)
             sync_directory(self._directory)
-        except OSError as error:
-            raise store_error_of(error, path) from error
 
     def read(self, tx_id: bytes, pointer: bytes) -> bytes:
         """Return the encoded transaction ``tx_id``, which is at ``pointer``. Raises StoreDamaged if it is damaged."""

@@ -21,6 +21,7 @@ from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.http.routes import Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.carrier.account_pages.page_service import ChainOverview, PageService
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.books.service.money import CHAINS_AT_ONCE, MoneyKeeper
@@ -131,10 +132,7 @@ class OverviewKeeper:
         try:
             yield
         finally:
-            tasks = [task, *self._tasks.values()]
-            for each in tasks:
-                each.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_tasks(task, *self._tasks.values())
 
     async def _keep_refreshing(self) -> None:
         seen: dict[str, Hashable] = {}

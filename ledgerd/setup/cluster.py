@@ -16,7 +16,7 @@ import msgspec
 import tomlkit
 
 from ledger.crypto import PrivateKey
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, config_errors
 from ledger.genesis import Genesis, Parameters, genesis_to_json
 from ledgerd.base.runtime.keyfile import new_secret, new_token, read_key, read_tokens, write_key, write_private
 from ledgerd.intake.config.options import Address
@@ -174,10 +174,8 @@ def add_agent(cluster: Cluster, node: ClusterNode) -> ClusterAgent:
     The agent's token is added to each node's token file. Raises ConfigError if a file already exists.
     """
     home = cluster.directory / f"{node.member_id}-agent"
-    try:
+    with config_errors("cannot create the directory", str(home)):
         home.mkdir(mode=0o700)
-    except OSError as error:
-        raise ConfigError(f"cannot create the directory: {error.strerror}", where=str(home)) from None
     for_nodes, known_to_nodes = new_token("agent", ["submit"])
     for place in cluster.nodes:
         tokens = [*read_tokens(place.home / "tokens.json"), known_to_nodes]

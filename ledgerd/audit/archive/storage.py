@@ -20,7 +20,7 @@ from secrets import token_hex
 from typing import Any, Final, TypeVar
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.audit.archive.archive_file import ArchiveReader, Seekable
 from ledgerd.audit.archive.uploads import PARTIAL_SUFFIX, create_folder, upload
 
@@ -99,61 +99,48 @@ class FolderStorage(ArchiveStorage):
 
     def exists(self, name: str) -> bool:
         """Return whether the folder has a file with this name."""
-        try:
+        with disk_errors(self._path):
             return (self._path / name).is_file()
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
 
     def names(self) -> list[str]:
         """Return the names of all complete files in the folder, sorted."""
-        try:
+        with disk_errors(self._path), suppress(FileNotFoundError):
             return sorted(path.name for path in self._path.iterdir() if path.suffix != PARTIAL_SUFFIX)
-        except FileNotFoundError:
-            return []
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
+        return []
 
     @contextmanager
     def open_file(self, name: str) -> Iterator[Seekable]:
         """Open a file for reading in any order. Raises StoreError if it does not exist or cannot be read."""
         path = self._path / name
-        try:
-            file = path.open("rb")
-        except FileNotFoundError:
-            raise StoreError("archive file not found", where=str(path)) from None
-        except OSError as error:
-            raise store_error_of(error, path) from error
-        with file:
+        # Also while it is read, the disk may fail, or a network folder may be unavailable.
+        with disk_errors(path):
             try:
+                file = path.open("rb")
+            except FileNotFoundError:
+                raise StoreError("archive file not found", where=str(path)) from None
+            with file:
                 yield file
-            except OSError as error:
-                # The disk may fail, or a network folder may be unavailable.
-                raise store_error_of(error, path) from error
 
     def draft_path(self, name: str, work: Path) -> Path:  # noqa: ARG002 - it is written where it stays
         """Return a path in the folder at which to write a new file. Each node that shares the folder gets its own path.
 
         Also deletes old drafts, which crashes have left behind.
         """
-        try:
+        with disk_errors(self._path):
             self._path.mkdir(parents=True, exist_ok=True)
             for path in self._path.glob(f"*{PARTIAL_SUFFIX}"):
                 with suppress(FileNotFoundError):
                     if path.stat().st_mtime < time.time() - STALE_DRAFT_S:
                         path.unlink()
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
         return self._path / f"{name}.{token_hex(4)}{PARTIAL_SUFFIX}"
 
     def _publish_draft(self, draft: Path, name: str) -> None:
-        try:
+        with disk_errors(draft, names_file=True):
             with draft.open("rb") as file:
                 os.fsync(file.fileno())
             # A crash before this leaves a draft; after it, the complete file is there.
             draft.replace(self._path / name)
             sync_directory(self._path)
-        except OSError as error:
-            raise store_error_of(error, error.filename or draft) from error
 
 
 class RemoteStorage(ArchiveStorage):

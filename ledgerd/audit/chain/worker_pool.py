@@ -12,7 +12,6 @@ import sys
 from collections import deque
 from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
-from types import TracebackType
 from typing import IO, Final, Self
 
 from ledger.codec import decode_noncanonical, encode
@@ -66,9 +65,7 @@ class WorkerProcesses(Pool):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def start(self, count: int, updates: list[ChainUpdate]) -> None:

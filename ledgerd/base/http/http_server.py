@@ -26,6 +26,7 @@ from ledgerd.base.http.errors import ApiError, Busy, HeadTooLarge, TooLarge, Too
 from ledgerd.base.http.messages import HEAD_BYTES_MAX, HEADERS_MAX, Head, Reply, encode_reply, head_too_large, path_of
 from ledgerd.base.runtime.file_limit import backlog_allowed, connections_allowed
 from ledgerd.base.runtime.listeners import stop_listening
+from ledgerd.base.runtime.tasks import cancel_tasks
 
 WIRE_FACTOR: Final = 3
 """A request as sent may be this many times as large as the largest body, because chunked encoding adds bytes."""
@@ -121,9 +122,7 @@ class HttpServer:
         self.is_closing = True
         if self._server is not None:
             await stop_listening(self._server)
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await cancel_tasks(self._task)
         for connection in list(self._connections):
             connection.close_when_answered()
         if self._connections:

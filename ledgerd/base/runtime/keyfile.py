@@ -5,13 +5,12 @@ Source: docs/operate/keys.md, "Keys".
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import secrets
 import stat
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from hashlib import sha256
 from pathlib import Path
 from typing import Annotated, Final, Generic, TypeVar
@@ -19,8 +18,8 @@ from typing import Annotated, Final, Generic, TypeVar
 import msgspec
 
 from ledger.crypto import PrivateKey
-from ledger.errors import ConfigError
-from ledger.storage.durable_files import replace_file
+from ledger.errors import ConfigError, config_errors
+from ledger.storage.durable_files import locked, replace_file
 
 ROLES: Final = {
     "cdr": "submit CDRs and call records, which the node or agent signs",
@@ -144,13 +143,9 @@ def edit_tokens(path: Path) -> Iterator[list[Token]]:
     Until the context ends, other programs that want to change the file have to wait. If this raises ConfigError, the
     file stays unchanged.
     """
-    folder = path.parent
-    try:
-        lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    except OSError as error:
-        raise ConfigError(f"cannot open the directory: {error.strerror}", where=str(folder)) from None
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with ExitStack() as stack:
+        with config_errors("cannot open the directory", str(path.parent)):
+            stack.enter_context(locked(path.parent))
         before = read_tokens(path, bytes_max=EDITED_BYTES_MAX) if path.exists() else []
         tokens = list(before)
         yield tokens
@@ -165,12 +160,8 @@ def edit_tokens(path: Path) -> Iterator[list[Token]]:
                     actual=f"{len(data)} bytes with {len(tokens)} tokens",
                     hint=_revoke_hint(path),
                 )
-            try:
+            with config_errors("cannot write the file", str(path)):
                 replace_file(path, data)
-            except OSError as error:
-                raise ConfigError(f"cannot write the file: {error.strerror}", where=str(path)) from None
-    finally:
-        os.close(lock)
 
 
 class ReloadableFile(Generic[T]):
@@ -243,10 +234,8 @@ def write_private(path: Path, data: bytes) -> None:
 def make_private_directory(path: Path) -> None:
     """Create a directory and its parents if necessary, only for their owner. Raises ConfigError."""
     hint = "Choose a directory that this user can write to"
-    try:
+    with config_errors("cannot create the directory", str(path), hint):
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
-    except OSError as error:
-        raise ConfigError(f"cannot create the directory: {error.strerror}", where=str(path), hint=hint) from None
     # The permission bits are not enough: on a read-only file system, not even root can write.
     if not os.access(path, os.W_OK | os.X_OK):
         raise ConfigError("the directory is not writable", where=str(path), hint=hint)
@@ -256,11 +245,8 @@ def read_small_file(
     path: Path, description: str, hint: str = "", hint_if_large: str = "", *, bytes_max: int = FILE_BYTES_MAX
 ) -> bytes:
     """Read a small file. Raises ConfigError naming ``description`` if it is unreadable or too large."""
-    try:
-        with path.open("rb") as file:
-            data = file.read(bytes_max + 1)
-    except OSError as error:
-        raise ConfigError(f"cannot read the {description}: {error.strerror}", where=str(path), hint=hint) from None
+    with config_errors(f"cannot read the {description}", str(path), hint), path.open("rb") as file:
+        data = file.read(bytes_max + 1)
     if len(data) > bytes_max:
         expected = f"at most {bytes_max} bytes"
         raise ConfigError(f"the {description} is too large", where=str(path), expected=expected, hint=hint_if_large)

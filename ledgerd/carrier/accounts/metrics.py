@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, ProcessCollector, start_http_se
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from ledger.errors import ConfigError
+from ledger.errors import config_errors
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
@@ -159,7 +159,5 @@ def serve_metrics(collector: Collector, address: Address) -> WSGIServer:
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)
     ProcessCollector(registry=registry)
-    try:
+    with config_errors("cannot listen", Setting("metrics", str(address))):
         return start_http_server(address.port, address.host, registry)[0]
-    except OSError as error:
-        raise ConfigError(f"cannot listen: {error.strerror}", where=Setting("metrics", str(address))) from None

@@ -17,7 +17,6 @@ from aiohttp import hdrs, web
 from msgspec.structs import replace
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
-from ledger.errors import FieldError
 from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
 from ledgerd.base.http.errors import NotFound, Unauthorized
 from ledgerd.base.http.json_responses import json_response, problem_middleware, raw_response
@@ -56,7 +55,7 @@ from ledgerd.carrier.routed_calls.withdrawn_calls import Release
 from ledgerd.carrier.router.route_corrections import RouteQuery, RouteState, correct_routes
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.json_requests import read_json
+from ledgerd.carrier.service.json_requests import read_json, read_query
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ROUTES, add_uploads
 from ledgerd.carrier.sources.service.call_source import CALL_SOURCE_ROUTE
 from ledgerd.carrier.sources.service.importing import IMPORT_ROUTE
@@ -112,12 +111,8 @@ async def get_chains(request: web.Request) -> ServiceStatus:
 
 async def get_reconciliation(request: web.Request) -> Reconciliation:
     """Return where the received calls are now."""
-    service, query = request.app[SERVICE], dict(request.query)
-    try:
-        scope = msgspec.convert(query, Scope, strict=False)
-    except msgspec.ValidationError as error:
-        raise FieldError(f"invalid request: {error}", where="query") from None
-    found = await reconcile(service, scope)
+    service = request.app[SERVICE]
+    found = await reconcile(service, read_query(request, Scope))
     if "settle-read" in (service.tokens.roles_of(request) or ()):
         return found
     return replace(found, items=[replace(item, worth=None) for item in found.items], notices=[])

@@ -18,6 +18,7 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.carrier.accounts.alert_texts import AlertDelivery
 from ledgerd.carrier.accounts.alerts import AlertSender
 from ledgerd.carrier.alarms.service.watch import AlarmWatch
@@ -163,9 +164,7 @@ async def sending_notifications(service: CarrierService, money: MoneyKeeper, ala
         try:
             yield
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_tasks(*tasks)
 
 
 def _log_failure(error: Exception) -> None:

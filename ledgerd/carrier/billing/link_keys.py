@@ -5,15 +5,14 @@ Source: docs/operate/settlement-service.md, "Keys".
 
 from __future__ import annotations
 
-import fcntl
-import os
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from ledger.errors import ConfigError
+from ledger.errors import config_errors
 from ledger.partner_references import ReferenceSecret
+from ledger.storage.durable_files import locked
 from ledgerd.intake.vault.reference_secrets import (
     decrypt_reference_secrets,
     read_links_file,
@@ -26,15 +25,10 @@ NONCE_BYTES: Final = 12
 @contextmanager
 def lock_directory(path: Path) -> Iterator[None]:
     """Keep other threads and processes waiting that lock the same directory. Raises ConfigError."""
-    try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    except OSError as error:
-        raise ConfigError(f"cannot use the directory: {error.strerror}", where=str(path)) from None
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+    with ExitStack() as stack:
+        with config_errors("cannot use the directory", str(path)):
+            stack.enter_context(locked(path))
         yield
-    finally:
-        os.close(descriptor)
 
 
 class LinkKeys:

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import LedgerError, config_errors
 from ledgerd.carrier.billing.link_keys import LinkKeys
 from ledgerd.carrier.installation.reconciliation import OpenItem, Reconciliation
 from ledgerd.remote import ApiFault
@@ -75,7 +75,5 @@ class MemberClient:
 
 def create_folder(folder: Path) -> None:
     """Create a private directory unless it exists. Raises ConfigError."""
-    try:
+    with config_errors("cannot use the directory", str(folder)):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    except OSError as error:
-        raise ConfigError(f"cannot use the directory: {error.strerror}", where=str(folder)) from None

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ledger.storage.durable_files import replace_file
+from ledger.storage.durable_files import read_if_present, replace_file
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.facts import BilledPeriod
@@ -27,7 +27,6 @@ from ledgerd.carrier.installation.books_log import (
     file_version,
     make_entry,
     open_books_log,
-    read_if_present,
 )
 
 _CONVERTED: Final = b'{"format":3,"moved_to":"books.log"}'

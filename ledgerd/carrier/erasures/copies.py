@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.carrier.routed_calls.held_calls import held_documents_in
 from ledgerd.intake.agent.building.pending_documents import read_waiting_rows
@@ -108,7 +108,5 @@ def _unsearchable(database: Path) -> StoreDamaged:
 
 
 def _read(path: Path) -> bytes:
-    try:
+    with disk_errors(path):
         return path.read_bytes()
-    except OSError as error:
-        raise store_error_of(error, path) from error

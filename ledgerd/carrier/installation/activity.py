@@ -17,7 +17,7 @@ from typing import Final, Literal
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.books_log import make_entry, open_books_log
 from ledgerd.carrier.installation.directory import Carrier
@@ -47,13 +47,11 @@ def record_activity(carrier: Carrier, subject: Subject, text: str, partner: str 
         with suppress(StoreDamaged):
             open_books_log(carrier.path).append(lambda _: [entry])
             return
-    try:
-        with os.fdopen(os.open(carrier.activity, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab", 0) as file:
-            # The line break comes first, so that a line which a crash has cut short does not spoil the next.
-            file.write(b"\n" + msgspec.json.encode(activity))
-            os.fsync(file.fileno())
-    except OSError as error:
-        raise store_error_of(error, carrier.activity) from None
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
+    with disk_errors(carrier.activity), os.fdopen(os.open(carrier.activity, flags, 0o600), "ab", 0) as file:
+        # The line break comes first, so that a line which a crash has cut short does not spoil the next.
+        file.write(b"\n" + msgspec.json.encode(activity))
+        os.fsync(file.fileno())
 
 
 def read_activity(carrier: Carrier) -> Iterator[Activity]:
@@ -62,13 +60,10 @@ def read_activity(carrier: Carrier) -> Iterator[Activity]:
         if entry.kind == "activity":
             subject, text = entry.decode(tuple[Subject, str])
             yield Activity(time_ms=entry.time_ms, actor=entry.actor, subject=subject, partner=entry.partner, text=text)
-    try:
-        with suppress(FileNotFoundError), carrier.activity.open("rb") as file:
-            for line in file:
-                with suppress(msgspec.DecodeError, UnicodeDecodeError):
-                    yield msgspec.json.decode(line, type=Activity)
-    except OSError as error:
-        raise store_error_of(error, carrier.activity) from None
+    with disk_errors(carrier.activity), suppress(FileNotFoundError), carrier.activity.open("rb") as file:
+        for line in file:
+            with suppress(msgspec.DecodeError, UnicodeDecodeError):
+                yield msgspec.json.decode(line, type=Activity)
 
 
 def present_actor() -> str:

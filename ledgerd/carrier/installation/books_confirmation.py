@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.base.runtime.spool_gap import GAP_FILE, read_gap
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
@@ -23,12 +23,10 @@ def confirm_books(carrier: Carrier) -> BooksGap | None:
     if gap is None:
         return None
     record_activity(carrier, "books", f"{CONFIRMATION} {gap.interval}")
-    try:
+    with disk_errors(carrier.path):
         # CDRs that were lost with a damaged file are of another interval.
         if (cdrs := read_gap(carrier.spool)) is not None and not (cdrs.lost_file or gap.is_of_trunks):
             (carrier.spool / GAP_FILE).unlink(missing_ok=True)
         (carrier.path / BOOKS_GAP_FILE).unlink(missing_ok=True)
         sync_directory(carrier.path)
-    except OSError as error:
-        raise store_error_of(error, carrier.path) from None
     return gap

@@ -25,7 +25,13 @@ from typing import Final, Literal, TypeVar
 import msgspec
 
 from ledger.errors import ConfigError, StoreDamaged
-from ledger.storage.durable_files import replace_file, store_error_of, sync_directory, write_all
+from ledger.storage.durable_files import (
+    disk_errors,
+    read_if_present,
+    replace_file,
+    sync_directory,
+    write_all,
+)
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.node.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
@@ -185,16 +191,13 @@ class BooksLog:
     def append(self, make: Callable[[LogContents], Sequence[LogEntry]]) -> None:
         """Durably add the entries that ``make`` derives from the present contents, all or none."""
         flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW
-        try:
-            with self._lock, os.fdopen(os.open(self.path, flags, 0o600), "r+b", 0) as file:
-                fcntl.flock(file, fcntl.LOCK_EX)
-                self._keep_owner(self.path)
-                contents = self.verify()
-                if entries := make(contents):
-                    self._version = None
-                    self._write(file.fileno(), contents, msgspec.json.encode(entries))
-        except OSError as error:
-            raise store_error_of(error, self.path) from None
+        with disk_errors(self.path), self._lock, os.fdopen(os.open(self.path, flags, 0o600), "r+b", 0) as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            self._keep_owner(self.path)
+            contents = self.verify()
+            if entries := make(contents):
+                self._version = None
+                self._write(file.fileno(), contents, msgspec.json.encode(entries))
 
     def _refuse_wrong_seals(self, contents: LogContents) -> LogContents:
         """Whether a line may lack a seal depends on the checkpoints, and is not checked here."""
@@ -255,20 +258,7 @@ def open_books_log(home: Path) -> BooksLog:
 
 def file_version(path: Path) -> tuple[int, ...] | None:
     """Return a value that changes with a file; None if it does not exist. Raises StoreError."""
-    try:
+    with disk_errors(path), suppress(FileNotFoundError):
         status = path.stat()
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise store_error_of(error, path) from None
-    return status.st_ino, status.st_size, status.st_ctime_ns
-
-
-def read_if_present(path: Path) -> bytes | None:
-    """Return the contents of a file; None if it does not exist. Raises StoreError."""
-    try:
-        return path.read_bytes()
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise store_error_of(error, path) from None
+        return status.st_ino, status.st_size, status.st_ctime_ns
+    return None

@@ -19,7 +19,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import read_if_present, store_file
 from ledger.texts import Setting
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret
@@ -151,13 +151,10 @@ def save_contacts(carrier: Carrier, changed: Mapping[str, Contact]) -> None:
 
 def read_by_name(path: Path, kind: type[T]) -> dict[str, T]:
     """Return the values in a JSON file; none if it does not exist. Raises StoreError."""
+    data = read_if_present(path)
     try:
-        values = msgspec.json.decode(path.read_bytes(), type=dict[str, object])
+        values = {} if data is None else msgspec.json.decode(data, type=dict[str, object])
         return {name: msgspec.convert(value, kind) for name, value in values.items()}
-    except FileNotFoundError:
-        return {}
-    except OSError as error:
-        raise store_error_of(error, path) from None
     except ValueError:
         # Pages and reports show the summary without the path.
         alternative = ", or delete it and enter the company details again" if path.name == CONTACTS_FILE else ""
@@ -167,7 +164,4 @@ def read_by_name(path: Path, kind: type[T]) -> dict[str, T]:
 
 def write_by_name(path: Path, values: Mapping[str, object]) -> None:
     """Replace a JSON file, durably. Raises StoreError."""
-    try:
-        replace_file(path, msgspec.json.encode(values, order="sorted"))
-    except OSError as error:
-        raise store_error_of(error, path) from None
+    store_file(path, msgspec.json.encode(values, order="sorted"))

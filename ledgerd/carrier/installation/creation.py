@@ -19,9 +19,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import disk_errors, locked, replace_file
 from ledgerd.base.runtime.keyfile import ROLES, make_private_directory, new_secret, new_token
-from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, locked
+from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.setup.carrier_location import is_initialised
 
 CERTIFICATE_DAYS: Final = 3650
@@ -45,26 +45,23 @@ def create_carrier(path: Path, settings: CarrierSettings, *, energy: Mapping[str
     """
     make_private_directory(path)
     carrier, mark = Carrier(path, settings), path / INCOMPLETE_MARK
-    try:
-        with locked(path):
-            if is_initialised(path):
-                raise ConfigError("already initialised", where=str(path), hint="Choose another directory with --home")
-            if not mark.exists() and any(each.name != "lost+found" for each in path.iterdir()):
-                raise ConfigError(
-                    "the directory is not empty", where=str(path), hint="Choose another directory with --home"
-                )
-            mark.touch()
-            path.chmod(0o700)
-            for folder in (carrier.chains_path, carrier.invitations_path):
-                make_private_directory(folder)
-            carrier.agent_config.unlink(missing_ok=True)
-            if energy:
-                replace_file(carrier.agent_config, tomlkit.dumps({"energy": energy}).encode())
-            for file, data in _initial_files(carrier).items():
-                replace_file(file, data)
-            mark.unlink()
-    except OSError as error:
-        raise store_error_of(error, path) from None
+    with disk_errors(path), locked(path):
+        if is_initialised(path):
+            raise ConfigError("already initialised", where=str(path), hint="Choose another directory with --home")
+        if not mark.exists() and any(each.name != "lost+found" for each in path.iterdir()):
+            raise ConfigError(
+                "the directory is not empty", where=str(path), hint="Choose another directory with --home"
+            )
+        mark.touch()
+        path.chmod(0o700)
+        for folder in (carrier.chains_path, carrier.invitations_path):
+            make_private_directory(folder)
+        carrier.agent_config.unlink(missing_ok=True)
+        if energy:
+            replace_file(carrier.agent_config, tomlkit.dumps({"energy": energy}).encode())
+        for file, data in _initial_files(carrier).items():
+            replace_file(file, data)
+        mark.unlink()
     return carrier
 
 

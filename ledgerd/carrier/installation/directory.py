@@ -34,12 +34,9 @@ Source: docs/start/two-carriers.md, "The carrier's directory".
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -51,7 +48,7 @@ from ledger.codec import MemberId
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, StoreError
 from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
-from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
 from ledgerd.base.runtime.keyfile import (
     make_private_directory,
     new_secret,
@@ -242,12 +239,9 @@ class Chain:
     def write_peers(self, peers: list[str]) -> None:
         """Replace the addresses in ``chain.toml``, and keep the rest of it. Raises ConfigError, StoreError."""
         file = self.settings_file
-        try:
-            with locked(self.path):
-                settings = {**read_toml(file), "peers": peers}
-                replace_file(file, update_toml(toml_text(file.read_bytes(), str(file)), settings).encode())
-        except OSError as error:
-            raise store_error_of(error, file) from None
+        with disk_errors(file), locked(self.path):
+            settings = {**read_toml(file), "peers": peers}
+            replace_file(file, update_toml(toml_text(file.read_bytes(), str(file)), settings).encode())
 
 
 class Carrier:
@@ -395,17 +389,6 @@ def find_own_chain(carrier: Carrier, partner: str) -> Chain | None:
         return carrier.own_chain.view_of(partner)
     chains = (chain for chain in carrier.chains() if not chain.is_closed)
     return next((chain for chain in chains if partner and read_own_partner(chain.settlement) == partner), None)
-
-
-@contextmanager
-def locked(folder: Path) -> Iterator[None]:
-    """Hold a folder's lock, for which other processes and threads wait."""
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(handle, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(handle)
 
 
 def _read_settings(file: Path, kind: type[S]) -> S:

@@ -24,7 +24,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger.errors import StoreDamaged
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, read_if_present, read_json_file, sync_directory
 from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.intake.vault.reference_secrets import replace_private_file
@@ -97,14 +97,8 @@ class StoredChecks:
 
     def read(self) -> list[CheckSummary]:
         """Return all checks, the earliest first."""
-        try:
-            return msgspec.json.decode(self._list.read_bytes(), type=list[CheckSummary])
-        except FileNotFoundError:
-            return []
-        except ValueError:
-            raise StoreDamaged("the list of checks is damaged", where=str(self._list), hint=_RESTORE_HINT) from None
-        except OSError as error:
-            raise store_error_of(error, self._list) from None
+        damaged = StoreDamaged("the list of checks is damaged", where=str(self._list), hint=_RESTORE_HINT)
+        return read_json_file(self._list, list[CheckSummary], damaged) or []
 
     def add(self, check: CheckSummary, parts: dict[str, bytes], secret: bytes) -> None:
         """Store a check with its ``FINDINGS`` and ``PACKAGE``, and mark those that it replaces."""
@@ -129,7 +123,7 @@ class StoredChecks:
             if not (moved := former.read()):
                 return
             checks = {check.id: check for check in [*moved, *self.read()]}
-            try:
+            with disk_errors(self._folder):
                 self._folder.mkdir(mode=0o700, exist_ok=True)
                 sync_directory(self._folder.parent)
                 replace_private_file(
@@ -141,21 +135,16 @@ class StoredChecks:
                         (former._folder / f"{check.id}.{part}").unlink()
                 sync_directory(former._folder)
                 former._list.unlink()
-            except OSError as error:
-                raise store_error_of(error, self._folder) from None
 
     def read_part(self, check: CheckSummary, part: str, secret: bytes) -> bytes | None:
         """Return the ``FINDINGS`` or the ``PACKAGE`` of a check; None if it has none."""
         path = self._folder / f"{check.id}.{part}"
-        try:
-            data = path.read_bytes()
-            return _cipher(secret).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], path.name.encode())
-        except FileNotFoundError:
+        if (data := read_if_present(path)) is None:
             return None
+        try:
+            return _cipher(secret).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], path.name.encode())
         except (InvalidTag, ValueError):
             raise StoreDamaged("a file of a check is damaged", where=str(path), hint=_RESTORE_HINT) from None
-        except OSError as error:
-            raise store_error_of(error, path) from None
 
     def resolve(self, check_id: str, actor: str, time_ms: int) -> None:
         """Record that a check's difference is no longer in dispute."""
@@ -166,12 +155,10 @@ class StoredChecks:
         found = [check for check in self.read() if self._mentions(check, finder, read_secret())]
         for check in () if is_dry_run else found:
             self._change(check.id, is_erased=True, has_package=False)
-            try:
+            with disk_errors(self._folder):
                 for part in (FINDINGS, PACKAGE):
                     (self._folder / f"{check.id}.{part}").unlink(missing_ok=True)
                 sync_directory(self._folder)
-            except OSError as error:
-                raise store_error_of(error, self._folder) from None
         return len(found)
 
     def _mentions(self, check: CheckSummary, finder: MentionFinder, secret: bytes) -> bool:

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Final
 
 from ledger.errors import ConfigError, StoreError
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.carrier.installation.directory import Carrier
@@ -50,11 +50,9 @@ def check_clock(carrier: Carrier, time_ms: int) -> None:
 def note_run(carrier: Carrier, time_ms: int) -> None:
     """Record that the service may run at a time. A clock that is behind changes nothing. Raises StoreError."""
     time_ns = max(time_ms, read_last_run_ms(carrier) or 0) * 1_000_000
-    try:
+    with disk_errors(carrier.last_run):
         carrier.last_run.touch(0o600)
         os.utime(carrier.last_run, ns=(time_ns, time_ns))
-    except OSError as error:
-        raise store_error_of(error, carrier.last_run) from None
 
 
 async def keep_noting_run(carrier: Carrier) -> None:

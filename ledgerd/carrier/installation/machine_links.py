@@ -7,11 +7,10 @@ import secrets
 from pathlib import Path
 from typing import Final, TypeVar
 
-import msgspec
 from cryptography import x509
 
 from ledger.errors import ConfigError, StoreDamaged
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import read_json_file
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.carrier.installation.directory import Carrier
@@ -35,11 +34,4 @@ def check_owner(home: Path) -> None:
 
 def read_link_file(path: Path, kind: type[S], hint: str) -> S | None:
     """Return a file's contents, None if it is missing. hint: what to do if it is damaged. Raises StoreError."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
-    except FileNotFoundError:
-        return None
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        raise StoreDamaged("the file is damaged", where=str(path), hint=hint) from None
-    except OSError as error:
-        raise store_error_of(error, path) from None
+    return read_json_file(path, kind, StoreDamaged("the file is damaged", where=str(path), hint=hint))

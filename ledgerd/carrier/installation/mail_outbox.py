@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import LedgerError, StoreDamaged
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import read_json_file, store_file
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.mail_server import (
@@ -48,14 +48,8 @@ class OutboxState(msgspec.Struct, frozen=True):
 
 def read_outbox(path: Path) -> OutboxState:
     """Return the contents of an outbox. Raises StoreError."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=OutboxState)
-    except FileNotFoundError:
-        return OutboxState()
-    except OSError as error:
-        raise store_error_of(error, path) from None
-    except ValueError:
-        raise StoreDamaged("the mail outbox is damaged", where=str(path)) from None
+    damaged = StoreDamaged("the mail outbox is damaged", where=str(path))
+    return read_json_file(path, OutboxState, damaged) or OutboxState()
 
 
 class MailOutbox:
@@ -208,10 +202,7 @@ class MailOutbox:
             self._log.warning("mail: writing the outbox failed", error=error.sentence())
 
     def _write(self, state: OutboxState) -> None:
-        try:
-            replace_file(self._path, msgspec.json.encode(state))
-        except OSError as error:
-            raise store_error_of(error, self._path) from None
+        store_file(self._path, msgspec.json.encode(state))
 
 
 def _id_of(key: str) -> str:

@@ -20,7 +20,7 @@ from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, config_errors
 from ledgerd.base.runtime.keyfile import read_small_file
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.client.tls import make_tls_context
@@ -156,10 +156,8 @@ class MailServer:
 
     def _make_tls_context(self) -> ssl.SSLContext:
         file = self._carrier.path / self.settings.ca_file if self.settings.ca_file else None
-        try:
+        with config_errors("cannot read the mail server's CA", str(file)):
             return make_tls_context(file)
-        except OSError as error:
-            raise ConfigError(f"cannot read the mail server's CA: {error.strerror}", where=str(file)) from None
 
     def _read_password(self) -> str:
         if not self.settings.password_file:

@@ -8,10 +8,11 @@ Source: docs/operate/carrier-chain.md, "What is stored".
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal
 
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 
 Standing = Literal["active", "archived", "removed"]
 JOURNAL_DIRECTORY: Final = "own-records"
@@ -28,12 +29,9 @@ OWN_SUFFIX: Final = "-own"
 def read_own_partner(folder: Path) -> str:
     """Return the partner whose account is in a folder; empty if the folder is not that of an account."""
     path = folder / JOURNAL_DIRECTORY / PARTNER_FILE
-    try:
+    with disk_errors(path), suppress(FileNotFoundError, NotADirectoryError):
         return path.read_text().strip()
-    except (FileNotFoundError, NotADirectoryError):
-        return ""
-    except OSError as error:
-        raise store_error_of(error, path) from None
+    return ""
 
 
 def keeps_own_accounts(settlement: Path) -> bool:
@@ -43,12 +41,9 @@ def keeps_own_accounts(settlement: Path) -> bool:
 
 def account_names(settlement: Path) -> list[str]:
     """Return the partners that have such an account in a settlement folder, in order. Raises StoreError."""
-    try:
+    with disk_errors(settlement), suppress(FileNotFoundError, NotADirectoryError):
         return sorted(name for name in os.listdir(settlement / ACCOUNTS_DIRECTORY) if not name.startswith("."))  # noqa: PTH208
-    except (FileNotFoundError, NotADirectoryError):
-        return [partner] if (partner := read_own_partner(settlement)) else []
-    except OSError as error:
-        raise store_error_of(error, settlement) from None
+    return [partner] if (partner := read_own_partner(settlement)) else []
 
 
 def account_folders(settlement: Path) -> dict[str, Path]:

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from ledger.errors import ConfigError, FieldError, StoreError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import disk_errors, read_json_file, replace_file
 from ledger.texts import Setting
 from ledgerd.base.runtime.toml_tables import parse_toml, toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
@@ -45,15 +45,9 @@ def parse_kwh(text: str) -> int:
 def read_meter_readings(carrier: Carrier) -> dict[str, MeterReading]:
     """Return the readings by month, such as ``2027-01``. Raises StoreError."""
     path = carrier.metered_energy
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=dict[str, MeterReading])
-    except FileNotFoundError:
-        return {}
-    except OSError as error:
-        raise store_error_of(error, path) from None
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        hint = "Restore the file, or delete it and enter the readings again"
-        raise StoreError("the meter readings are damaged", where=str(path), hint=hint) from None
+    hint = "Restore the file, or delete it and enter the readings again"
+    damaged = StoreError("the meter readings are damaged", where=str(path), hint=hint)
+    return read_json_file(path, dict[str, MeterReading], damaged) or {}
 
 
 def save_meter_readings(carrier: Carrier, readings: Mapping[str, MeterReading]) -> None:
@@ -64,10 +58,8 @@ def save_meter_readings(carrier: Carrier, readings: Mapping[str, MeterReading]) 
 def set_country(carrier: Carrier, country: str, *, where: str | Setting) -> dict[str, Any]:
     """Set the country in ``agent.toml``, and return its table ``[energy]``. Raises ConfigError or StoreError."""
     path = carrier.agent_config
-    try:
+    with disk_errors(path):
         text = toml_text(path.read_bytes(), str(path)) if path.exists() else ""
-    except OSError as error:
-        raise store_error_of(error, path) from None
     settings = parse_toml(text, str(path))
     energy = energy_in_country(settings.get("energy", {}), country, where=where)
     check_on_chains(carrier, energy, where=where)
@@ -88,9 +80,7 @@ def check_on_chains(carrier: Carrier, energy: Mapping[str, Any], *, where: str |
 
 
 def _replace(path: Path, contents: bytes) -> None:
-    try:
+    with disk_errors(path):
         mode = path.stat().st_mode & 0o777 if path.exists() else 0o600
         replace_file(path, contents)
         path.chmod(mode)
-    except OSError as error:
-        raise store_error_of(error, path) from None

@@ -20,7 +20,7 @@ from ledger.codec import MemberId
 from ledger.errors import ConfigError
 from ledger.genesis import VERSION_SHARED
 from ledger.state.anchors import ANCHORS_SINCE
-from ledger.storage.durable_files import sync_directory
+from ledger.storage.durable_files import locked, sync_directory
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
@@ -38,7 +38,7 @@ from ledgerd.carrier.billing.terms.entered_terms import (
 )
 from ledgerd.carrier.billing.terms.own_terms import store_terms
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
-from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings, find_own_chain, locked
+from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings, find_own_chain
 from ledgerd.carrier.installation.own_chains import (
     ACCOUNTS_DIRECTORY,
     OWN_SUFFIX,

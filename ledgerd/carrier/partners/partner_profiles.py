@@ -9,10 +9,11 @@ import msgspec
 
 from ledger.codec import MemberId
 from ledger.errors import ConfigError
+from ledger.storage.durable_files import locked
 from ledger.texts import Setting
 from ledgerd.base.runtime.keyfile import make_private_directory
 from ledgerd.base.tables.guesses import Guess
-from ledgerd.carrier.installation.directory import Carrier, locked
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.profiles import (
     PROFILE_BYTES_MAX,

@@ -16,7 +16,7 @@ from functools import partial
 
 from ledger.emergency_priority import URGENT_RECORDS_MAX, may_be_urgent
 from ledger.errors import StoreError
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.batch_turns import batch_turn
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.spool_files import check_or_write_format
@@ -64,12 +64,10 @@ class OwnChainAgent(ChainAgent):
         self._scanner = WaitingCallScanner(None, self._waiting, self._outbox, self._recorder.parse)
 
     def _open_directory(self, stack: contextlib.ExitStack) -> None:
-        try:
+        with disk_errors(self.directory):
             self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             # Commands and restores recognise an agent's directory by this file.
             check_or_write_format(self.directory)
-        except OSError as error:
-            raise store_error_of(error, self.directory) from error
         self._former_spool = None
         if has_spool(self.directory):
             from ledgerd.upgrades.from_1_3.former_spool import FormerSpool

@@ -24,6 +24,7 @@ from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.base.runtime.spool_gap import read_gap
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.carrier.duplicates.chain_vaults import ChainVault
 from ledgerd.carrier.duplicates.repeats import RepeatFinder
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS
@@ -322,13 +323,13 @@ class Router(SpoolService):
         """Let calls gather in the spool, where they are already durable."""
         await asyncio.sleep(GATHER_S)
         self._is_waiting_for_group = True
-        await _wait(self._hurried, delay_s - GATHER_S)
+        await wait_for_event(self._hurried, delay_s - GATHER_S)
         self._is_waiting_for_group = False
 
     async def _wait_for_work(self) -> None:
         # Waiting documents and unread vaults become due without any event.
         has_timers = self._waiting.count or self.store.earlier.vaults.unread
-        await _wait(self._writer.grown, IDLE_S if has_timers else max(self._review.due_in_s, IDLE_S))
+        await wait_for_event(self._writer.grown, IDLE_S if has_timers else max(self._review.due_in_s, IDLE_S))
 
     async def step(self) -> bool:
         """Route the next documents and held calls; return whether there was anything to do. Raises StoreError."""
@@ -538,9 +539,3 @@ class Router(SpoolService):
         """Return the age of the oldest document that is being routed, 0 if there is none."""
         oldest_ms = self._oldest_ms
         return 0 if oldest_ms is None else max(now_ms() - oldest_ms, 0)
-
-
-async def _wait(event: asyncio.Event, timeout_s: float) -> None:
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(timeout_s):
-            await event.wait()

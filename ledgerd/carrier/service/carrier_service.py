@@ -25,6 +25,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor
 from ledgerd.base.runtime.keyfile import Token, read_tokens
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.tasks import cancel_tasks, wait_for_event
 from ledgerd.base.runtime.ticks import until_tick_s
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys
@@ -206,9 +207,7 @@ class CarrierService:
                 self._start_and_stop_chains()
                 self._announce_closings()
                 self.update_routes()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(until_tick_s(POLL_S)):
-                    await self.routes_changed.wait()
+            await wait_for_event(self.routes_changed, until_tick_s(POLL_S))
 
     async def close(self) -> None:
         """Accept no more CDRs, and then stop all chains."""
@@ -216,9 +215,7 @@ class CarrierService:
         await self._intake_stack.aclose()
         for runner in self.chains.values():
             runner.stop.set()
-        for notice in self._notices.values():
-            notice.cancel()
-        await asyncio.gather(*self._notices.values(), return_exceptions=True)
+        await cancel_tasks(*self._notices.values())
         await asyncio.gather(*(started.task for started in self._started.values()))
         if self.outbox is not None:
             await asyncio.to_thread(self.outbox.close)

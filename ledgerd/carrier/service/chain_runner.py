@@ -27,6 +27,7 @@ from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
@@ -272,9 +273,7 @@ class ChainRunner:
             except Exception as error:  # noqa: BLE001 - whatever ends one chain must not end the others
                 report(error)
                 pause_s = RESTART_MIN_S if clock() - began_s > RESTART_MAX_S else pause_s
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(pause_s):
-                        await stop.wait()
+                await wait_for_event(stop, pause_s)
                 pause_s = min(2 * pause_s, RESTART_MAX_S)
 
     def _report_failure(self, error: Exception) -> None:

@@ -15,13 +15,14 @@ from functools import partial
 from typing import Final, Protocol
 
 from ledger.errors import ConfigError, LedgerError, StoreError
+from ledger.storage.durable_files import locked
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.account_pages.page_requests import page_requester
 from ledgerd.carrier.accounts.former_vaults import open_vault
-from ledgerd.carrier.installation.directory import Carrier, Chain, locked
+from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.own_chains import account_names, read_own_partner
 from ledgerd.carrier.partners.own_partners import ensure_own_chain
 from ledgerd.carrier.router.router import Router

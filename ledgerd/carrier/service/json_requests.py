@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 import msgspec
 from aiohttp import web
 
-from ledger.errors import ConfigError, FieldError, PeerError
+from ledger.errors import ConfigError, FieldError, LedgerError, PeerError
 from ledgerd.base.http.access import read_body
 
 BODY_BYTES_MAX: Final = 4096
@@ -34,9 +34,9 @@ def read_query(request: web.Request, kind: type[T]) -> T:
 
 
 @contextmanager
-def as_invalid_input() -> Iterator[None]:
+def as_invalid_input(refusals: tuple[type[LedgerError], ...] = (ConfigError, PeerError)) -> Iterator[None]:
     """Turn a refusal into a FieldError, which has status 400."""
     try:
         yield
-    except (ConfigError, PeerError) as error:
+    except refusals as error:
         raise FieldError.from_error(error) from None

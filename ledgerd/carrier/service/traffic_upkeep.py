@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 from ledger.errors import LedgerError, StoreError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.base.runtime.ticks import until_tick_s
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, FOREVER_MS, open_read_only
 from ledgerd.carrier.billing.legs.rereading import reread_height
@@ -120,9 +121,7 @@ class TrafficService:
         await self._resumed.wait()
         self._waiting.append(done := asyncio.Event())
         self._wanted.set()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(WAIT_S):
-                await done.wait()
+        await wait_for_event(done, WAIT_S)
         return done.is_set()
 
     async def read(self, read: Callable[[TrafficTable], T]) -> T:
@@ -202,9 +201,7 @@ class TrafficService:
         while True:
             is_busy, counted_legs = self._legs - counted_legs >= BUSY_LEGS, self._legs
             delay_s = BUSY_INTERVAL_FACTOR * UPDATE_INTERVAL_S if is_busy else until_tick_s(UPDATE_INTERVAL_S)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(0 if has_work else delay_s):
-                    await self._wanted.wait()
+            await wait_for_event(self._wanted, 0 if has_work else delay_s)
             self._wanted.clear()
             # Otherwise a burst would keep outdating the sums, long after the request that wanted them.
             is_finishing = bool(waiting) and not self._waiting

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreDamaged
-from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, replace_file, sync_directory
 from ledgerd.base.runtime.spool_files import COPIES_SUFFIX
 from ledgerd.intake.vault.vault import Vault
 
@@ -35,13 +36,11 @@ def write_kept(path: Path, vault: Vault, parts: Iterable[bytes]) -> None:
         # An empty part marks the end, so that a truncated file is noticed.
         yield _frame(vault, b"", path, index + 1)
 
-    try:
+    with disk_errors(path):
         for directory in (path.parent.parent, path.parent):
             directory.mkdir(mode=0o700, exist_ok=True)
             sync_directory(directory.parent)
         replace_file(path, encrypted())
-    except OSError as error:
-        raise store_error_of(error, path) from None
 
 
 def _frame(vault: Vault, part: bytes, path: Path, index: int) -> bytes:
@@ -66,9 +65,5 @@ def read_kept(path: Path, vault: Vault) -> Iterator[bytes]:
 
 def delete_kept_files(spool: Path) -> None:
     """Delete the files of all unfinished imports, as an erasure must. Raises StoreError."""
-    try:
+    with disk_errors(kept_directory(spool)), suppress(FileNotFoundError):
         shutil.rmtree(kept_directory(spool))
-    except FileNotFoundError:
-        return
-    except OSError as error:
-        raise store_error_of(error, kept_directory(spool)) from None

@@ -22,9 +22,8 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.carrier.installation.directory import locked
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
 from ledgerd.carrier.installation.machine_links import check_owner
 from ledgerd.carrier.standby.changes import Commit, Inventory, apply_changes, encode_frame, read_changes, take_inventory
@@ -58,17 +57,14 @@ def create_standby(home: Path, code: Code) -> None:
 @contextmanager
 def locked_standby(home: Path) -> Iterator[PrimaryLink]:
     """Lock a standby's directory, and complete an interrupted update. Raises LedgerError, also for an OSError."""
-    try:
-        with locked(home):
-            if (link := read_primary_link(home)) is None:
-                raise ConfigError(
-                    "this directory does not belong to a standby",
-                    where=str(home),
-                    hint="Run this command on the standby",
-                )
-            yield _apply_stored_changes(home, link)
-    except OSError as error:
-        raise store_error_of(error, error.filename or home) from None
+    with disk_errors(home, names_file=True), locked(home):
+        if (link := read_primary_link(home)) is None:
+            raise ConfigError(
+                "this directory does not belong to a standby",
+                where=str(home),
+                hint="Run this command on the standby",
+            )
+        yield _apply_stored_changes(home, link)
 
 
 def update_copy(home: Path, link: PrimaryLink) -> PrimaryLink:

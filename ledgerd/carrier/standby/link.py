@@ -12,9 +12,9 @@ from typing import Final, Literal
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import replace_file, sync_directory
+from ledger.storage.durable_files import locked, replace_file, sync_directory
 from ledgerd.carrier.installation.activity import record_activity
-from ledgerd.carrier.installation.directory import Carrier, locked
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.code import Code, parse_code
 from ledgerd.carrier.installation.machine_links import CODE_LIFETIME_MS, new_code, read_link_file
 from ledgerd.carrier.standby.changes import Inventory

@@ -20,9 +20,9 @@ from aiohttp import hdrs, web
 from msgspec.structs import replace
 
 from ledger.errors import LedgerError
+from ledger.storage.durable_files import locked
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.carrier.installation.directory import locked
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES
 from ledgerd.carrier.standby.changes import KEEP_ALIVE, Abort, Commit, encode_frame
 from ledgerd.carrier.standby.file_changes import CopiedFile, FileOpener

@@ -16,7 +16,6 @@ import zlib
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -25,7 +24,7 @@ from ledger.cdr import CallRecord, talk_ms
 from ledger.codec import decode
 from ledger.errors import StoreDamaged
 from ledger.genesis import Genesis
-from ledger.storage.durable_files import store_error_of, write_all
+from ledger.storage.durable_files import disk_errors, write_all
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
@@ -62,7 +61,7 @@ class SortedRecords:
         self.last_answered = defaultdict[str, dict[int, int]](dict)
         self._parts = defaultdict[tuple[str, int], list[tuple[int, int]]](list)
         self._heights, self._size = range(0), 0
-        with _storing(client.folder), tempfile.TemporaryFile(dir=client.folder) as file:
+        with disk_errors(client.folder), tempfile.TemporaryFile(dir=client.folder) as file:
             self._file = os.dup(file.fileno())
         weakref.finalize(self, os.close, self._file)
 
@@ -81,7 +80,7 @@ class SortedRecords:
     def read_hour(self, partner: str, hour: int) -> Iterator[RecordToMatch]:
         """Yield the records of the calls with a partner that began in an hour since 1970."""
         for offset, size in self._parts.get((partner, hour), ()):
-            with _storing(self._client.folder):
+            with disk_errors(self._client.folder):
                 packed = os.pread(self._file, size, offset)
             yield from _decode(zlib.decompress(packed))
 
@@ -112,7 +111,7 @@ class SortedRecords:
                 groups[record.partner, record.start_ms // HOUR_MS].append(record)
         for (partner, hour), own in groups.items():
             packed, answered = zlib.compress(msgspec.msgpack.encode(own), 1), self.last_answered[partner]
-            with _storing(self._client.folder):
+            with disk_errors(self._client.folder):
                 write_all(self._file, packed, self._size)
             self._parts[partner, hour].append((self._size, len(packed)))
             self._size += len(packed)
@@ -162,11 +161,3 @@ def _version_of(client: MemberClient, accounts: OwnAccounts, partner: str) -> ob
         return None
     links = [link for link in client.key_store.read_reference_keys() if link.member_id == partner]
     return links, sum(bool(entry.terms or entry.corrections) for entry in accounts.of(partner).journal.entries())
-
-
-@contextmanager
-def _storing(folder: Path) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise store_error_of(error, folder) from None

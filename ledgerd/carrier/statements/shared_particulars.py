@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import read_json_file, store_file
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.postings.views import StatementReview
 from ledgerd.carrier.billing.sums.period_quality import describe_period_quality
@@ -76,10 +76,7 @@ def store_particulars(folder: Path, account: AccountState, sent: SentStatement) 
         charges=sorted(sum_shared_calls(account, sent).items()),
     )
     path = _path_of(folder, sent.digest.hex())
-    try:
-        replace_file(path, msgspec.json.encode(particulars))
-    except OSError as error:
-        raise store_error_of(error, path) from None
+    store_file(path, msgspec.json.encode(particulars))
 
 
 def read_particulars(folder: Path, digest: str) -> Particulars | None:
@@ -117,12 +114,5 @@ def _path_of(folder: Path, digest: str) -> Path:
 
 
 def _read(path: Path, kind: type[M]) -> M | None:
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise store_error_of(error, path) from None
-    except ValueError:
-        hint = "Restore it from a backup. Without one, delete it: that statement's PDF then has no list of destinations"
-        raise StoreDamaged("a statement's file is damaged", where=str(path), hint=hint) from None
+    hint = "Restore it from a backup. Without one, delete it: that statement's PDF then has no list of destinations"
+    return read_json_file(path, kind, StoreDamaged("a statement's file is damaged", where=str(path), hint=hint))

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import StoreError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import read_if_present, store_file
 from ledgerd.rating.periods import EPOCH
 
 VALID_DAYS: Final = 31
@@ -51,22 +51,16 @@ class ExchangeRates:
     @staticmethod
     def load(path: Path) -> ExchangeRates:
         """Return the rates in a file; none if it does not exist. Raises StoreError."""
+        data = read_if_present(path)
         try:
-            return _decode(path.read_bytes())
-        except FileNotFoundError:
-            return ExchangeRates()
-        except OSError as error:
-            raise store_error_of(error, path) from None
+            return ExchangeRates() if data is None else _decode(data)
         except (msgspec.DecodeError, ValueError, ArithmeticError):
             hint = "Restore the file, or delete it and import the rates again"
             raise StoreError("the exchange rates are damaged", where=str(path), hint=hint) from None
 
     def save(self, path: Path) -> None:
         """Replace a file with these rates. Raises StoreError."""
-        try:
-            replace_file(path, msgspec.json.encode(self.rates))
-        except OSError as error:
-            raise store_error_of(error, path) from None
+        store_file(path, msgspec.json.encode(self.rates))
 
     def factor(self, source: str, target: str, day: int) -> float | None:
         """Return what one unit of a currency is worth in another, if need be through a third; None if unknown."""

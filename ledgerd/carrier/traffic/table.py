@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zlib import crc32
 
 from ledger.errors import StoreError
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.alarms.history_sums import HISTORY_SUMS, history_sql
 from ledgerd.carrier.billing.legs.call_database import BLOCK_BYTES
@@ -121,18 +121,13 @@ class TrafficDatabase:
     def _reading_legs(self, sources: Sources, before_step: Callable[[], None]) -> Iterator[LegReader]:
         """Yield a reader for one request, and then delete its temporary files. Raises StoreError."""
         path = self.path
-        try:
-            with ExitStack() as stack:
+        with disk_errors(path.parent), ExitStack() as stack:
 
-                @cache
-                def folder() -> Path:
-                    return Path(stack.enter_context(TemporaryDirectory(prefix=f"{path.name}.tmp-", dir=path.parent)))
+            @cache
+            def folder() -> Path:
+                return Path(stack.enter_context(TemporaryDirectory(prefix=f"{path.name}.tmp-", dir=path.parent)))
 
-                yield LegReader(
-                    sources, self.spellings, workspace=self._workspace, folder=folder, before_step=before_step
-                )
-        except OSError as error:
-            raise store_error_of(error, path.parent) from None
+            yield LegReader(sources, self.spellings, workspace=self._workspace, folder=folder, before_step=before_step)
 
     @contextmanager
     def transaction(self, sources: Sources, before_step: Callable[[], None] = lambda: None) -> Iterator[TrafficTable]:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import suppress
 from typing import Final
 
 from ledgerd.base.runtime.clock import steady_ms
+from ledgerd.base.runtime.tasks import wait_for_event
 
 STALLED_MS: Final = 60_000
 """Moves that make no progress for this long are shown as they are, with their task."""
@@ -61,7 +61,5 @@ class MoveGate:
 
     async def wait(self) -> bool:
         """Return whether it is open, after waiting for that if necessary."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(WAIT_S):
-                await self._opened.wait()
+        await wait_for_event(self._opened, WAIT_S)
         return self.is_open

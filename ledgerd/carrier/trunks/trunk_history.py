@@ -14,9 +14,8 @@ from typing import Any, Final
 
 import msgspec
 
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import disk_errors, read_if_present, replace_file
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.installation.books_log import read_if_present
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.node.backup.books_gap import open_books_gap
 
@@ -45,13 +44,11 @@ def note_trunks(carrier: Carrier, document: Mapping[str, Any], *, is_command: bo
         return
     returned_ms = [history.retired[each] for each in present & history.retired.keys()]
     retired = history.retired | dict.fromkeys(history.present, time_ms)
-    try:
+    with disk_errors(file):
         if returned_ms and not is_command:
             open_books_gap(carrier.path, min(returned_ms), time_ms, is_of_trunks=True)
         retired = {each: retired_ms for each, retired_ms in retired.items() if each not in present}
         replace_file(file, msgspec.json.encode(_History(present, retired)))
-    except OSError as error:
-        raise store_error_of(error, file) from None
 
 
 def _parts_of(document: Mapping[str, Any]) -> Iterator[bytes]:

@@ -14,12 +14,12 @@ from typing import Any, Final, cast, get_args
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import disk_errors, locked, replace_file
 from ledger.texts import Command, Setting, Text
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
 from ledgerd.carrier.installation.activity import record_activity
-from ledgerd.carrier.installation.directory import Carrier, locked
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.trunks.trunk_history import note_trunks
 from ledgerd.carrier.trunks.trunk_views import OneSidedPolicy
 from ledgerd.intake.cdr.partner_references import Partner, parse_partners
@@ -97,11 +97,9 @@ def check_for_older_trunks(carrier: Carrier) -> None:
 def _write_changes(carrier: Carrier, before: dict[str, Any], changes: dict[str, Any]) -> None:
     document = {name: content for name, content in (before | changes).items() if content}
     note_trunks(carrier, before, is_command=False)
-    try:
+    with disk_errors(carrier.trunks):
         text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
         replace_file(carrier.trunks, update_toml(text, document).encode())
-    except OSError as error:
-        raise store_error_of(error, carrier.trunks) from None
     note_trunks(carrier, document, is_command=True)
     for section in (PARTNERS, TRUNKS):
         _record_changes(carrier, section, before.get(section, {}), document.get(section, {}))

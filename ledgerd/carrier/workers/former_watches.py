@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.carrier.installation.reconciliation import TopicProgress
 from ledgerd.carrier.workers.topic_gaps import TopicGaps
@@ -21,7 +21,7 @@ def follow_rename(directory: Path, settings: TopicSettings, configured: Collecti
 
     configured: the names of all present watches.
     """
-    try:
+    with disk_errors(directory):
         if (own := offsets_file(directory, settings.name).path).exists():
             return
         former = (name for name in _names_with(directory, OFFSETS_SUFFIX) if name not in configured)
@@ -29,8 +29,6 @@ def follow_rename(directory: Path, settings: TopicSettings, configured: Collecti
             TopicGaps(directory, name).move_to(TopicGaps(directory, settings.name))
             offsets_file(directory, name).path.rename(own)
             sync_directory(directory)
-    except OSError as error:
-        raise store_error_of(error, directory) from error
 
 
 def read_former_gaps(directory: Path, present: Collection[str]) -> list[TopicProgress]:
@@ -39,13 +37,11 @@ def read_former_gaps(directory: Path, present: Collection[str]) -> list[TopicPro
     present: the names of the watches that read a topic.
     """
     topics = []
-    try:
+    with disk_errors(directory):
         for name in _names_with(directory, EXPIRED_SUFFIX):
             if name not in present:
                 gaps, topic = TopicGaps(directory, name), _topic_of(directory, name) or name
                 topics.append(TopicProgress(topic, [], gaps.count_expired(), "", was_replaced=gaps.was_replaced))
-    except OSError as error:
-        raise store_error_of(error, directory) from error
     return topics
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.spool_gap import reread_from_ms
 from ledgerd.carrier.workers.messages import SILENT_MS, OffsetReport, StoredOffsets
@@ -36,10 +36,8 @@ class SpoolOffsets:
         self._file = offsets_file(spool / "watch", settings.name)
         self.gaps = TopicGaps(spool / "watch", settings.name)
         self._saved = OffsetsFile(settings.address.topic, settings.group, {})
-        try:
+        with disk_errors(self._file.path):
             saved = self._file.read()
-        except OSError as error:
-            raise store_error_of(error, self._file.path) from error
         if saved is not None and saved.topic == self._saved.topic:
             self._saved = replace(saved, group=settings.group)
         self._was_read_before = bool(self._saved.offsets)
@@ -101,11 +99,9 @@ class SpoolOffsets:
 
     def _save(self, saved: OffsetsFile, *, expired: int = 0, is_replaced: bool = False) -> None:
         """Write a gap before the offsets that pass it."""
-        try:
+        with disk_errors(self._file.path):
             self.gaps.add(expired=expired, is_replaced=is_replaced)
             self._file.write(saved)
-        except OSError as error:
-            raise store_error_of(error, self._file.path) from error
         self._saved = saved
 
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from ledger.errors import LedgerError
 from ledgerd.base.runtime.clock import steady_ms
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.carrier.installation.reconciliation import PartitionProgress, TopicProgress
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.workers.messages import SILENT_MS
@@ -80,9 +81,7 @@ class SharedTopic:
 
     async def close(self) -> None:
         """Leave the consumer group, and stop checking."""
-        if self._sampling is not None:
-            self._sampling.cancel()
-            await asyncio.gather(self._sampling, return_exceptions=True)
+        await cancel_tasks(self._sampling)
         await self._reader.close()
 
     def recent_progress(self) -> TopicProgress:

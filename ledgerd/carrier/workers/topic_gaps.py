@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.intake.agent.inputs.position_file import PositionFile
 
@@ -27,10 +27,8 @@ class TopicGaps:
     def count_expired(self) -> int:
         """Return how many messages were deleted unread; 1 if the count is damaged. Raises StoreError."""
         file = PositionFile(self._expired_path, int)
-        try:
+        with disk_errors(file.path):
             return file.read() or int(file.is_damaged)
-        except OSError as error:
-            raise store_error_of(error, file.path) from error
 
     def add(self, *, expired: int, is_replaced: bool) -> None:
         """Record further losses, if there are any. Raises OSError, StoreError."""

@@ -17,7 +17,7 @@ from typing import Annotated, Final
 import typer
 
 from ledger.cdr import Leg, Service
-from ledger.errors import ConfigError, EncodingError
+from ledger.errors import ConfigError, EncodingError, config_errors
 from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, genesis_from_json
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledgerd.cli.agent.cdr_trial import (
@@ -121,10 +121,8 @@ def _open_input(file: str, stack: ExitStack) -> Read:
     """Open a file or standard input; return its method ``read``. Raises ConfigError."""
     if file == "-":
         return sys.stdin.buffer.read
-    try:
+    with config_errors("cannot be read", file):
         return stack.enter_context(reading_progress(stack.enter_context(Path(file).open("rb")), Path(file).name))
-    except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=file) from None
 
 
 def choose_adapter(source: str, options: AgentConfig, begin: bytes) -> tuple[str, Adapter]:

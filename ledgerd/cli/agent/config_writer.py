@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, config_errors
 from ledger.storage.durable_files import replace_file
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
@@ -109,11 +109,9 @@ def choose_password_file(source: CallSource, folder: Path) -> tuple[CallSource, 
 
 def save_profile(path: Path, text: str) -> None:
     """Write the profile of a source, which all users may read, like a new configuration. Raises ConfigError."""
-    try:
+    with config_errors("cannot be written", str(path)):
         replace_file(path, text.encode())
         path.chmod(0o644)
-    except OSError as error:
-        raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
 
 
 def save_config(path: Path, settings: Mapping[str, Any], password_file: Path | None, password: str) -> None:
@@ -121,11 +119,9 @@ def save_config(path: Path, settings: Mapping[str, Any], password_file: Path | N
 
     All users may read a new configuration file. An existing one keeps its permissions and comments.
     """
-    try:
+    with config_errors("cannot be written", str(path)):
         if password_file is not None:
             replace_file(password_file, password.encode())
         mode, text = (path.stat().st_mode, toml_text(path.read_bytes(), str(path))) if path.exists() else (0o644, "")
         replace_file(path, update_toml(text, settings).encode())
         path.chmod(mode & 0o777)
-    except OSError as error:
-        raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.endpoint import parse_endpoint
@@ -41,11 +41,9 @@ def invite(
     carrier = Carrier.open(home)
     if not (address := address or carrier.settings.endpoint):
         raise ConfigError("--address is required, because this carrier has no endpoint")
-    try:
+    with disk_errors(carrier.path):
         check_owner(carrier.path)
         code = invite_standby(carrier, parse_endpoint(address, where="--address"), now_ms())
-    except OSError as error:
-        raise store_error_of(error, carrier.path) from None
     typer.echo("Run this on the standby within an hour. Keep it secret: it gives access to all your keys and calls.")
     typer.echo(f"\n    ledgerctl standby join {code}")
 
@@ -59,10 +57,8 @@ def join(
     Example: ledgerctl standby join CODE
     """
     path = home_path(home)
-    try:
+    with disk_errors(path):
         create_standby(path, parse_standby_code(code))
-    except OSError as error:
-        raise store_error_of(error, path) from None
     with locked_standby(path) as link:
         typer.echo(f"Copying from {link.endpoint}", err=True)
         copied_ms = update_copy(path, link).copied_ms
@@ -101,8 +97,6 @@ def remove(
     if not yes:
         typer.echo("If the standby has taken over, both machines will sign with the same keys.")
         typer.confirm("Have you made sure that it is not running as the primary?", abort=True)
-    try:
+    with disk_errors(carrier.path):
         remove_standby(carrier)
-    except OSError as error:
-        raise store_error_of(error, carrier.path) from None
     typer.echo("The standby was removed. Delete its directory, which has your keys and no longer receives erasures.")

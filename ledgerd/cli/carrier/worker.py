@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.endpoint import parse_endpoint
@@ -58,10 +58,8 @@ def invite(
     if not any("topic" in table for table in cdr_source_settings(platform).values()):
         hint = "Workers read CDRs from Kafka. Add the topic first; see docs/operate/workers.md"
         raise ConfigError("no Kafka topic is configured", where=str(carrier.agent_config), hint=hint)
-    try:
+    with disk_errors(carrier.path):
         code = invite_worker(carrier, name, parse_endpoint(address, where="--address"), now_ms(), with_rates=with_rates)
-    except OSError as error:
-        raise store_error_of(error, carrier.path) from None
     access = "your member secrets and rates" if with_rates else "your member secrets"
     typer.echo(f"Run this on the worker within an hour. Keep it secret: it gives access to {access}.")
     typer.echo(f"\n    ledgerctl worker join {code}{' --kafka-config FILE' if platform.kafka_config else ''}")
@@ -82,12 +80,10 @@ def join(
     path = home_path(home)
     import_aiokafka()
     read_client_properties(kafka_config)
-    try:
+    with disk_errors(path):
         link = new_service_link(path, code, kafka_config and kafka_config.absolute())
         name = ask_service(link, Heartbeat(is_check=True), News).worker
         write_service_link(path, link)
-    except OSError as error:
-        raise store_error_of(error, path) from None
     for finding in examine_worker(path, TIMEOUT_S):
         if finding.level is not Level.OK:
             raise ConfigError(
@@ -114,8 +110,6 @@ def remove(name: Name, home: Home = None) -> None:
     Example: ledgerctl worker remove worker-1
     """
     carrier = Carrier.open(home)
-    try:
+    with disk_errors(carrier.path):
         remove_worker(carrier, name)
-    except OSError as error:
-        raise store_error_of(error, carrier.path) from None
     typer.echo(f"The worker {name} was removed. Revoke its access to Kafka too.")

@@ -13,7 +13,7 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.output import escape_unprintable, print_line
@@ -57,10 +57,8 @@ def save_export(home: Path | None, path: str, query: dict[str, Any], out: Path, 
         raise ConfigError("the file already exists", where=str(out), hint="Choose another name")
     address = f"{path}?{urlencode(query | {'format': out.suffix[1:].lower()})}"
     body = connect(home).get_bytes(address, bytes_max=FILE_BYTES_MAX)
-    try:
+    with disk_errors(out):
         out.write_bytes(body)
-    except OSError as error:
-        raise store_error_of(error, out) from None
     print_line(f"Wrote {out}.")
 
 

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, config_errors
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -159,11 +159,8 @@ def read_file(path: str, *, bytes_max: int) -> bytes:
 
     from ledger.errors import ConfigError
 
-    try:
-        with sys.stdin.buffer if path == "-" else Path(path).open("rb") as file:
-            data = file.read(bytes_max + 1)
-    except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=path) from None
+    with config_errors("cannot be read", path), sys.stdin.buffer if path == "-" else Path(path).open("rb") as file:
+        data = file.read(bytes_max + 1)
     if len(data) > bytes_max:
         raise ConfigError("the file is too large", where=path, expected=f"at most {bytes_max} bytes")
     return data
@@ -196,13 +193,10 @@ def write_new_file(path: str, data: bytes, *, force: bool, is_private: bool = Fa
 
 def write_private_file(path: Path, data: bytes) -> None:
     """Replace or create a file that only its owner may read. Raises ConfigError."""
-    from ledger.errors import ConfigError
     from ledger.storage.durable_files import replace_file
 
-    try:
+    with config_errors("cannot be written", str(path)):
         replace_file(path, data)
-    except OSError as error:
-        raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
 
 
 def warn_if_incomplete(answer: Mapping[str, Any]) -> None:

@@ -10,7 +10,7 @@ import typer
 
 from ledger.errors import InvalidProof, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id_of, genesis_from_json
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledger.texts import Setting, Text
 from ledgerd.audit.archive.archive_file import ArchiveReader, Span, archive_name, count_complete_files, span_of_file
 from ledgerd.audit.archive.storage import ArchiveStorage, check_chain_id, open_storage
@@ -92,11 +92,8 @@ def _fetch_file(client: Client, number: int, span: Span, genesis: Genesis, stora
     name = archive_name(span)
     draft = storage.draft_path(name, work)
     try:
-        try:
-            with client.stream_body(f"/v1/archive/{number}") as pieces, draft.open("wb") as file:
-                file.writelines(pieces)
-        except OSError as error:
-            raise store_error_of(error, draft) from error
+        with disk_errors(draft), client.stream_body(f"/v1/archive/{number}") as pieces, draft.open("wb") as file:
+            file.writelines(pieces)
         with draft.open("rb") as file:
             report = verify_archive(ArchiveReader(file, name=f"{client.url}/v1/archive/{number}"), genesis)
         storage.put(draft, name)

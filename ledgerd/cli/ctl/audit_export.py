@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.setup.carrier_location import home_path
@@ -35,11 +35,8 @@ def audit_export(
     """
     from ledgerd.carrier.audit.export import write_export
 
-    try:
-        with audit_progress() as show:
-            info = write_export(backup or home_path(home), directory, uses_vault=vault, jobs=None, show=show)
-    except OSError as error:
-        raise store_error_of(error, error.filename or directory) from error
+    with disk_errors(directory, names_file=True), audit_progress() as show:
+        info = write_export(backup or home_path(home), directory, uses_vault=vault, jobs=None, show=show)
     if count := info.exporter_problems:
         found = f"the audit of the source found {count:,} problem{'s' * (count != 1)}"
         typer.echo(f"warning: {found}. For details, run ledger-verify carrier {backup or home_path(home)}", err=True)

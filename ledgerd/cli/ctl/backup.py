@@ -13,8 +13,8 @@ from typing import IO, TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.errors import ConfigError, LedgerError, StoreDamaged, config_errors
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
@@ -65,7 +65,7 @@ def backup(
         raise ConfigError("the name of the backup file is required", where="FILE")
     directories = [*([Path(directory)] if destination else _default_directories(home)), *(include or ())]
     destination = destination or directory
-    try:
+    with disk_errors(destination, names_file=True):
         contents, write = _plan_backup(directories, destination, with_chain=chain)
         if destination == "-":
             damage = [*write(sys.stdout.buffer), *_incomplete_statements(directories)]
@@ -74,8 +74,6 @@ def backup(
             return
         path = Path(destination)
         files = _write_and_verify(path, write, directories[0], force=force)
-    except OSError as error:
-        raise store_error_of(error, error.filename or destination) from error
     typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, verified")
 
 
@@ -196,10 +194,8 @@ def restore(
     Example: ledgerctl restore /mnt/backup/carrier.backup
     """
     with ExitStack() as stack:
-        try:
+        with config_errors("cannot be read", source):
             file = sys.stdin.buffer if source == "-" else stack.enter_context(Path(source).open("rb"))
-        except OSError as error:
-            raise ConfigError(f"cannot be read: {error.strerror}", where=source) from None
         reader = BackupReader(file, name="standard input" if source == "-" else source)
         if reader.about.roots:
             targets = restore_targets(reader.about, directory)
@@ -254,10 +250,8 @@ def resent(
     incomplete = [directory / GAP_FILE for directory in spools if read_gap(directory) is not None]
     incomplete += spools[0].glob(f"watch/*{EXPIRED_SUFFIX}")
     for file in incomplete:
-        try:
+        with disk_errors(file):
             file.unlink()
-        except OSError as error:
-            raise store_error_of(error, file) from error
     typer.echo("The missing CDRs are marked as resent." if incomplete else "No CDRs are marked as missing.")
     if carrier is not None:
         _warn_of_unrecognised(carrier)

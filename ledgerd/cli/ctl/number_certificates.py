@@ -19,7 +19,7 @@ import typer
 
 from ledger.codec import encode
 from ledger.crypto import PrivateKey, check_public_key
-from ledger.errors import BadSignature, ConfigError
+from ledger.errors import BadSignature, ConfigError, config_errors
 from ledger.number_entries import PREFIX_DIGITS_MAX
 from ledger.readable_json import to_readable
 from ledger.util.time_units import DAY_MS
@@ -128,21 +128,18 @@ def revoke_certificate(
         raise ConfigError("invalid number", where="NUMBER", expected="e.g. +442071838750", actual=target)
     # Refuses a missing or invalid file: no node would apply it.
     read_revocations(file)
-    try:
-        with file.open("a+b") as stream:
-            fcntl.flock(stream, fcntl.LOCK_EX)
-            stream.seek(0)
-            before = stream.read()
-            line = (b"\n" if before[-1:] not in b"\n" else b"") + revocation.line().encode() + b"\n"
-            if len(before) + len(line) > FILE_BYTES_MAX:
-                raise ConfigError(
-                    "the revocation file is full", where=str(file), hint="Remove lines for expired certificates"
-                )
-            stream.write(line)
-            stream.flush()
-            os.fsync(stream.fileno())
-    except OSError as error:
-        raise ConfigError(f"cannot be written: {error.strerror}", where=str(file)) from None
+    with config_errors("cannot be written", str(file)), file.open("a+b") as stream:
+        fcntl.flock(stream, fcntl.LOCK_EX)
+        stream.seek(0)
+        before = stream.read()
+        line = (b"\n" if before[-1:] not in b"\n" else b"") + revocation.line().encode() + b"\n"
+        if len(before) + len(line) > FILE_BYTES_MAX:
+            raise ConfigError(
+                "the revocation file is full", where=str(file), hint="Remove lines for expired certificates"
+            )
+        stream.write(line)
+        stream.flush()
+        os.fsync(stream.fileno())
     print_line(f"Added to {file}: {revocation.line()}\nRepeat this on each of your other nodes.")
 
 

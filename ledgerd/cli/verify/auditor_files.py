@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, config_errors
 from ledger.storage.durable_files import replace_file
 
 if TYPE_CHECKING:
@@ -106,11 +106,9 @@ def write_checkpoint(path: Path | None, checkpoint: LightCheckpoint | None) -> N
     if path is None or checkpoint is None:
         return
     data = checkpoint_to_json(checkpoint)
-    try:
+    with config_errors("cannot be written", str(path)):
         if not path.exists() or path.read_bytes() != data:
             replace_file(path, data, mode=0o666)
-    except OSError as error:
-        raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
 
 
 def read_earlier_states(texts: Sequence[str], genesis: Genesis) -> list[SeenState]:

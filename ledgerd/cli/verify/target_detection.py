@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ledger.errors import ConfigError, LedgerError, StoreDamaged
+from ledger.errors import ConfigError, LedgerError, StoreDamaged, config_errors
 from ledgerd.cli.common.output import read_file
 from ledgerd.cli.verify.auditor_files import genesis_summary, read_genesis
 from ledgerd.cli.verify.verify_audit import print_message
@@ -77,11 +77,8 @@ def _read_first_bytes(target: str) -> bytes:
     path = Path(target)
     if is_url(target) or not path.is_file():
         return b""
-    try:
-        with path.open("rb") as file:
-            return file.read(64)
-    except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=target) from None
+    with config_errors("cannot be read", target), path.open("rb") as file:
+        return file.read(64)
 
 
 def open_source(target: str, archive: str = "") -> ChainSource:
@@ -134,11 +131,8 @@ def check_kind(target: str, is_kind: Callable[[str], bool], name: str) -> None:
     """
     if is_kind(target):
         return
-    try:
-        with Path(target).open("rb") as file:
-            begin = file.read(64)
-    except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=target) from None
+    with config_errors("cannot be read", target), Path(target).open("rb") as file:
+        begin = file.read(64)
     raise ConfigError(f"the file is not {name}", where=target, hint=_hint_for(begin))
 
 

@@ -18,6 +18,7 @@ from typing import Final
 from ledger.errors import StoreError
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.spool_files import SpoolPosition
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.intake.agent.agent_service import VaultLocation
 from ledgerd.intake.agent.building.emergency_documents import EmergencyDocuments
 from ledgerd.intake.agent.chain_agent import IDLE_S, PACING_MS_MAX, RESUME_POLL_S, AgentSettings, ChainAgent
@@ -106,9 +107,7 @@ class Agent(SpoolService, ChainAgent):
             grown.clear()
             if self._unbuilt_count == 0:
                 is_resting = await self._stop_idle_workers() and not self._waiting.count
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(REST_WORKERS_S if is_resting else IDLE_S):
-                        await grown.wait()
+                await wait_for_event(grown, REST_WORKERS_S if is_resting else IDLE_S)
                 if self._unbuilt_count == 0:
                     await self._clean_spool()
                     if not self._waiting.count:

@@ -15,10 +15,11 @@ from typing import Final, NamedTuple, TypeVar
 
 import structlog
 
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor, DiskUsage, free_bytes, group_by_disk
 from ledgerd.base.runtime.spool_gap import end_gap, open_gap
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.dead_letter_handler import DeadLetterHandler
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
@@ -94,11 +95,9 @@ class AgentService(ABC):
                 stack.callback(vault.close)
             self.vault = vault
             self._outbox, self._waiting = Outbox(vault), PendingDocuments(vault)
-            try:
+            with disk_errors(directory):
                 self._compare_with_vault()
                 self._end_gap()
-            except OSError as error:
-                raise store_error_of(error, directory) from error
             self._close = stack.pop_all().close
         self._build_thread = ThreadPoolExecutor(1, thread_name_prefix="builder")
         self._letter_handler = DeadLetterHandler(
@@ -128,11 +127,9 @@ class AgentService(ABC):
 
     def _report_lost_vault(self) -> None:
         """Report that the vault's database is older than the calls that it was given. Raises StoreError."""
-        try:
+        with disk_errors(self.directory):
             self._open_gap()
             self._end_gap()
-        except OSError as error:
-            raise store_error_of(error, self.directory) from error
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._build_thread, work)
@@ -158,9 +155,7 @@ class AgentService(ABC):
     async def stop(self) -> None:
         """Stop the service. Everything is on disk, and the next start continues from there."""
         self._is_stopping = True
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_tasks(*self._tasks)
         await self._wind_down()
         await asyncio.to_thread(self._letter_handler.close)
         self._log.info("stopped", backlog=self.backlog)

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 from ledger.cdr import Leg, Service
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, config_errors
 from ledger.number_entries import WarningReason
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.spelling import suggest_name
@@ -622,8 +622,6 @@ def _has_nul(value: object) -> bool:
 
 def read_toml(path: Path) -> dict[str, Any]:
     """Parse a TOML file, also if an editor saved it as UTF-16. Raises ConfigError."""
-    try:
+    with config_errors("cannot be read", str(path)):
         data = path.read_bytes()
-    except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=str(path)) from None
     return parse_toml(toml_text(data, str(path)), str(path))

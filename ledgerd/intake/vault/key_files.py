@@ -26,7 +26,7 @@ import re
 import secrets
 from binascii import hexlify, unhexlify
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 from hashlib import sha256
@@ -200,15 +200,13 @@ class KeyFile:
         A file that was written with another secret is no copy.
         """
         count = 0
-        try:
+        with _file_errors(copy):
             layout = layout_of(copy)
             with closing(lines_with_keys(copy)) as lines:
                 while some := set(islice(lines, CHUNK_LINES)):
                     subjects = {unhexlify(line[layout.subject]) for line in some}
                     missing = some.difference(line for _, _, line in self._find_lines(subjects))
                     count += sum(self._is_own(layout, line) for line in missing)
-        except OSError as error:
-            raise _file_error(copy, error) from None
         return count
 
     def _is_own(self, layout: LineLayout, line: bytes) -> bool:
@@ -235,15 +233,13 @@ class KeyFile:
         The empty file stays, because a missing key file is reported as damage.
         """
         self._index.delete()
-        try:
+        with _file_errors(self.path):
             _length_path(self.path).unlink(missing_ok=True)
-        except OSError as error:
-            raise _file_error(self.path, error) from None
         self._replace([])
 
     def _append(self, data: bytes, offset: int) -> None:
         is_new = not self.path.exists()
-        try:
+        with _file_errors(self.path):
             handle = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
             try:
                 # Remove an incomplete line after ``offset``, which a crash during a write may have left.
@@ -255,8 +251,6 @@ class KeyFile:
                 os.close(handle)
             if is_new:
                 sync_directory(self.path.parent)
-        except OSError as error:
-            raise _file_error(self.path, error) from None
         _save_length(self.path, offset + len(data))
 
     def _contents_without(self, erased: set[int]) -> Iterator[bytes]:
@@ -314,12 +308,10 @@ class _KeyLines:
         """The layout of the lines. It is not remembered for a missing or empty file, which may yet be restored."""
         if self._layout is not None:
             return self._layout
-        try:
+        with _file_errors(self._path):
             layout = layout_of(self._path)
             if self._path.exists() and self._path.stat().st_size >= layout.size:
                 self._layout = layout
-        except OSError as error:
-            raise _file_error(self._path, error) from None
         return layout
 
     def forget_layout(self) -> None:
@@ -359,10 +351,8 @@ class _KeyLines:
 
 def _chunks(path: Path, first: int = 0) -> Iterator[KeyChunk]:
     """Yield the chunks of a key file, as by ``chunks_in``. Raises StoreError."""
-    try:
+    with _file_errors(path):
         yield from chunks_in(path, first)
-    except OSError as error:
-        raise _file_error(path, error) from None
 
 
 def _length_path(key_file: Path) -> Path:
@@ -432,10 +422,8 @@ def save_missing_lengths(directory: Path) -> None:
 
 def replace_key_file(path: Path, parts: Iterable[bytes]) -> None:
     """Replace a key file with new contents, durably. No copy of erased keys remains. Raises StoreError."""
-    try:
+    with _file_errors(path):
         replace_file(path, parts)
-    except OSError as error:
-        raise _file_error(path, error) from None
 
 
 def key_file_path(directory: Path, period: str) -> Path:
@@ -445,10 +433,8 @@ def key_file_path(directory: Path, period: str) -> Path:
 
 def months_with_keys(directory: Path) -> list[str]:
     """Return the months that have a key file, the oldest first. Raises StoreError."""
-    try:
+    with _file_errors(directory):
         names = [path.name[5:-6] for path in directory.glob("keys-*.jsonl")]
-    except OSError as error:
-        raise _file_error(directory, error) from None
     return sorted(name for name in names if name != HELD_FILE)
 
 
@@ -475,6 +461,14 @@ def _period_of_day(day: int) -> str:
 def fingerprint(secret: bytes) -> bytes:
     """Return a hash that identifies a secret without revealing it."""
     return sha256(derive_key(secret, "fingerprint")).digest()
+
+
+@contextmanager
+def _file_errors(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise _file_error(path, error) from None
 
 
 def _file_error(path: Path, error: OSError) -> StoreError:

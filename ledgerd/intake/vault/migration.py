@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreDamaged, StoreFull
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.intake.vault.damaged_tables import is_damage, rename_tables
 from ledgerd.intake.vault.hash_index import Notify
 from ledgerd.intake.vault.key_files import (
@@ -94,12 +94,10 @@ def delete_old_key_indexes(directory: Path) -> None:
 
     Raises StoreError.
     """
-    try:
+    with disk_errors(directory):
         for path in directory.glob("keys-*.places*"):
             path.unlink()
         sync_directory(directory)
-    except OSError as error:
-        raise store_error_of(error, directory) from None
 
 
 def migrate_in_place(db: sqlite3.Connection) -> None:

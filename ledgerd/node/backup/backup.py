@@ -16,7 +16,7 @@ from typing import IO, Final
 from consensus.rows import signing_wait_rows
 from ledger.codec import decode
 from ledger.errors import ConfigError, StoreDamaged
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_handle import write_rows
 from ledger.storage.store import WriteBatch
@@ -78,20 +78,17 @@ def check_backup(file: IO[bytes], *, name: str) -> int:
 
 def restore_single_backup(reader: BackupReader, directory: Path) -> None:
     """Restore the backup of one node or agent into a new or empty directory. Raises LedgerError."""
-    try:
-        with restoring(directory) as work:
-            for part, members in groupby(reader.members(), key=lambda member: member.name.partition("/")[0]):
-                if part == "rows":
-                    restore_rows(work, members)
-                    continue
-                for member in members:
-                    # An agent's directory is its spool.
-                    inside = member.name.removeprefix("spool/") if reader.about.kind == "agent" else member.name
-                    write_member(work / inside, member)
-            finish_store(work)
-            mark_gaps(work, reader.about.made_ms)
-    except OSError as error:
-        raise store_error_of(error, error.filename or directory) from error
+    with disk_errors(directory, names_file=True), restoring(directory) as work:
+        for part, members in groupby(reader.members(), key=lambda member: member.name.partition("/")[0]):
+            if part == "rows":
+                restore_rows(work, members)
+                continue
+            for member in members:
+                # An agent's directory is its spool.
+                inside = member.name.removeprefix("spool/") if reader.about.kind == "agent" else member.name
+                write_member(work / inside, member)
+        finish_store(work)
+        mark_gaps(work, reader.about.made_ms)
 
 
 @contextmanager

@@ -17,7 +17,7 @@ from typing import Final
 
 from ledger.codec import Count, Wire, encode
 from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import disk_errors, replace_file
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.intake.vault.vault import Vault
@@ -153,13 +153,11 @@ def copy_sqlite_file(path: Path, copy: Path) -> None:
 def save_spool_path(directory: Path, spool: Path | None) -> None:
     """Save the path of the spool of a node's agent, for backups while the node is stopped. Raises StoreError."""
     note = directory / SPOOL_PATH_FILE
-    try:
+    with disk_errors(note):
         if spool is None:
             note.unlink(missing_ok=True)
         elif read_spool_path(directory) != spool.absolute():
             replace_file(note, os.fsencode(spool.absolute()))
-    except OSError as error:
-        raise store_error_of(error, note) from error
 
 
 def read_spool_path(directory: Path) -> Path | None:

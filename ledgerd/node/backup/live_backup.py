@@ -30,7 +30,7 @@ from typing import BinaryIO, Final
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError
 from ledger.storage import data_directory
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors, store_error_of
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_log_repair import has_zeroed_page
 from ledgerd.base.runtime.control_socket import SOCKET_NAME, socket_address
@@ -245,10 +245,8 @@ def _open_stopped_source(directory: Path, *, with_chain: bool) -> Iterator[Backu
         remains = []
         if damage is not None:
             remains = [file for name in ("db", "segments") for file in list_files(directory, DAMAGED_STORE, name)]
-        try:
+        with disk_errors(directory):
             stack.callback(os.close, data_directory.lock(directory))
-        except OSError as error:
-            raise store_error_of(error, directory) from error
         spool = read_spool_path(directory)
         if spool is not None:
             stack.callback(os.close, _lock_spool(spool, directory / SPOOL_PATH_FILE))
@@ -306,10 +304,8 @@ def _lock_spool(spool: Path, note: Path) -> int:
             where=str(spool),
             hint=f"Mount the disk that contains it. If the spool no longer exists, delete {note}",
         )
-    try:
+    with disk_errors(spool):
         return lock_spool(spool)
-    except OSError as error:
-        raise store_error_of(error, spool) from error
 
 
 def _open_files(stack: ExitStack, parts: list[FileToCopy]) -> dict[str, tuple[BinaryIO, int]]:

@@ -16,7 +16,7 @@ from typing import IO
 
 from ledger.errors import StoreDamaged
 from ledger.genesis import genesis_from_json
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.node.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
 from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
 from ledgerd.node.backup.books_gap import open_books_gap
@@ -134,7 +134,7 @@ def restore_whole_backup(reader: BackupReader, targets: list[Path], *, now_ms: i
 
     Nothing is put in place before the checksums of all files are verified.
     """
-    try:
+    with disk_errors(targets[0], names_file=True):
         with ExitStack() as stack:
             work = [stack.enter_context(restoring(target)) for target in targets]
 
@@ -155,8 +155,6 @@ def restore_whole_backup(reader: BackupReader, targets: list[Path], *, now_ms: i
                 mark_as_restored(folder, reader.about.made_ms, now_ms)
         for target, root in zip(targets, reader.about.roots, strict=True):
             _set_owner(target, root.user)
-    except OSError as error:
-        raise store_error_of(error, error.filename or targets[0]) from error
 
 
 def mark_as_restored(folder: Path, copy_ms: int, now_ms: int) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
-from contextlib import suppress
 from typing import Final
 
 from ledger import merkle
@@ -20,6 +19,7 @@ from ledger.crypto import is_valid_signature
 from ledger.errors import EncodingError
 from ledger.state_entries import KeyEntry
 from ledger.transaction import Transaction, tx_id_of
+from ledgerd.base.runtime.tasks import wait_for_event
 from p2p.limits import BODIES_MAX, GET_TRANSACTIONS_MAX
 from p2p.messages import Bodies, GetBodies, GetTransactions, Message, NotFound, Transactions
 from p2p.peer_scores import PeerId
@@ -108,9 +108,7 @@ class PeerFetcher:
         self._answered.clear()
         if self._clock() >= self._skip_until.get(peer_id, 0.0):
             self._send(peer_id, request)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._answer_s):
-                    await self._answered.wait()
+            await wait_for_event(self._answered, self._answer_s)
             if not self._answered.is_set():
                 self._skip_until[peer_id] = self._clock() + SILENT_S
         self._asked = ()

@@ -14,6 +14,7 @@ from ledger.errors import StoreError
 from ledger.storage.store import Store
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.base.runtime.threads import RunInThread, run_in_thread
 from ledgerd.node.core.store_with_archive import StoreWithArchive
 from p2p.messages import GetBodies, GetPart, GetSnapshot, GetTransactions, Message, Snapshot
@@ -60,11 +61,7 @@ class SnapshotService:
         """Sleep until a request arrives or a timer is due."""
         due_ms = self._server.next_timer_ms()
         delay_s = None if due_ms is None else max(0, due_ms - steady_ms()) / 1000
-        try:
-            async with asyncio.timeout(delay_s):
-                await self._requested.wait()
-        except TimeoutError:
-            pass
+        await wait_for_event(self._requested, delay_s)
         self._requested.clear()
 
 

@@ -18,6 +18,7 @@ from ledger.state.rule_set_cache import RuleSetCache
 from ledger.storage.store import Store
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.tasks import wait_for_event
 from p2p.messages import Message, NoSnapshot, Snapshot, SnapshotPart, Status
 from p2p.peer_scores import PeerId
 from p2p.snapshot_client import NO_PEER, SnapshotClient
@@ -157,11 +158,7 @@ class SnapshotJoin:
     async def _wait(self) -> None:
         """Sleep until a message arrives or a timer is due."""
         due_ms = min(self._log_due_ms, self._client.next_timer_ms() or self._log_due_ms)
-        try:
-            async with asyncio.timeout(max(0, due_ms - steady_ms()) / 1000):
-                await self._wake.wait()
-        except TimeoutError:
-            pass
+        await wait_for_event(self._wake, max(0, due_ms - steady_ms()) / 1000)
         self._wake.clear()
 
     def _log_progress(self) -> None:

@@ -19,7 +19,7 @@ from ledger.crypto import key_id_of
 from ledger.errors import ConfigError
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, genesis_from_json
 from ledger.state.rule_set_cache import RuleInputs
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import disk_errors, replace_file
 from ledgerd.base.http.http_server import HttpServer, listen_error
 from ledgerd.base.http.messages import ROLE
 from ledgerd.base.runtime.c_modules import log_missing_modules
@@ -157,10 +157,8 @@ def _make_vault_scrubber(agent: Agent, spool: Path) -> Scrubber:
     note = spool / SCRUB_PROGRESS_FILE
 
     async def keep(row: bytes) -> None:
-        try:
+        with disk_errors(note):
             await run_in_thread(partial(replace_file, note, row))
-        except OSError as error:
-            raise store_error_of(error, note) from error
 
     kept = note.read_bytes() if note.is_file() else None
     scrubber = Scrubber(

@@ -8,7 +8,6 @@ Source: docs/develop/architecture.md, "Calls in a process of their own".
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import subprocess
 from typing import Final
 
@@ -18,6 +17,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.http.errors import ServiceDown
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.process_channel import start_with_socket
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.node.calls.service.call_client import UPDATE_S, CallClient
 from ledgerd.node.calls.service.call_options import CallOptions
@@ -77,9 +77,7 @@ class CallSupervisor:
     async def run(self) -> None:
         """Restart the process if it ends or hangs, until cancelled or closed."""
         while not self._is_closed:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(UPDATE_S):
-                    await self._ended.wait()
+            await wait_for_event(self._ended, UPDATE_S)
             has_missed = self._remote is not None and self._remote.has_dropped
             is_hanging = has_missed or self._client.actions.silent_updates > SILENT_UPDATES_MAX
             if not self._is_closed and (self._ended.is_set() or is_hanging):

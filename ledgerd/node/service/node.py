@@ -28,6 +28,7 @@ from ledgerd.base.runtime.disk_usage import DiskMonitor
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.node_counters import NodeCounters
 from ledgerd.base.runtime.program_version import program_version
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.node.api.calls.call_endpoints import CallEndpoints
 from ledgerd.node.calls.service.call_client import CallClient
 from ledgerd.node.calls.service.call_service import CallService
@@ -285,10 +286,7 @@ class Node:
         if self._packer is not None:
             self._packer.flush()
         self.events.close()
-        tasks = [*self._helpers, *([self._task] if self._task is not None else [])]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_tasks(*self._helpers, self._task)
 
     # -- submissions -------------------------------------------------------------------------------------------------
 

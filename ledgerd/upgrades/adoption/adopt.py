@@ -21,11 +21,11 @@ import tomlkit
 from ledger.errors import ConfigError, StoreError
 from ledger.genesis import Role
 from ledger.state.state import State
-from ledger.storage.durable_files import FULL, replace_file, store_error_of, sync_directory
+from ledger.storage.durable_files import FULL, locked, replace_file, store_error_of, sync_directory
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.keyfile import edit_tokens, make_private_directory, read_key, write_key
 from ledgerd.carrier.installation.creation import create_carrier
-from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, Chain, locked
+from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, Chain
 from ledgerd.carrier.service.chain_settings import node_config, read_links, read_platform, settlement_options
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.trunks.trunks_file import write_trunks

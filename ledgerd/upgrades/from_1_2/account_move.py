@@ -18,7 +18,7 @@ import msgspec
 
 from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError, StoreError
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import locked, store_error_of, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import make_private_directory, read_key, read_secret
 from ledgerd.carrier.accounts.corrections.reassignment import read_own_records
@@ -26,7 +26,7 @@ from ledgerd.carrier.billing.journal.own_journal import JournalEntry, Move, OwnJ
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.moved_calls import ALL_DAYS, store_moved_calls
 from ledgerd.carrier.billing.link_keys import LinkKeys
-from ledgerd.carrier.installation.directory import Chain, ChainKeys, locked
+from ledgerd.carrier.installation.directory import Chain, ChainKeys
 from ledgerd.carrier.installation.invoice_checks import StoredChecks
 from ledgerd.carrier.installation.own_chains import (
     ACCOUNTS_DIRECTORY,

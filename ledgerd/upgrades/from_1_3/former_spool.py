@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.base.runtime.clock import LedgerClock
 from ledgerd.base.runtime.spool_files import spool_id
 from ledgerd.intake.agent.delivery.outbox import Outbox
@@ -70,14 +70,12 @@ class FormerSpool:
 
     def _delete(self, spool: Spool) -> None:
         directory = spool.directory
-        try:
+        with disk_errors(directory):
             # The cursor goes last, so that after a crash no remaining segment counts as unread.
             for path in (*sorted(directory.glob("*.seg")), directory / "id"):
                 path.unlink(missing_ok=True)
             sync_directory(directory)
             (directory / "cursor").unlink(missing_ok=True)
-        except OSError as error:
-            raise store_error_of(error, directory) from error
         self.close()
 
     def close(self) -> None:

@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, replace_file, sync_directory
 from ledgerd.carrier.accounts.corrections.corrections import ChangedRecord
 from ledgerd.rating.periods import Days
 
@@ -53,25 +53,25 @@ class OpenReroutings:
     @contextmanager
     def carrying_out(self, decision: OpenRerouting) -> Iterator[None]:
         """Store a decision. It stays open unless the ``with`` block succeeds."""
-        with self._converted_errors():
+        with disk_errors(self._path):
             self._path.mkdir(mode=0o700, exist_ok=True)
             sync_directory(self._path.parent)
         with self._locked(fcntl.LOCK_SH):
-            with self._converted_errors():
+            with disk_errors(self._path):
                 replace_file(self._file_of(decision), msgspec.json.encode(decision))
             yield
             self.finish(decision)
 
     def finish(self, decision: OpenRerouting) -> None:
         """Delete a decision whose steps have all been taken."""
-        with self._converted_errors():
+        with disk_errors(self._path):
             self._file_of(decision).unlink(missing_ok=True)
             sync_directory(self._path)
 
     def read(self) -> list[OpenRerouting]:
         """Return the open decisions, the earliest first."""
         decisions = []
-        with self._converted_errors():
+        with disk_errors(self._path):
             for file in self._path.glob("*.json"):
                 try:
                     with suppress(FileNotFoundError):
@@ -93,17 +93,10 @@ class OpenReroutings:
 
     @contextmanager
     def _locked(self, operation: int) -> Iterator[None]:
-        with self._converted_errors():
+        with disk_errors(self._path):
             descriptor = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             fcntl.flock(descriptor, operation)
             yield
         finally:
             os.close(descriptor)
-
-    @contextmanager
-    def _converted_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            raise store_error_of(error, self._path) from None

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
-from contextlib import suppress
 from functools import cache
 from typing import Final
 
@@ -15,10 +14,11 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import LedgerError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import disk_errors, replace_file
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.carrier.accounts.alerts import AlertSender
 from ledgerd.carrier.alarms.alarm_log import Alarm, update_alarms
 from ledgerd.carrier.alarms.credit import CREDIT_KINDS, CREDIT_LOW, find_low_credit, read_allowances, sum_owed
@@ -77,9 +77,7 @@ class AlarmWatch:
             await asyncio.to_thread(self._send, sender)
 
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_S):
-                    await updated.wait()
+            await wait_for_event(updated, POLL_S)
             if updated.is_set():
                 updated.clear()
                 self.detectors.is_idle, self._credit_books, self._changed_ms = False, None, now_ms()
@@ -191,10 +189,8 @@ class AlarmWatch:
         file = self._service.carrier.alarms
         async with self._saving:
             if (alarms := self.alarms) != self._saved:
-                try:
+                with disk_errors(file):
                     await asyncio.to_thread(replace_file, file, msgspec.json.encode(alarms))
-                except OSError as error:
-                    raise store_error_of(error, file) from None
                 self._saved = alarms
 
     def _note_failure(self, step: str, error: Exception) -> None:

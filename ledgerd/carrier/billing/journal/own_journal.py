@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.state.statements import StatementDigest
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors, store_error_of
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.journal import earlier_journals
 from ledgerd.carrier.billing.journal.logged_steps import (
@@ -247,10 +247,8 @@ class OwnJournal:
         return digests
 
     def _list_files(self) -> set[str]:
-        try:
+        with disk_errors(self.path):
             return set(os.listdir(self.path))  # noqa: PTH208
-        except OSError as error:
-            raise store_error_of(error, self.path) from None
 
     def enter_in_log(self) -> None:
         """Enter the steps that the log of the books lacks. A failure is reported by ``check_for_closing``."""

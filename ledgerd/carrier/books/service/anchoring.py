@@ -15,7 +15,7 @@ from ledger.codec import encode
 from ledger.errors import LedgerError, StoreDamaged, StoreError
 from ledger.state.anchors import ANCHORS_SINCE, checkpoint_digest
 from ledger.state_entries import AnchorEntry, CarrierCheckpoint, LogRange
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledger.transaction import Kind
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
@@ -141,10 +141,8 @@ class _CheckpointWriter:
             return next_books_range(self._books, anchor)
         except BooksBehind as error:
             if gap is None or gap.is_of_trunks:
-                try:
+                with disk_errors(home):
                     open_books_gap(home, error.from_ms, now_ms())
-                except OSError as failure:
-                    raise store_error_of(failure, home) from None
         except BooksChanged as error:
             task = ServiceTask("books", error.what.capitalize(), f"{error.hint}.")
         except StoreDamaged:

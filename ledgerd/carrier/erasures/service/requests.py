@@ -20,6 +20,7 @@ from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import Busy, NotFound
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.carrier.billing.legs.trunk_erasure import erase_trunks, find_trunks
 from ledgerd.carrier.erasures.service.prices import keep_prices
@@ -82,9 +83,7 @@ class _Erasures:
             asyncio.get_running_loop().call_later(KEEP_S, self.recent.pop, progress.request_id)
 
     async def cancel(self, _app: web.Application) -> None:
-        if self.task is not None:
-            self.task.cancel()
-            await asyncio.gather(self.task, return_exceptions=True)
+        await cancel_tasks(self.task)
 
 
 _ERASURES: Final = web.AppKey("erasures", _Erasures)

@@ -10,8 +10,9 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError, PeerError
 from ledger.genesis import PRODUCERS_MAX, check_genesis
+from ledger.storage.durable_files import locked
 from ledger.texts import Command, Text
-from ledgerd.carrier.installation.directory import Carrier, Chain, locked
+from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.endpoint import parse_endpoint
 from ledgerd.carrier.installation.invitations.code import Code
 from ledgerd.carrier.installation.invitations.connection import ask_inviter

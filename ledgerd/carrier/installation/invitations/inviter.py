@@ -17,8 +17,9 @@ import msgspec
 
 from ledger.errors import BadSignature, ConfigError
 from ledger.genesis import Genesis, Parameters
+from ledger.storage.durable_files import locked
 from ledgerd.base.http.certificates import read_certificate
-from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, locked
+from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
 from ledgerd.carrier.installation.invitations.messages import (
     PEERS_MAX,

@@ -10,7 +10,7 @@ import msgspec
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import replace_file, store_error_of
+from ledger.storage.durable_files import disk_errors, replace_file
 from ledgerd.base.runtime.keyfile import read_small_file
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings
 from ledgerd.carrier.installation.invitations.messages import REPLY_BYTES_MAX, Offer
@@ -48,10 +48,8 @@ def read_state(file: Path, kind: type[S]) -> S:
 
 def write_state(file: Path, state: msgspec.Struct) -> None:
     """Replace the file of an invitation; the caller holds the lock of its directory. Raises StoreError."""
-    try:
+    with disk_errors(file):
         replace_file(file, msgspec.json.encode(state))
-    except OSError as error:
-        raise store_error_of(error, file) from None
 
 
 def private_chain_with(carrier: Carrier, partner: str) -> Chain | None:

@@ -36,7 +36,7 @@ from ledgerd.carrier.partners.service.rate_review.rated_numbers import (
 from ledgerd.carrier.partners.service.rate_review.routes import EXAMPLE_DECK, PARTNER, NoticeDays, traffic_of
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.handover import cancel_handover, hand_over, own_runner_of
-from ledgerd.carrier.service.json_requests import read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier.trunks.trunks_file import parse_trunk
 from ledgerd.rating.decks.deck_choices import DeckChoices, RateBy
 from ledgerd.rating.schedule.rates import Mode
@@ -114,10 +114,8 @@ async def _save(body: PartnerRequest | PartnerRatesRequest, save: Callable[[Deck
 
 
 async def _in_thread(work: Callable[[], T]) -> T:
-    try:
+    with as_invalid_input((ConfigError,)):
         return await asyncio.to_thread(work)
-    except ConfigError as error:
-        raise FieldError.from_error(error) from None
 
 
 async def post_partner(request: web.Request) -> PartnerSaved:
@@ -214,10 +212,8 @@ async def post_resume(request: web.Request) -> HandoverState:
     service.tokens.require(request, "settle")
     if (runner := own_runner_of(service, partner)) is None:
         raise NotFound("no partner with this name has an account based on your records alone", actual=partner)
-    try:
+    with as_invalid_input((ConfigError,)):
         await asyncio.shield(cancel_handover(service, runner, partner))
-    except ConfigError as error:
-        raise FieldError.from_error(error) from None
     return HandoverState(partner, None)
 
 
@@ -226,10 +222,8 @@ async def post_handover(request: web.Request) -> web.Response:
     service, body = request.app[SERVICE], await read_json(request, HandoverState)
     if (runner := own_runner_of(service, body.partner)) is not None and body.from_ms is not None:
         service.tokens.require(request, "settle")
-        try:
+        with as_invalid_input((ConfigError,)):
             await asyncio.shield(hand_over(service, runner, body.partner, body.from_ms))
-        except ConfigError as error:
-            raise FieldError.from_error(error) from None
     from_ms = None if runner is None else runner.handovers.get(body.partner)
     return json_response(HandoverState(body.partner, from_ms, has_own_account=runner is not None))
 

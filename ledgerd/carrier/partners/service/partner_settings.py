@@ -14,7 +14,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError, FieldError, StoreError
+from ledger.errors import ConfigError, StoreError
 from ledger.texts import Setting
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.routes import Content, Route
@@ -44,7 +44,7 @@ from ledgerd.carrier.partners.rate_drafts import DIRECTIONS
 from ledgerd.carrier.partners.service.rate_review.routes import PARTNER
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.handover import own_runner_of, read_last_call
-from ledgerd.carrier.service.json_requests import read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier.statements.booked_amounts import read_payment_days
 from ledgerd.carrier.trunks.trunks_file import delete_trunks, read_declared_trunks, write_trunks
 from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option
@@ -319,10 +319,8 @@ async def post_settings(request: web.Request) -> PartnerSettings:
     actor = request.app[SERVICE].tokens.require(request, "settle").name
     change = await read_json(request, PartnerChange)
     partner = _Partner(request.app[SERVICE], request.match_info["partner"])
-    try:
+    with as_invalid_input((ConfigError,)):
         await asyncio.shield(partner.change(change, actor))
-    except ConfigError as error:
-        raise FieldError.from_error(error) from None
     return partner.read()
 
 
@@ -331,10 +329,8 @@ async def post_removal(request: web.Request) -> PartnerSettings:
     actor = request.app[SERVICE].tokens.require(request, "settle").name
     partner = _Partner(request.app[SERVICE], request.match_info["partner"])
     settings = partner.read()
-    try:
+    with as_invalid_input((ConfigError,)):
         await asyncio.shield(partner.remove(request.app[MONEY].books.read(), actor))
-    except ConfigError as error:
-        raise FieldError.from_error(error) from None
     return settings
 
 

@@ -14,8 +14,9 @@ import msgspec
 import structlog
 
 from ledger.errors import ConfigError, LedgerError
+from ledger.storage.durable_files import locked
 from ledgerd.base.runtime.keyfile import make_private_directory
-from ledgerd.carrier.installation.directory import Carrier, locked
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.sources.service.import_messages import ImportJob, ImportReport
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.profiles import Profile, format_profile, parse_profile, read_profile

@@ -24,6 +24,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.tasks import cancel_tasks, wait_for_event
 from ledgerd.carrier.accounts.corrections.corrections import RECORDS_MAX, ChangedRecord, send_changed_records
 from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
 from ledgerd.carrier.billing.sums.account_calls import require_calls
@@ -75,9 +76,7 @@ class Undoer:
 
     async def stop(self, _app: web.Application) -> None:
         """Stop. The next start continues."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await cancel_tasks(self._task)
 
     async def begin(self, number: int, *, reason: str, actor: str) -> None:
         """Note that a file is to be undone, unless it is being undone. Raises LedgerError."""
@@ -94,9 +93,7 @@ class Undoer:
             with suppress(StoreError):
                 files = await self._service.read_router(lambda router: router.sources.files.files())
                 is_delayed = not all([await self._attempt(file) for file in files.values() if file.is_undoing])
-            with suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_S if is_delayed else None):
-                    await self._due.wait()
+            await wait_for_event(self._due, RETRY_S if is_delayed else None)
 
     async def _attempt(self, file: SourceFile) -> bool:
         """Take the remaining steps of an undo; return False if it has to be tried again."""

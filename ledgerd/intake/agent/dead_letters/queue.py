@@ -30,7 +30,7 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import store_error_of, sync_directory, write_all
+from ledger.storage.durable_files import disk_errors, sync_directory, write_all
 from ledgerd.intake.agent.call_counts import CORRECTED, DROPPED, ERASED_LETTER, RETRIED, CallCount, CountChanges
 from ledgerd.intake.cdr.call_routes import account_of_slip, only_counted, slip_for_corrected
 from ledgerd.intake.cdr.platforms.base import DocumentKind
@@ -173,10 +173,8 @@ class DeadLetterQueue:
         self._closed: dict[tuple[int, str, str], CallCount] = {}
         self._end = 0
         self._fd = -1
-        try:
+        with disk_errors(self._directory):
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        except OSError as error:
-            raise store_error_of(error, self._directory) from error
         self.refresh()
 
     def __len__(self) -> int:
@@ -202,10 +200,8 @@ class DeadLetterQueue:
         return list(self._closed.values())
 
     def _read_line(self, place: _OpenDeadLetter) -> bytes:
-        try:
+        with disk_errors(self._path):
             return os.pread(self._fd, place.length, place.offset)
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
 
     def add(self, letters: Sequence[QueueEvent]) -> int:
         """Append events to the file, durably; return how many.
@@ -291,7 +287,7 @@ class DeadLetterQueue:
 
     def refresh(self) -> None:
         """Read the lines that other processes have appended. Raises StoreError."""
-        try:
+        with disk_errors(self._path):
             self._reopen_if_replaced()
             if self._fd < 0:
                 return
@@ -301,8 +297,6 @@ class DeadLetterQueue:
                 while (line := file.readline()).endswith(b"\n"):
                     self._apply_line(line, self._end)
                     self._end += len(line)
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
 
     def _reopen_if_replaced(self) -> None:
         """Open the file again if another process has replaced it, as a starting agent does."""
@@ -372,7 +366,7 @@ class DeadLetterQueue:
         temporary = self._path.with_suffix(".new")
         with self._locked():
             self.refresh()
-            try:
+            with disk_errors(self._path):
                 with temporary.open("wb") as file:
                     os.fchmod(file.fileno(), 0o600)
                     file.writelines(msgspec.json.encode(sum_event(count)) + b"\n" for count in self._closed.values())
@@ -387,30 +381,23 @@ class DeadLetterQueue:
                 # lost.
                 temporary.rename(self._path)
                 sync_directory(self._directory)
-            except OSError as error:
-                raise store_error_of(error, self._path) from error
             self.refresh()
 
     def _append(self, letters: Sequence[QueueEvent]) -> None:
         data = b"".join(msgspec.json.encode(letter) + b"\n" for letter in letters)
-        with self._locked():
+        with self._locked(), disk_errors(self._path):
+            fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
-                fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-                try:
-                    _append_durably(fd, data)
-                finally:
-                    os.close(fd)
-                sync_directory(self._directory)
-            except OSError as error:
-                raise store_error_of(error, self._path) from error
+                _append_durably(fd, data)
+            finally:
+                os.close(fd)
+            sync_directory(self._directory)
         self.refresh()
 
     @contextlib.contextmanager
     def _locked(self) -> Iterator[None]:
-        try:
+        with disk_errors(self._directory / "LOCK"):
             fd = os.open(self._directory / "LOCK", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        except OSError as error:
-            raise store_error_of(error, self._directory / "LOCK") from error
         try:
             fcntl.flock(fd, fcntl.LOCK_EX)
             yield

@@ -16,7 +16,6 @@ Source: docs/connect/agent.md, "What delivery promises".
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import sqlite3
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -33,6 +32,7 @@ from ledger.codec import decode
 from ledger.errors import StoreError
 from ledger.transaction import Transaction
 from ledgerd.base.runtime.clock import LedgerClock, now_ms
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.dead_letters.queue import AddDeadLetters, DeadLetter
 from ledgerd.intake.agent.delivery.node_answers import (
@@ -228,9 +228,7 @@ class Delivery:
             try:
                 if await work():
                     continue
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(EMPTY_QUEUE_PAUSE_S if self._is_resting else IDLE_S):
-                        await self._grown.wait()
+                await wait_for_event(self._grown, EMPTY_QUEUE_PAUSE_S if self._is_resting else IDLE_S)
                 self._grown.clear()
             except StoreError as error:
                 self._log.error("outbox: access failed", error=error.sentence())

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from ledger.errors import ConfigError
+from ledger.errors import config_errors
 from ledgerd.base.tables.encodings import decode_lenient
 
 CONFIG_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -31,11 +31,8 @@ class CallSource:
 
 def read_config(path: Path) -> str:
     """Return the text of a configuration file. Raises ConfigError."""
-    try:
-        with path.open("rb") as file:
-            return decode_lenient(file.read(CONFIG_BYTES_MAX))
-    except OSError as error:
-        raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
+    with config_errors("cannot read the file", str(path)), path.open("rb") as file:
+        return decode_lenient(file.read(CONFIG_BYTES_MAX))
 
 
 def database_source(description: str, address: str, password: str, notes: tuple[str, ...] = ()) -> CallSource:

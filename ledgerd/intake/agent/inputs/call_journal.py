@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledger.storage.durable_files import replace_file, store_error_of, write_all
+from ledger.storage.durable_files import disk_errors, store_file, write_all
 from ledger.util.time_units import HOUR_MS
 from ledgerd.intake.agent.inputs.journal_1_0 import ReleasedCall, to_leg
 from ledgerd.intake.cdr.platforms.hep_cdrs import make_cdr
@@ -123,7 +123,7 @@ class CallJournal:
         lines = self._encrypt(changes)
         if not lines:
             return
-        try:
+        with disk_errors(self._path):
             file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
             try:
                 # There is also a line break at the start, because an agent that was killed may have left an incomplete
@@ -131,8 +131,6 @@ class CallJournal:
                 write_all(file, b"\n" + b"\n".join(lines) + b"\n", os.fstat(file).st_size)
             finally:
                 os.close(file)
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
         self._lines += len(lines)
 
     def needs_rewrite(self, calls: int, now_ms: int) -> bool:
@@ -143,10 +141,7 @@ class CallJournal:
         """Replace the contents. Raises StoreError."""
         # Traces come first, because a trace ends an earlier line's leg with the same Call-ID and tag.
         lines = self._encrypt([*saved.traces, *saved.legs, *saved.cdrs])
-        try:
-            replace_file(self._path, b"\n".join(lines) + b"\n")
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
+        store_file(self._path, b"\n".join(lines) + b"\n")
         self._lines, self._written_ms = 0, now_ms
 
     def _encrypt(self, entries: Iterable[Entry]) -> list[bytes]:
@@ -155,10 +150,8 @@ class CallJournal:
         return [base64.b64encode(encrypt(_encode(entry), _ASSOCIATED_DATA)) for entry in kept]
 
     def _read_entries(self) -> list[Entry]:
-        try:
+        with disk_errors(self._path):
             lines = self._path.read_bytes().splitlines() if self._path.exists() else []
-        except OSError as error:
-            raise store_error_of(error, self._path) from error
         entries: list[Entry] = []
         keys_by_branch: dict[bytes, int] = {}
         for line in filter(None, lines):

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.spool_gap import reread_from_ms
 from ledgerd.intake.agent.inputs.position_file import PositionFile
 from ledgerd.intake.kafka.clients import Consumer, Partition, wait_for_answer
@@ -80,10 +80,8 @@ class SavedOffsets:
         """Read the file, unless that was done before."""
         if self._is_loaded:
             return
-        try:
+        with disk_errors(self._file.path):
             saved = await asyncio.to_thread(self._file.read)
-        except OSError as error:
-            raise store_error_of(error, self._file.path) from error
         if saved is not None and (saved.topic, saved.group) == (self._saved.topic, self._saved.group):
             self._saved = saved
         self._from_ms = 0 if self._file.is_damaged else reread_from_ms(self._file.path.parent.parent)
@@ -107,10 +105,8 @@ class SavedOffsets:
         )
         if not offsets or saved == self._saved:
             return
-        try:
+        with disk_errors(self._file.path):
             await asyncio.to_thread(self._file.write, saved)
-        except OSError as error:
-            raise store_error_of(error, self._file.path) from error
         self._saved = saved
 
     def note_committed(self, offsets: Mapping[Partition, int]) -> None:

@@ -15,6 +15,7 @@ import structlog
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.durable_files import store_error_of
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.intake.agent.inputs.table_reconciliation import Reconciliation
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.sip.tracker import MessageCounts
@@ -121,9 +122,7 @@ class Watches:
 
     async def stop(self) -> None:
         """Stop all watches. Half-read files are read again at the next start."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_tasks(*self._tasks)
         await asyncio.gather(*(watch.close() for watch in self.watches))
 
     async def _run(self, watch: Watch) -> None:

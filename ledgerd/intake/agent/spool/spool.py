@@ -31,7 +31,7 @@ from types import MappingProxyType
 from typing import Final
 
 from ledger.errors import EncodingError, StoreDamaged, StoreFull
-from ledger.storage.durable_files import store_error_of, sync_directory, write_all
+from ledger.storage.durable_files import disk_errors, store_error_of, sync_directory, write_all
 from ledgerd.base.runtime.spool_files import SpoolPosition, check_or_write_format, lock_spool, read_cursor, write_cursor
 from ledgerd.intake.agent.spool.frames import (
     FRAME_BYTES_MAX,
@@ -145,16 +145,12 @@ class Spool:
         self._fd = self._fd_segment = -1
         self._segments: list[int] = []
         self._cursor = self._end = SpoolPosition(1, 0, 1)
-        try:
+        with disk_errors(directory):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._lock = lock_spool(directory)
-        except OSError as error:
-            raise store_error_of(error, directory) from error
         try:
-            self._open()
-        except OSError as error:
-            self.close()
-            raise store_error_of(error, directory) from error
+            with disk_errors(directory):
+                self._open()
         except BaseException:
             self.close()
             raise
@@ -329,10 +325,8 @@ class Spool:
     ) -> SpoolPosition:
         """Return the position of the next intact frame, and report the skipped bytes as damaged."""
         path = self._path(position.segment)
-        try:
+        with disk_errors(path):
             data = _read(path, position.offset, stop - position.offset)
-        except OSError as error:
-            raise store_error_of(error, path) from error
         skipped, header = find_next_frame(data, position.offset)
         after = (
             SpoolPosition(position.segment, position.offset + skipped, header.sequence)
@@ -356,13 +350,11 @@ class Spool:
                     position = SpoolPosition(following, 0, following)
             passed = [segment for segment in self._segments if segment < position.segment]
         self._cursor = position
-        try:
+        with disk_errors(self.directory / "cursor"):
             write_cursor(self.directory, position)
             for segment in passed:
                 # Only after the cursor is on disk: after a crash here, the next start deletes the file.
                 self._path(segment).unlink(missing_ok=True)
-        except OSError as error:
-            raise store_error_of(error, self.directory / "cursor") from error
         with self._mutex:
             self._segments = [segment for segment in self._segments if segment >= position.segment]
 

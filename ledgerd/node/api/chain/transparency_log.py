@@ -27,6 +27,7 @@ from ledgerd.audit.transparency_log.tiles import Tile, parse_tile, tile_bytes
 from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import NotConfigured, NotFound
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas.chain import Cosigned
 from ledgerd.node.api.chain.checkpoints import NOTES_ROW, SignedCheckpoints
 from ledgerd.node.api.context import CONTEXT, Context
@@ -64,8 +65,7 @@ async def _run_merkle_tree_updates(app: web.Application) -> AsyncIterator[None]:
     context = app[CONTEXT]
     task = run_in_background(_compute_missing_roots(context))
     yield
-    task.cancel()
-    await asyncio.gather(task, return_exceptions=True)
+    await cancel_tasks(task)
     # Wait for a step that still runs in its thread, because the store is about to be closed.
     await asyncio.to_thread(context.reader.history.count_missing_roots, 0)
 

@@ -27,6 +27,7 @@ from ledger.util.time_units import MINUTE_MS
 from ledgerd.audit.proofs.final_block import read_headers
 from ledgerd.audit.proofs.voting_sets import genesis_voting_set
 from ledgerd.base.runtime.logs import run_in_background
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas import explorer as schemas
 from ledgerd.intake.cdr.platforms.quality.codec_values import has_published_values
 from ledgerd.node.api import views
@@ -76,9 +77,7 @@ async def _run_statistics(app: web.Application) -> AsyncIterator[None]:
         run_in_background(keep_slot_history_updated(app[SLOT_HISTORY], node)),
     ]
     yield
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)
+    await cancel_tasks(*tasks)
     # Wait for a step that still runs in its thread, because the store is about to be closed.
     await asyncio.to_thread(chain_statistics.close)
 

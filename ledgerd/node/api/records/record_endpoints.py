@@ -14,6 +14,7 @@ from aiohttp import hdrs, web
 from ledger.errors import FieldError
 from ledgerd.base.runtime.logs import run_in_background
 from ledgerd.base.runtime.spelling import suggest_name
+from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas.records import RecordPage
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.node.api.records.filters import Filters, read_filters
@@ -47,8 +48,7 @@ async def _run_table(app: web.Application) -> AsyncIterator[None]:
     upkeep = Upkeep(table, Retention(parts.records_retention_ms, parts.records_archive), parts.now_ms)
     task = run_in_background(keep_table_updated(table, upkeep))
     yield
-    task.cancel()
-    await asyncio.gather(task, return_exceptions=True)
+    await cancel_tasks(task)
     # A step may be under way in its thread, on a store that is about to be closed.
     await asyncio.to_thread(table.close)
     app[QUERIES].close()

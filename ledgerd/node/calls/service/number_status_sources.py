@@ -16,7 +16,7 @@ from typing import Final
 import aiohttp
 import msgspec
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, config_errors
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.logs import get_log, run_in_background
@@ -67,11 +67,8 @@ def use_number_status_source(stack: AsyncExitStack, source: str, responder: Numb
 
 def _is_database(path: Path) -> bool:
     """Return whether a file is an SQLite database. Raises ConfigError if it cannot be read."""
-    try:
-        with path.open("rb") as file:
-            return file.read(len(SQLITE_HEAD)) == SQLITE_HEAD
-    except OSError as error:
-        raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
+    with config_errors("cannot read the file", str(path)), path.open("rb") as file:
+        return file.read(len(SQLITE_HEAD)) == SQLITE_HEAD
 
 
 class NumberStatusFile:

@@ -14,7 +14,7 @@ from typing import Final
 
 from aiohttp import web
 
-from ledger.errors import ConfigError, EncodingError
+from ledger.errors import EncodingError, config_errors
 from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, read_body
 from ledgerd.base.http.certificates import ServerCertificate
 from ledgerd.base.http.connection_limits import PortLimits, PortListener
@@ -77,10 +77,8 @@ class PlacementService:
         """Listen; return the port. Raises ConfigError."""
         await self._runner.setup()
         assert self._runner.server is not None
-        try:
+        with config_errors("cannot listen", f"stir_cps_listen {address}"):
             server = await self._listener.open(self._runner.server, address.host, address.port, tls)
-        except OSError as error:
-            raise ConfigError(f"cannot listen: {error.strerror}", where=f"stir_cps_listen {address}") from None
         self._server = server
         return int(server.sockets[0].getsockname()[1])
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -17,6 +16,7 @@ from ledger.errors import BadSignature, FieldError
 from ledgerd.base.http.errors import ServiceDown
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.node.calls.lookup_limits import LookupLimits
 from ledgerd.node.calls.messages import (
@@ -107,9 +107,7 @@ class UserRegistrations:
         carrier = self._carrier_of(digits)
         if carrier and carrier != self._member_id():
             lookup = self._look_up(carrier, digits)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_s):
-                    await lookup.is_done.wait()
+            await wait_for_event(lookup.is_done, wait_s)
             lookup.is_done.set()
         return self.find_known(digits)
 
