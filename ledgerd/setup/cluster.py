@@ -16,9 +16,9 @@ import msgspec
 import tomlkit
 
 from ledger.crypto import PrivateKey
-from ledger.errors import ConfigError, config_errors
+from ledger.errors import ConfigError
 from ledger.genesis import Genesis, Parameters, genesis_to_json
-from ledgerd.base.runtime.keyfile import new_secret, new_token, read_key, read_tokens, write_key, write_private
+from ledgerd.base.runtime.keyfile import new_secret, new_token, read_key, write_key, write_private
 from ledgerd.intake.config.options import Address
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports
@@ -64,32 +64,6 @@ class ClusterNode:
     def url(self) -> str:
         """Return the base address of the API."""
         return f"http://{self.api}"
-
-
-@dataclass(frozen=True, slots=True)
-class ClusterAgent:
-    """The files and address of an agent that signs for a member."""
-
-    member_id: str
-    home: Path
-    listen: Address
-    token: str
-    """Bearer token for proxies that submit CDRs."""
-
-    @property
-    def config(self) -> Path:
-        """Return the path of the TOML file for ``ledger-agent run --config``."""
-        return self.home / "agent.toml"
-
-    @property
-    def spool(self) -> Path:
-        """Return the path of the spool directory."""
-        return self.home / "spool"
-
-    @property
-    def url(self) -> str:
-        """Return the base address, to which proxies post CDRs."""
-        return f"http://{self.listen}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,36 +142,6 @@ def add_member_node(cluster: Cluster, member_id: str) -> ClusterNode:
     return node
 
 
-def add_agent(cluster: Cluster, node: ClusterNode) -> ClusterAgent:
-    """Write the files of an agent that signs for the member of ``node``; return the agent.
-
-    The agent's token is added to each node's token file. Raises ConfigError if a file already exists.
-    """
-    home = cluster.directory / f"{node.member_id}-agent"
-    with config_errors("cannot create the directory", str(home)):
-        home.mkdir(mode=0o700)
-    for_nodes, known_to_nodes = new_token("agent", ["submit"])
-    for place in cluster.nodes:
-        tokens = [*read_tokens(place.home / "tokens.json"), known_to_nodes]
-        (place.home / "tokens.json").write_bytes(msgspec.json.encode(tokens) + b"\n")
-    for_proxies, known_to_agent = new_token("proxy", ["submit"])
-    write_private(home / "node-token", for_nodes.encode() + b"\n")
-    write_private(home / "ingest-tokens.json", msgspec.json.encode([known_to_agent]) + b"\n")
-    agent = ClusterAgent(node.member_id, home, Address(HOST, free_ports(1)[0]), for_proxies)
-    values = {
-        "listen": str(agent.listen),
-        "spool": str(agent.spool),
-        "nodes": [node.url, *(other.url for other in cluster.nodes if other != node)],
-        "genesis": str(cluster.genesis_file),
-        "submit_key": str(node.home / "submit.pem"),
-        "member_secret": str(node.home / "secret"),
-        "token_file": str(home / "node-token"),
-        "ingest_tokens": str(home / "ingest-tokens.json"),
-    }
-    write_private(agent.config, _format_toml(values, node.grid_zone).encode())
-    return agent
-
-
 def _write_node_directory(
     home: Path, keys: tuple[PrivateKey, PrivateKey, PrivateKey], api: Address, listen: Address, grid_zone: str
 ) -> ClusterNode:
@@ -234,9 +178,4 @@ def _node_toml(node: ClusterNode, genesis: Path, peers: list[str], *, is_joining
         values["allow_plaintext"] = True
     if is_joining:
         values["await_admission"] = True
-    return _format_toml(values, node.grid_zone)
-
-
-def _format_toml(values: Mapping[str, object], grid_zone: str) -> str:
-    """Return options and the section ``[energy]`` as TOML."""
-    return tomlkit.dumps({**values, "energy": {**ENERGY, "grid_zone": grid_zone}})
+    return tomlkit.dumps({**values, "energy": {**ENERGY, "grid_zone": node.grid_zone}})

@@ -14,6 +14,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from harness.local_processes import LocalNode, stop_all
+
 from benchmarks.aged_chain import BLOCK_RECORDS, aged_cluster, endless_batches, sign_as_member
 from benchmarks.load import Load
 from benchmarks.processes import own_bytes, pid_of, rss_bytes
@@ -24,7 +26,6 @@ from ledger.errors import LedgerError
 from ledgerd.audit.archive.archive_file import HEIGHTS_PER_FILE
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster
-from ledgerd.setup.local_processes import LocalNode, stop_all
 
 BEST_S = scaled(10.0, 0.5)
 """How long the node is asked for all that it can do; half of that is sealed while it archives."""

@@ -11,6 +11,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
+from harness.local_processes import LocalNode
 from harness.synthetic_records import Traffic, generate_records
 
 from benchmarks.processes import cpu_s, pid_of, running_cluster
@@ -35,7 +36,6 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
-from ledgerd.setup.local_processes import LocalNode
 from p2p.messages import Announce, GetHeaders, GetTransactions, Message, PeerAddress, Peers, Transactions, Votes
 from p2p.transport import Transport, TransportConfig
 

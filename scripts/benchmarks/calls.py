@@ -16,6 +16,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from harness.local_processes import LocalNode
+
 from benchmarks.call_load import PATIENCE_S, REFUSED, CallLoad, Carrier, Seen, number_list
 from benchmarks.four_nodes import UNFINAL_RECORDS_MAX, sign_for
 from benchmarks.load import Load, percentile
@@ -33,7 +35,6 @@ from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import LocalNode
 
 PREFIXES: Final = ("4420", "4930", "3314", "3906")
 """Numbers of each carrier."""

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
+from harness.local_processes import LocalNode, stop_all
 
 from benchmarks.processes import pid_of
 from benchmarks.report import Figure
@@ -25,7 +26,6 @@ from ledger.crypto import PrivateKey
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 
 RECORDS = scaled(1_000_000, 4_000)
 ROUNDS = scaled(3, 1)

@@ -14,6 +14,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness.local_processes import STOP_SECONDS
+
 from benchmarks.chromium import Browser, Page, find_chromium, running_chromium
 from benchmarks.processes import cpu_s
 from benchmarks.report import Figure
@@ -26,7 +28,6 @@ from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.intake.config.options import NodeConfig
 from ledgerd.setup.development import make_development_chain
 from ledgerd.setup.free_ports import HOST, free_ports
-from ledgerd.setup.local_processes import STOP_SECONDS
 
 RECORDS = scaled(2_000_000, 2_000)
 LOAD_S = 180.0

@@ -8,6 +8,8 @@ from collections import deque
 from collections.abc import Iterable
 from pathlib import Path
 
+from harness.local_processes import LocalNode
+
 from benchmarks.load import Load, percentile
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
@@ -17,7 +19,6 @@ from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster
-from ledgerd.setup.local_processes import LocalNode
 
 NODES = 4
 LOAD_S = sized_s(60.0, 0.5)

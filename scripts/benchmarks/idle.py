@@ -8,11 +8,12 @@ import tempfile
 import time
 from pathlib import Path
 
+from harness.local_processes import STOP_SECONDS
+
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledgerd.setup.free_ports import HOST, free_ports
-from ledgerd.setup.local_processes import STOP_SECONDS
 
 SETTLE_S = scaled(5.0, 0.1)
 """After the start: connections, first status, conformance vectors."""

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import aiohttp
 import msgspec
+from harness.local_processes import LocalNode
 
 from benchmarks.four_nodes import sign_for
 from benchmarks.load import GROUP_BATCHES, PAUSE_S, Load, percentile
@@ -19,7 +20,6 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from benchmarks.traffic import STEADY_RECORDS, prepare_records
 from ledgerd.setup.cluster import Cluster, ClusterNode
-from ledgerd.setup.local_processes import LocalNode
 
 TIMES = 5
 RECORDS = STEADY_RECORDS

@@ -10,6 +10,8 @@ from collections import deque
 from pathlib import Path
 from typing import Final
 
+from harness.local_processes import LocalNode
+
 from benchmarks import single_posts, single_records
 from benchmarks.four_nodes import NODES, WINDOW_RECORDS, sign
 from benchmarks.load import Load
@@ -21,7 +23,6 @@ from benchmarks.solo import fill_chain, make_chain
 from benchmarks.way import PLATFORMS, beside_a_node, make_bodies
 from benchmarks.way import measure as measure_way
 from ledgerd.setup.cluster import Cluster
-from ledgerd.setup.local_processes import LocalNode
 
 LOAD_S: Final = scaled(20.0, 0.5)
 ALONE: Final = scaled(10, 1)

@@ -11,10 +11,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from harness.local_processes import LEDGERD, LocalNode, stop_all
+
 import ledger
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster, make_cluster
-from ledgerd.setup.local_processes import LEDGERD, LocalNode, stop_all
 
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")

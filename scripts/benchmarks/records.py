@@ -11,6 +11,7 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 import msgspec
+from harness.local_processes import LocalNode, stop_all
 
 from benchmarks.processes import cpu_s, pid_of, run_python
 from benchmarks.report import Figure
@@ -22,7 +23,6 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 
 SIZES = scaled((100_000, 1_000_000), (500, 1_000))
 KEYS = {

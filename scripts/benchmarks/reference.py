@@ -13,7 +13,7 @@ from benchmarks.solo import fill_chain
 from benchmarks.traffic import prepare_records
 from ledger.genesis import genesis_to_json
 from ledger.storage.leveldb import LevelStore
-from ledgerd.audit.chain.export import write_export
+from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.reference.chain import verify_export
 
 RECORDS = scaled(100_000, 1_000)
@@ -53,7 +53,7 @@ def measure_reference() -> ReferenceTimes:
         store = LevelStore(data)
         try:
             with export.open("wb") as file:
-                write_export(store, filled.genesis, file)
+                file.writelines(export_chain(store, filled.genesis))
         finally:
             store.close()
         started, cpu_started = time.perf_counter(), time.process_time()

@@ -17,6 +17,8 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from harness.cluster_agents import ClusterAgent, add_agent
+from harness.local_processes import LocalAgent, LocalNode, LocalProcess, LocalSettlement, stop_all
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
@@ -31,8 +33,7 @@ from ledgerd.carrier.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
-from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, make_cluster
-from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, LocalSettlement, stop_all
+from ledgerd.setup.cluster import ClusterNode, make_cluster
 
 CALLS: Final = scaled(20, 1)
 SEEN_TARGET_S: Final = 2

@@ -13,11 +13,11 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from harness.local_processes import LocalNode
 from harness.warm_start import start_program
 
 from chaoslab.releases import Release
 from ledgerd.setup.cluster import ClusterNode
-from ledgerd.setup.local_processes import LocalNode
 
 DISK_MIB: Final = 512
 """Takes a chain of some hours. It is memory that is used only as far as files are there."""

@@ -14,6 +14,7 @@ from statistics import median
 from typing import Final
 
 import msgspec
+from harness.local_processes import stop_all
 from harness.stage import NotHeld, Screen, held
 
 from chaoslab import plan
@@ -28,7 +29,6 @@ from chaoslab.releases import Release
 from ledger.errors import LedgerError
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import stop_all
 
 NAMES: Final = ("alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta")
 BACK_SLOTS: Final = 5

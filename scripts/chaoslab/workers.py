@@ -26,6 +26,7 @@ from random import Random
 from typing import Any, Final
 
 from harness.kafka_broker import KafkaBroker, why_no_broker
+from harness.local_processes import LocalNode
 from harness.reference_carrier.installation import add_partner, chain_path
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import REGION, Partner, Shape, make_partners
@@ -41,7 +42,6 @@ from ledgerd.carrier.installation.directory import CarrierSettings
 from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.remote import ApiFault, Client
 from ledgerd.setup.free_ports import HOST, free_ports
-from ledgerd.setup.local_processes import LocalNode
 
 WORKERS: Final = 3
 WITHOUT_RATES: Final = "worker-2"

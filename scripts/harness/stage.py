@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
 
+from harness.local_processes import LocalNode, LocalProcess, stop_all
 from ledger.errors import LedgerError
-from ledgerd.setup.local_processes import LocalNode, LocalProcess, stop_all
 
 EQUIVOCATOR = (str(Path(__file__).parents[1] / "demos" / "equivocator.py"),)
 STEP_SECONDS = 90.0

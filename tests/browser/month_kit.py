@@ -15,12 +15,13 @@ from decimal import Decimal
 from pathlib import Path
 
 import msgspec
+from harness.cluster_agents import add_agent
+from harness.local_processes import stop_all
 from playwright.async_api import Locator, Page, expect
 
 from ledgerd.base.runtime.keyfile import new_token, read_tokens
-from ledgerd.setup.cluster import add_agent, make_cluster
+from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import Settling
 from tests.integration.cluster_kit import WarmAgent, WarmNode, wall_ms

@@ -7,12 +7,13 @@ import re
 
 import msgspec
 import pytest
+from harness.cluster_agents import add_agent
+from harness.local_processes import stop_all
 from playwright.async_api import expect
 
 from ledgerd.base.runtime.keyfile import new_token, read_tokens
-from ledgerd.setup.cluster import add_agent, make_cluster
+from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import stop_all
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import (
     ADDRESSES,

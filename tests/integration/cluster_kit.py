@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
+from harness.local_processes import LocalAgent, LocalNode, LocalProcess, stop_all
 from harness.synthetic_records import Traffic, generate_records
 from harness.warm_start import start_program
 
@@ -21,7 +22,6 @@ from ledger.transaction import make_transaction, tx_id_of
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, stop_all
 
 MEMBERS = ("alpha", "beta", "gamma", "delta")
 HOUR_MS = 3_600_000

@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 import pytest
+from harness.local_processes import LocalNode
 
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, Role, chain_id_of
 from ledger.state.state import genesis_state
 from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import Cluster, ClusterNode
-from ledgerd.setup.local_processes import LocalNode
 from p2p.messages import Message
 from p2p.transport import Transport, TransportConfig
 from tests.waiting import WAIT_S, wait_until

@@ -11,14 +11,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from harness.cluster_agents import add_agent
+from harness.local_processes import stop_all
 from harness.warm_commands import warm_commands
 from harness.warm_start import run_program
 from msgspec.structs import replace
 
 from ledger.crypto import PrivateKey
-from ledgerd.setup.cluster import ClusterNode, add_agent, make_cluster
+from ledgerd.setup.cluster import ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import WarmAgent, WarmNode, post, wall_ms
 from tests.integration.typed_commands import Terminal
 from tests.manual import read_page

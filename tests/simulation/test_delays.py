@@ -12,6 +12,7 @@ from consensus.engine_output import BlockFinal, Event
 from ledgerd.node.simulator.cluster import Simulation
 from ledgerd.node.simulator.network import NetworkFaults
 from ledgerd.node.simulator.node import SimNode
+from ledgerd.node.simulator.plan import draw_plan
 from ledgerd.node.simulator.plan_events import SubmitRecords
 from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS
 
@@ -21,7 +22,7 @@ SLOTS = 24
 
 def final_blocks(producers: int, way_ms: int, plan: Callable[[Simulation], None]) -> list[tuple[int, int]]:
     """Run a cluster; return for each final block when its slot began, and when it was final at the last node."""
-    simulation = Simulation.without_faults(producers)
+    simulation = Simulation(draw_plan(1, producers, frozenset(), slots=0, peering=False))
     simulation.network.faults = NetworkFaults(delay_min_ms=way_ms, delay_max_ms=way_ms)
     told: dict[int, list[int]] = {}
     on_event = simulation.watch.on_event

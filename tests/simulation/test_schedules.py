@@ -133,7 +133,7 @@ def test_same_seed_same_transcript(peering: bool) -> None:
 
 def quiet_cluster(producers: int) -> Simulation:
     """Return a started cluster with good weather and no traffic."""
-    simulation = Simulation.without_faults(producers)
+    simulation = Simulation(draw_plan(1, producers, frozenset(), slots=0, peering=False))
     simulation.start()
     return simulation
 

@@ -101,11 +101,6 @@ def export_finality(finality: RawFinality) -> Iterator[bytes]:
     yield make_frame(FrameType.END, b"")
 
 
-def write_export(store: Store, genesis: Genesis, file: BinaryIO) -> int:
-    """Write the export of a store's final chain; return its size."""
-    return sum(file.write(piece) for piece in export_chain(store, genesis))
-
-
 class ExportReader(FrameReader):
     """Reads an export from a stream, one block at a time.
 

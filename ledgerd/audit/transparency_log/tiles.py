@@ -79,18 +79,6 @@ def parse_tile(path: str) -> Tile:
     return tile
 
 
-def tiles_of(size: int) -> list[Tile]:
-    """Return all tiles (files of hashes) that a Merkle tree of ``size`` leaves has, lowest level first."""
-    tiles = []
-    for level in range(LEVEL_MAX + 1):
-        hashes = size // TILE_HASHES**level
-        full, width = divmod(hashes, TILE_HASHES)
-        tiles += [Tile(level, index) for index in range(full)]
-        if width:
-            tiles.append(Tile(level, full, width))
-    return tiles
-
-
 def tile_bytes(tile: Tile, history: HistoryTree, *, begin: bytes = b"") -> bytes:
     """Return the contents of a tile: up to 256 hashes of the chain's Merkle tree, or for an entry bundle, block ids.
 

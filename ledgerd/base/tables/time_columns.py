@@ -87,11 +87,6 @@ class AmbiguousDateError(InputError):
         super().__init__("ambiguous date", where=where, actual=example, hint=hint)
         self._days = days
 
-    def find_date_order(self, first: date, last: date) -> str:
-        """Return the only order in which all dates are between two days; empty if there are several or none."""
-        fitting = [order for order, days in self._days.items() if first <= min(days) and max(days) <= last]
-        return fitting[0] if len(fitting) == 1 else ""
-
     def is_outside_period(self, first_ms: int, last_ms: int) -> bool:
         """Return whether each date is before or after a period in every order."""
         first, last = (datetime.fromtimestamp(time_ms / 1000, UTC).date() for time_ms in (first_ms, last_ms))

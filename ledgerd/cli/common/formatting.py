@@ -8,10 +8,8 @@ from typing import Any, Final
 
 from ledger.cdr import MosKind, QualityMethod
 from ledger.models.quality_rating import method_name as spelled
-from ledger.readable_json import to_readable
 from ledgerd.base.runtime.count_format import format_count
 
-TOTALS_FIELDS = ("records", "void", "talk_ms", "octets", "device_mj", "network_mj", "server_mj", "co2_ug")
 TIME_FIELDS: Final = frozenset(
     {"setup_ms", "answer_ms", "end_ms", "created_ms", "expires_ms", "time_ms", "until_ms", "now_ms"}
 )
@@ -62,33 +60,22 @@ def describe_totals(totals: dict[str, Any]) -> str:
     parts = [format_count(totals["records"])]
     if totals["void"]:
         parts.append(f"{totals['void']:,} void")
-    parts.append(_format_talk_time(totals))
+    parts.append(format_talk_time(totals))
     parts += [
         f"MOS {mos['sum_milli'] / mos['count'] / 1000:.2f} ({method_name(mos)}, {mos['count']:,})"
         for mos in totals["mos"]
         if mos["count"]
     ]
-    return "  ".join([*parts, *_format_energy(totals)])
+    return "  ".join([*parts, *format_energy(totals)])
 
 
-def summarize_totals(totals: dict[str, Any]) -> str:
-    """Return a block's totals as text of about eighty characters."""
-    mos = ", ".join(
-        f"{part['sum_milli'] / part['count'] / 1000:.2f} {method_name(part).split()[0]}"
-        for part in totals["mos"]
-        if part["count"]
-    )
-    talk = _format_talk_time(totals)
-    return ", ".join([format_count(totals["records"]), talk, f"MOS {mos or 'not measured'}", *_format_energy(totals)])
-
-
-def _format_talk_time(totals: dict[str, Any]) -> str:
+def format_talk_time(totals: dict[str, Any]) -> str:
     """Return the talk time as text: in minutes, or in seconds if it is less than a minute."""
     talk_ms = totals["talk_ms"]
     return f"{talk_ms / 60_000:,.0f} min" if talk_ms >= 60_000 or not talk_ms else f"{talk_ms / 1_000:.0f} s"
 
 
-def _format_energy(totals: dict[str, Any]) -> list[str]:
+def format_energy(totals: dict[str, Any]) -> list[str]:
     """Return energy and CO2 as two texts, in Wh and g; values below 1 in mWh and mg."""
     amounts = (energy_wh(totals), "Wh"), (totals["co2_ug"] / 1_000_000, "g CO2e")
     return [f"{amount:,.1f} {unit}" if amount >= 1 else f"{amount * 1000:.3g} m{unit}" for amount, unit in amounts]
@@ -112,20 +99,6 @@ def format_significant(value: float) -> str:
     """Format a number with three decimals; if it is between 0 and 0.1, with three significant digits: ``0.00123``."""
     decimals = 3 if value <= 0 or value >= 0.1 else 2 - math.floor(math.log10(value))
     return f"{value:.{decimals}f}"
-
-
-def sum_totals(all_totals: list[dict[str, Any]]) -> dict[str, Any]:
-    """Add the totals of several blocks. MOS is added separately for each method and kind."""
-    mos: dict[tuple[int, int], dict[str, Any]] = {}
-    for totals in all_totals:
-        for part in totals["mos"]:
-            key = part["method"], part["kind"]
-            had = mos.setdefault(key, {**part, "count": 0, "sum_milli": 0})
-            had["count"] += part["count"]
-            had["sum_milli"] += part["sum_milli"]
-            had["minimum_milli"] = min(had["minimum_milli"], part["minimum_milli"])
-    added: dict[str, Any] = {name: sum(totals[name] for totals in all_totals) for name in TOTALS_FIELDS}
-    return {**added, "mos": [to_readable(mos[key]) for key in sorted(mos)]}
 
 
 def describe_flag(flag: dict[str, Any]) -> str:

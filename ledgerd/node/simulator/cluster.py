@@ -21,7 +21,7 @@ from ledgerd.node.simulator.invariants import Invariants, Violation, fits_allowa
 from ledgerd.node.simulator.network import NetworkFaults, SimNetwork
 from ledgerd.node.simulator.node import SimNode
 from ledgerd.node.simulator.peering_node import ByzantinePeer, PeeringNode
-from ledgerd.node.simulator.plan import ALL_FAULTS, Fault, Plan, draw_plan
+from ledgerd.node.simulator.plan import ALL_FAULTS, Fault, Plan
 from ledgerd.node.simulator.plan_events import (
     AnyEvent,
     ChangeClock,
@@ -168,11 +168,6 @@ class Simulation:
                 )
                 node.next_key = None
         self.honest = [node for node in self.nodes if node.is_honest]
-
-    @classmethod
-    def without_faults(cls, producers: int, *, seed: int = 1, peering: bool = False) -> Simulation:
-        """Return a cluster without faults and transactions."""
-        return cls(draw_plan(seed, producers, frozenset(), slots=0, peering=peering))
 
     def start(self) -> None:
         """Start every node, on its own clock."""

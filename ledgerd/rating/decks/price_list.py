@@ -105,7 +105,6 @@ class PriceList:
         uses_default_increment: some rows have no increment of their own.
         unapplied: for a list that goes into an agreement, its terms that an agreement would not apply.
         scope: ``amendment`` or ``full`` if the last file states which it is.
-        scope_evidence: the sentence that states it.
         effective_ms: the time that the last file's text states for rows without a date; 0 if there is none.
         full_decks: that time for each file after the first that states it is a full deck, by its position.
         zone: of dates and peak hours; empty if neither the deck nor the user states it.
@@ -136,7 +135,6 @@ class PriceList:
     warnings: tuple[str, ...] = ()
     unapplied: tuple[str, ...] = ()
     scope: str = ""
-    scope_evidence: str = ""
     effective_ms: int = 0
     full_decks: dict[int, int] = field(default_factory=dict)
     zone: str = ""
@@ -209,7 +207,7 @@ def read_deck(
     conditions = tuple(dict.fromkeys(name for read in files_read for name in read.conditions))
     region, inside_codes = _find_region(files_read, conditions)
     stated_rounding = _read_rounding(readers, terms.rounding)
-    scope, scope_evidence = _read_scope(readers[-1])
+    scope = _read_scope(readers[-1])
     price_list = PriceList(
         currency=currency,
         lengths=tuple(sorted(lengths, reverse=True)),
@@ -231,7 +229,6 @@ def read_deck(
         stated_rounding=stated_rounding,
         has_rounding_column=any(guess.subject == CALL_ROUNDING for guess in guesses),
         scope=scope,
-        scope_evidence=scope_evidence,
         full_decks=_find_full_decks(readers),
         effective_ms=readers[-1].validity.effective_ms,
         zone=next(filter(None, (reader.validity.zone for reader in readers)), ""),
@@ -302,13 +299,13 @@ def _read_rounding(readers: Sequence[PriceListReader], given: CallRounding | Non
     return None
 
 
-def _read_scope(reader: PriceListReader) -> tuple[str, str]:
-    """Return whether a file states that it is an amendment or a full deck, and in which sentence."""
+def _read_scope(reader: PriceListReader) -> str:
+    """Return whether a file states that it is an amendment or a full deck."""
     if len(reader.stated.scopes) != 1:
-        return "", ""
+        return ""
     ((scope, text),) = reader.stated.scopes.items()
     reader.stated.record(text, f"the file is {'an amendment' if scope == AMENDMENT else 'a full deck'}")
-    return scope, text
+    return scope
 
 
 def _find_unapplied(db: DuckDBPyConnection, deck: PriceList, sheets: Sequence[DeckSheet]) -> tuple[str, ...]:

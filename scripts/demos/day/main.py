@@ -21,6 +21,8 @@ ROOT = Path(__file__).resolve().parents[3]
 sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 
 import msgspec  # noqa: E402
+from harness.cluster_agents import add_agent  # noqa: E402
+from harness.local_processes import LocalAgent, LocalNode, LocalProcess, stop_all  # noqa: E402
 from harness.stage import NotHeld, Screen, final_height, held, play, start  # noqa: E402
 
 from demos.day.chain import ChainRecords, differences, read_chain  # noqa: E402
@@ -29,9 +31,8 @@ from demos.day.proxies import CONNECTIONS, Proxy, Rate  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledger.util.time_units import DAY_MS, HOUR_MS  # noqa: E402
 from ledgerd.base.runtime.keyfile import read_secret  # noqa: E402
-from ledgerd.setup.cluster import Cluster, add_agent, make_cluster  # noqa: E402
+from ledgerd.setup.cluster import Cluster, make_cluster  # noqa: E402
 from ledgerd.setup.founding import DEFAULT_PARAMETERS  # noqa: E402
-from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, stop_all  # noqa: E402
 
 MEMBERS = ("alpha", "beta", "gamma", "delta")
 RECORDS = 170_000

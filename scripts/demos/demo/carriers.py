@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from harness.cluster_agents import ClusterAgent
+from harness.local_processes import LEDGERD, LocalAgent, LocalNode, LocalProcess, LocalSettlement
 from harness.stage import Screen, held
 
 from ledger.errors import LedgerError
@@ -24,10 +26,9 @@ from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import CarrierSettings
 from ledgerd.carrier.installation.invitations.inviter import Inviter
 from ledgerd.remote import Client
-from ledgerd.setup.cluster import ClusterAgent, ClusterNode
+from ledgerd.setup.cluster import ClusterNode
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import LEDGERD, LocalAgent, LocalNode, LocalProcess, LocalSettlement
 
 WAIT_S: Final = 5
 """How long a record waits for the other carrier's; a real one would give it minutes."""

@@ -10,9 +10,8 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode
 
+from harness.local_processes import LocalNode
 from harness.stage import STEP_SECONDS, Screen, held, until
-
-from ledgerd.setup.local_processes import LocalNode
 
 RULE: Final = "answered and duration > 10s and (not has(mos) or mos < 3.6)"
 MAX_SHARE: Final = "2%"

@@ -22,6 +22,7 @@ ROOT = Path(__file__).resolve().parents[3]
 sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 
 import msgspec  # noqa: E402
+from harness.local_processes import LocalNode, stop_all  # noqa: E402
 from harness.stage import STEP_SECONDS, NotHeld, Screen, final_height, held, play, start, until  # noqa: E402
 from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # noqa: E402
@@ -30,16 +31,16 @@ from demos.demo.commitment import adopt_rule, check_shares, page_shares  # noqa:
 from demos.demo.forgery import forge_receipt, forge_record  # noqa: E402
 from demos.demo.phone import Phones  # noqa: E402
 from demos.demo.settle import CALLS, CALLS_MAX, CALLS_MIN, Settlement  # noqa: E402
+from demos.demo.totals import sum_totals, summarize_totals  # noqa: E402
 from demos.demo.verified_calls import Arranged  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledger.readable_json import to_readable  # noqa: E402
 from ledger.util.time_units import HOUR_MS  # noqa: E402
 from ledgerd.base.runtime.keyfile import read_secret  # noqa: E402
-from ledgerd.cli.common.formatting import energy_wh, method_name, sum_totals, summarize_totals  # noqa: E402
+from ledgerd.cli.common.formatting import energy_wh, method_name  # noqa: E402
 from ledgerd.remote import RECORDS_PER_REQUEST, ApiFault, Client, SubmitResult  # noqa: E402
 from ledgerd.setup.cluster import Cluster, make_cluster  # noqa: E402
 from ledgerd.setup.founding import DEFAULT_PARAMETERS  # noqa: E402
-from ledgerd.setup.local_processes import LocalNode, stop_all  # noqa: E402
 
 MEMBERS = ("alpha", "beta", "gamma", "delta")
 FED = 3

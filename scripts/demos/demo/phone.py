@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
+from harness.local_processes import LocalNode, LocalProcess, stop_all
 from harness.stage import INTERRUPTIONS, STEP_SECONDS, NotHeld, Screen, held, start
 from siplab.border import ROUTING, Border
 from siplab.places import own_addresses
@@ -24,7 +25,6 @@ from ledgerd.base.runtime.keyfile import write_private
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import LocalNode, LocalProcess, stop_all
 
 COMMAND_S: Final = 120.0
 WAIT_MS: Final = 3_000

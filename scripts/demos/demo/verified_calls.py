@@ -21,6 +21,8 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 import msgspec
+from harness.cluster_agents import ClusterAgent, add_agent
+from harness.local_processes import LocalProcess, stop_all
 from harness.stage import NotHeld, Screen, held, start, until
 from siplab.border import Border, Heard
 from siplab.places import Place, own_addresses, places_for
@@ -30,10 +32,9 @@ from siplab.transit import Transit
 from demos.demo.carriers import Carrier
 from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 from ledgerd.intake.cdr.partner_references import announcement_id
-from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, make_cluster
+from ledgerd.setup.cluster import ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import LocalProcess, stop_all
 
 NAMES: Final = ("alpha", "beta")
 STRANGER: Final = "charlie"

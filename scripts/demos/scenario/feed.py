@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from harness.local_processes import LocalNode
 from harness.stage import NotHeld, Screen
 from harness.synthetic_records import Traffic, generate_records
 
@@ -20,7 +21,6 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.remote import ApiFault
 from ledgerd.setup.cluster import Cluster
-from ledgerd.setup.local_processes import LocalNode
 
 RECORDS = 5
 EVERY_S = 0.25

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from harness.local_processes import LocalNode, stop_all
 from harness.warm_start import run_program
 
 from ledger.genesis import chain_id_of
@@ -20,7 +21,6 @@ from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.setup.cluster import ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, wall_ms
 from tests.waiting import wait_until
 

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from harness.local_processes import stop_all
 from harness.warm_start import run_program
 
 from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, LogKey, parse_note, parse_tree_head
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, is_final, post, wall_ms
 from tests.waiting import wait_until
 

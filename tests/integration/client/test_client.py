@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from harness.local_processes import LocalNode, stop_all
 from harness.synthetic_records import Traffic, generate_records
 
 from ledger.genesis import genesis_to_json
@@ -21,7 +22,6 @@ from ledger.readable_json import to_readable
 from ledgerd import AsyncClient, Client, InvalidReceipt, NoAnswer, NodeError, NotFound, TokenRefused, WrongArgument
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import HOUR_MS, WarmNode, wall_ms
 from tests.integration.relay_kit import relay_to
 from tests.tls_kit import Pair, write_certificate

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
+from harness.local_processes import stop_all
 
 from ledgerd.setup.cluster import make_cluster
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import WarmNode, wall_ms
 from tests.project_files import ROOT
 

@@ -9,9 +9,9 @@ import urllib.request
 from typing import Any
 
 from chaoslab.machines import Machine
+from harness.local_processes import LocalNode
 from harness.warm_start import start_program
 
-from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster_kit import Feeder, get, is_final
 from tests.integration.fault_kit import flip
 from tests.waiting import wait_until

@@ -5,10 +5,11 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+from harness.local_processes import LocalNode, stop_all
+
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.gather import gather
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster.kit import damage_tables, feed, health, restart
 from tests.integration.cluster_kit import Feeder, get, is_final, metric, running_cluster
 from tests.integration.fault_kit import assert_clean_log, events, flip

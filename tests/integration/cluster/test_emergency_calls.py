@@ -7,10 +7,10 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from harness.local_processes import LocalNode, stop_all
 
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, get, post, wall_ms
 from tests.ledgerd.intake.agent.agent_kit import cdr
 from tests.waiting import wait_until

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from harness.local_processes import LocalNode, stop_all
 from harness.stage import EQUIVOCATOR
 from harness.warm_start import run_program
 
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import MEMBERS, Feeder, WarmNode, get, is_final, metric, statuses, wall_ms
 from tests.integration.fault_kit import assert_clean_log, events, set_option
 from tests.integration.operations.runbook_kit import commands

@@ -19,6 +19,7 @@ import aiohttp
 import msgpack
 import msgspec
 import pytest
+from harness.local_processes import LocalNode, stop_all
 from harness.synthetic_records import Traffic, generate_records
 
 from consensus.election import elect
@@ -31,7 +32,6 @@ from ledger.state.state import genesis_state
 from ledger.transaction import Transaction, make_transaction
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster, make_cluster
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from p2p import limits
 from p2p.messages import Transactions, Votes
 from p2p.transport import PATH

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.local_processes import LocalNode, stop_all
 from harness.warm_start import run_program
 
 from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster
 from tests.waiting import wait_until
 

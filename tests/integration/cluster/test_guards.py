@@ -10,8 +10,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from harness.local_processes import LocalNode
 
-from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster.kit import SkewedNode, make_final, signing
 from tests.integration.cluster_kit import Feeder, get, metric, running_cluster
 from tests.integration.fault_kit import assert_clean_log, events

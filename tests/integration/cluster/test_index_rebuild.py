@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from harness.local_processes import LocalNode
 from harness.warm_start import run_program
 
-from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster.kit import damage_tables, feed, health, restart
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, metric, running_cluster
 from tests.integration.fault_kit import events

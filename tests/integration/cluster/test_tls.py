@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
+from harness.local_processes import stop_all
 
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import MEMBERS, Feeder, WarmNode, is_final, wall_ms
 from tests.tls_kit import write_certificate
 from tests.waiting import wait_until

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Self
 
 import pytest
+from harness.local_processes import LocalNode
 from harness.warm_start import run_program
 
 from ledger.block import Header, SealedHeader
@@ -22,7 +23,6 @@ from ledgerd.audit.reference.chain import verify_export
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup import founding
 from ledgerd.setup.cluster import ClusterNode
-from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses, wall_ms
 from tests.integration.release_kit import WarmRelease, warm_release
 from tests.unpacking import install_release

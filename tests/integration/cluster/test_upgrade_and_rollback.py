@@ -16,9 +16,9 @@ from chaoslab.load import Sender
 from chaoslab.machines import Machine
 from chaoslab.releases import Release
 from harness.earlier_releases import RELEASES
+from harness.local_processes import stop_all
 from harness.warm_start import run_program
 
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster.kit import is_in_step
 from tests.integration.cluster_kit import MEMBERS, is_final
 from tests.integration.documented_commands import blocks_of, logical_lines

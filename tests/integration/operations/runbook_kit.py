@@ -12,10 +12,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from chaoslab.machines import Machine
+from harness.local_processes import LocalNode
 from harness.warm_start import run_program
 
 from ledgerd.setup.cluster import Cluster
-from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster_kit import WarmAgent
 from tests.waiting import wait_until
 

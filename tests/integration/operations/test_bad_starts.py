@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from harness.local_processes import stop_all
 from harness.warm_start import run_program
 
 from ledger.crypto import PrivateKey
@@ -23,7 +24,6 @@ from ledger.genesis import chain_id_of
 from ledger.storage.store import FORMAT_VERSION
 from ledgerd.base.runtime.keyfile import write_key
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, is_final, wall_ms
 from tests.integration.fault_kit import small_disk
 from tests.waiting import wait_until

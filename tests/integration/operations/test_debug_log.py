@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.local_processes import stop_all
 
 from ledgerd import Client
 from ledgerd.setup.cluster import make_cluster
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import WarmNode, post, wall_ms
 from tests.integration.development_node import development_node
 from tests.integration.typing_desk import CALL_ID, CALLER, cdr_of

@@ -13,14 +13,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.cluster_agents import add_agent
+from harness.local_processes import LocalAgent
 from typer.testing import CliRunner
 
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.findings import CHECKS
 from ledgerd.remote import Client
-from ledgerd.setup.cluster import Cluster, add_agent
+from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster.kit import SkewedNode, make_final, signing
 from tests.integration.cluster_kit import Feeder, WarmAgent, get, is_final, running_cluster
 from tests.metric_kit import PROMTOOL, check_with_promtool, families_of, faults_of

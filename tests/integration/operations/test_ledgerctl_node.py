@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from harness.local_processes import LocalNode, stop_all
 from harness.synthetic_records import Traffic, generate_records
 from harness.warm_start import run_program, start_speaking
 
@@ -25,7 +26,6 @@ from ledger.commitment import make_private_part, party_commitment
 from ledger.readable_json import to_readable
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import WarmNode
 
 ROOT = Path(__file__).parents[3]

@@ -16,11 +16,12 @@ from typing import Any
 
 import pytest
 import typer.main
+from harness.cluster_agents import add_agent
+from harness.local_processes import LocalAgent
 
 from ledgerd.cli.ledgerctl import app as ledgerctl
-from ledgerd.setup.cluster import Cluster, add_agent
+from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
 from tests.integration.operations.kit import FOLDER, ROOT, Rule, rules
 from tests.manual import commands_of, read_page

@@ -17,11 +17,11 @@ from typing import Any
 
 import pytest
 from cryptography import x509
+from harness.local_processes import LocalNode, stop_all
 
 from ledgerd.base.runtime.keyfile import edit_tokens, new_token
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import WarmNode, wall_ms
 from tests.tls_kit import write_certificate
 from tests.waiting import wait_until

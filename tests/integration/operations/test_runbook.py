@@ -17,14 +17,14 @@ from contextlib import ExitStack
 
 import pytest
 from chaoslab.machines import Machine
+from harness.cluster_agents import add_agent
+from harness.local_processes import LocalNode, stop_all
 
 from ledger.block import Vote, vote_digest
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledgerd.base.runtime.keyfile import read_key
-from ledgerd.setup.cluster import add_agent
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from p2p.messages import Votes
 from tests.integration.cluster_kit import Feeder, WarmAgent, is_final, running_cluster
 from tests.integration.documented_commands import blocks_of

@@ -22,12 +22,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.local_processes import LocalNode, stop_all
 from harness.warm_start import run_program, start_speaking
 
 from ledgerd.base.runtime.keyfile import new_token, read_secret
 from ledgerd.intake.vault.keyed_hashes import KeyedHashes
 from ledgerd.setup.cluster import Cluster, ClusterNode
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import get, running_cluster
 from tests.integration.fault_kit import Loop, Relays, lead_through
 from tests.integration.privacy.kit import forms, read_files

@@ -12,9 +12,8 @@ sys.path.insert(0, str(ROOT / "scripts"))
 
 from chaoslab.plan import AT_DISK, WAVE_S, Kind, waves  # noqa: E402
 from chaoslab.run import Chaos, Options  # noqa: E402
+from harness.local_processes import stop_all  # noqa: E402
 from harness.stage import Screen  # noqa: E402
-
-from ledgerd.setup.local_processes import stop_all  # noqa: E402
 
 
 def test_the_same_seed_gives_the_same_faults() -> None:

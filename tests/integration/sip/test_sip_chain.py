@@ -7,9 +7,9 @@ import urllib.request
 from pathlib import Path
 
 import pytest
+from harness.local_processes import LocalNode, stop_all
 from harness.warm_start import run_program
 
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import get, running_cluster
 from tests.integration.sip.kit import needs_programs, run_lab, worst_observer
 from tests.waiting import wait_until

@@ -10,12 +10,13 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from harness.cluster_agents import ClusterAgent, add_agent
+from harness.local_processes import LocalAgent, LocalNode, stop_all
 
 from ledger.cdr import Leg, call_commitment
 from ledger.crypto import hash_of
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
-from ledgerd.setup.local_processes import LocalAgent, LocalNode, stop_all
+from ledgerd.setup.cluster import Cluster
 from tests.integration.cluster_kit import WarmAgent, running_cluster
 from tests.integration.sip.kit import needs_programs
 

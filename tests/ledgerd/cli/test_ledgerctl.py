@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO
 
 import pytest
+from demos.demo.totals import sum_totals, summarize_totals
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -26,8 +27,6 @@ from ledgerd.cli.common.formatting import (
     describe_totals,
     format_significant,
     method_name,
-    sum_totals,
-    summarize_totals,
 )
 from ledgerd.cli.common.output import flatten, format_cell, print_columns, print_facts
 from ledgerd.cli.ctl.submit import parse_documents, print_summary, refuse_kamailio

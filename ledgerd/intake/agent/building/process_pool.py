@@ -82,11 +82,6 @@ class ProcessPool:
             self._change_counts(starting=1)
             self._threads.submit(self._start_worker)
 
-    @property
-    def is_started(self) -> bool:
-        """Return whether there may be processes to stop."""
-        return self._threads is not None
-
     def run(self, task: bytes, decode: Callable[[memoryview], T], otherwise: Callable[[], T]) -> Future[T]:
         """Have a worker answer a task, after ``start``. otherwise: gives the result if none is idle, or they crash."""
         assert self._threads is not None

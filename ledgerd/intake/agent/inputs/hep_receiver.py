@@ -342,8 +342,6 @@ class MirroredSample:
     packets: PacketCounters
     refused: dict[str, int]
     """How many packets came from each address that may not send."""
-    in_progress: int
-    """Calls that have not ended yet."""
     calls: list[SourceCall]
 
 
@@ -357,8 +355,5 @@ async def sample_calls(settings: HepSettings, adapter: Adapter, *, wait_s: float
     await sample.collect(receiver, wait_s=wait_s, count_max=calls_max)
     calls = [adapter.parse(one.document) for one in sample.found[:calls_max]]
     return MirroredSample(
-        receiver.packets,
-        dict(receiver.refused),
-        receiver.counters.waiting,
-        [call for call in calls if isinstance(call, SourceCall)],
+        receiver.packets, dict(receiver.refused), [call for call in calls if isinstance(call, SourceCall)]
     )

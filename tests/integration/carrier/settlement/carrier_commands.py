@@ -7,10 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+from harness.cluster_agents import ClusterAgent
+from harness.local_processes import LocalNode
 from harness.warm_start import run_program
 
-from ledgerd.setup.cluster import ClusterAgent
-from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster_kit import WarmAgent
 
 

@@ -10,11 +10,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
+from harness.cluster_agents import ClusterAgent, add_agent
+from harness.local_processes import LocalProcess, LocalSettlement, stop_all
 from harness.warm_start import run_program
 
 from ledgerd.base.runtime.keyfile import new_token, read_tokens
-from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
-from ledgerd.setup.local_processes import LocalProcess, LocalSettlement, stop_all
+from ledgerd.setup.cluster import Cluster
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.cluster_kit import Warm, running_cluster
 from tests.ledgerd.rating.days import Call

@@ -9,13 +9,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from harness.cluster_agents import ClusterAgent, add_agent
+from harness.local_processes import stop_all
 
 from ledger.partner_references import read_references, secret_on_day
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.intake.vault.reference_secrets import read_reference_secrets
 from ledgerd.rating.periods import format_day
-from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
-from ledgerd.setup.local_processes import stop_all
+from ledgerd.setup.cluster import Cluster
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.cluster_kit import WarmAgent, get, post, running_cluster
 from tests.service_kit import kamailio_cdr

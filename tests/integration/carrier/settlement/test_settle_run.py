@@ -11,9 +11,9 @@ from pathlib import Path
 
 import duckdb
 import pytest
+from harness.local_processes import stop_all
 
 from ledgerd.rating.periods import format_day
-from ledgerd.setup.local_processes import stop_all
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import Settling, post_calls, settling, two_carriers
 from tests.integration.cluster_kit import WarmAgent, get, wall_ms

@@ -10,12 +10,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from harness.cluster_agents import add_agent
+from harness.local_processes import LocalProcess, stop_all
 from msgspec.structs import replace
 
 from ledger.crypto import PrivateKey
-from ledgerd.setup.cluster import add_agent, make_cluster
+from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalProcess, stop_all
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import Settling, post_calls
 from tests.integration.cluster_kit import WarmNode, wall_ms

@@ -17,11 +17,11 @@ from pathlib import Path
 
 import pytest
 from chaoslab.machines import Machine
+from harness.cluster_agents import add_agent
+from harness.local_processes import LocalProcess, stop_all
 from harness.warm_start import Copy, Original, run_program
 
 from ledgerd.rating.periods import format_day
-from ledgerd.setup.cluster import add_agent
-from ledgerd.setup.local_processes import LocalProcess, stop_all
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import Settling, post_calls
 from tests.integration.cluster.kit import is_in_step

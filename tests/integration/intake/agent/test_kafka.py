@@ -18,7 +18,9 @@ import msgspec
 import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
 from chaoslab.machines import Machine
+from harness.cluster_agents import add_agent
 from harness.kafka_broker import why_no_broker
+from harness.local_processes import AGENT, LocalProcess, stop_all
 from harness.warm_start import run_program
 
 from ledgerd.audit.receipts.receipt import verify_receipt
@@ -33,10 +35,9 @@ from ledgerd.intake.kafka import clients
 from ledgerd.intake.kafka.clients import KafkaRequestFailed, make_consumer
 from ledgerd.intake.kafka.producer import Producer, ProducerMessage
 from ledgerd.intake.kafka.topic_address import TopicAddress
-from ledgerd.setup.cluster import Cluster, add_agent, make_cluster
+from ledgerd.setup.cluster import Cluster, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports
-from ledgerd.setup.local_processes import AGENT, LocalProcess, stop_all
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import Settling, make_cdrs, post_calls
 from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wall_ms

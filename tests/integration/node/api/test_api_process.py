@@ -9,9 +9,10 @@ import time
 import urllib.error
 from pathlib import Path
 
+from harness.local_processes import LocalNode, stop_all
+
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import WarmNode, get, post, wall_ms
 from tests.waiting import wait_until
 

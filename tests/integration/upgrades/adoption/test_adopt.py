@@ -7,6 +7,8 @@ from contextlib import ExitStack, closing
 from urllib.request import Request, urlopen
 
 import pytest
+from harness.cluster_agents import add_agent
+from harness.local_processes import LocalSettlement, stop_all
 from harness.warm_start import run_program
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
@@ -17,8 +19,7 @@ from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.rating.periods import format_day
 from ledgerd.remote import Client
-from ledgerd.setup.cluster import add_agent, make_cluster
-from ledgerd.setup.local_processes import LocalSettlement, stop_all
+from ledgerd.setup.cluster import make_cluster
 from tests.carrier_kit import FAST
 from tests.integration.carrier.settling_kit import (
     ADDRESSES,

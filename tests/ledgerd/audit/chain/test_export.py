@@ -14,15 +14,7 @@ from ledger.errors import LedgerError, StoreDamaged, StoreVersion
 from ledger.genesis import Genesis, chain_id_of
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import MemoryStore, WriteBatch, transaction_key
-from ledgerd.audit.chain.export import (
-    FRAME_BYTES_MAX,
-    MAGIC,
-    ExportReader,
-    FrameType,
-    export_chain,
-    make_preamble,
-    write_export,
-)
+from ledgerd.audit.chain.export import FRAME_BYTES_MAX, MAGIC, ExportReader, FrameType, export_chain, make_preamble
 from ledgerd.audit.chain.raw_blocks import FinalBlockRange, read_finality
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.audit.frames import make_frame
@@ -48,10 +40,10 @@ def refused(data: bytes) -> StoreDamaged:
 def test_export_round_trips(data_dir: Path, original: Parts, genesis: Genesis, tmp_path: Path) -> None:
     store = LevelStore(data_dir)
     with (tmp_path / "export").open("wb") as file:
-        size = write_export(store, genesis, file)
+        file.writelines(export_chain(store, genesis))
     store.close()
     data = (tmp_path / "export").read_bytes()
-    assert (len(data), data) == (size, original.to_export())
+    assert data == original.to_export()
     reader = ExportReader(io.BytesIO(data), name="chain.export")
     assert (reader.genesis, reader.head) == (encode(genesis), original.head)
     blocks = list(reader.blocks())

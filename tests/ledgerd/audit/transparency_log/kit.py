@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ledger import merkle
-from ledgerd.audit.transparency_log.tiles import TILE_HASHES, Tile, tiles_of
+from ledgerd.audit.transparency_log.tiles import LEVEL_MAX, TILE_HASHES, Tile
 
 EXAMPLE = """This is an example message.
 
@@ -47,3 +47,15 @@ def root_by_tiles(size: int, read: Callable[[Tile], bytes]) -> bytes:
     while subtrees:
         node = merkle.node_hash(subtrees.pop(), node)
     return node
+
+
+def tiles_of(size: int) -> list[Tile]:
+    """Return all tiles (files of hashes) that a Merkle tree of ``size`` leaves has, lowest level first."""
+    tiles = []
+    for level in range(LEVEL_MAX + 1):
+        hashes = size // TILE_HASHES**level
+        full, width = divmod(hashes, TILE_HASHES)
+        tiles += [Tile(level, index) for index in range(full)]
+        if width:
+            tiles.append(Tile(level, full, width))
+    return tiles

@@ -10,8 +10,8 @@ from ledger import merkle
 from ledger.errors import EncodingError, StoreDamaged
 from ledger.storage.store import MemoryStore, WriteBatch, height_key
 from ledgerd.audit.proofs.history_tree import HistoryTree
-from ledgerd.audit.transparency_log.tiles import TILE_HASHES, Tile, parse_tile, tile_bytes, tiles_of
-from tests.ledgerd.audit.transparency_log.kit import root_by_tiles
+from ledgerd.audit.transparency_log.tiles import TILE_HASHES, Tile, parse_tile, tile_bytes
+from tests.ledgerd.audit.transparency_log.kit import root_by_tiles, tiles_of
 
 CHAIN_ID = b"\x22" * 32
 BLOCKS = 70_000

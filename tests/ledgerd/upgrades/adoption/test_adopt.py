@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from harness.cluster_agents import add_agent
 
 from ledger.errors import ConfigError, LedgerError, StoreLocked, StoreVersion
 from ledger.storage.leveldb import LevelStore
@@ -20,7 +21,7 @@ from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.backup.files_to_copy import save_spool_path
-from ledgerd.setup.cluster import add_agent, make_cluster
+from ledgerd.setup.cluster import make_cluster
 from ledgerd.upgrades.adoption import adopt as adoption
 from ledgerd.upgrades.adoption.old_installation import read_installation
 from tests.ledgerd.intake.vault.vault_kit import entry, private_part

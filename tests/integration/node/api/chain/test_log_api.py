@@ -37,7 +37,7 @@ from ledgerd.audit.transparency_log.signed_notes import (
     parse_note,
     parse_tree_head,
 )
-from ledgerd.audit.transparency_log.tiles import Tile, parse_tile, tile_bytes, tiles_of
+from ledgerd.audit.transparency_log.tiles import Tile, parse_tile, tile_bytes
 from ledgerd.base.runtime.keyfile import new_token
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.verify.verify import app as ledger_verify
@@ -53,7 +53,7 @@ from tests.integration.node.api.chain.kit import ChainNode
 from tests.integration.openapi_check import check_answer
 from tests.ledger.ledger_samples import consistency_of
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, make_raw
-from tests.ledgerd.audit.transparency_log.kit import root_by_tiles
+from tests.ledgerd.audit.transparency_log.kit import root_by_tiles, tiles_of
 from tests.ledgerd.cli.verify.kit import commands_of
 from tests.waiting import until
 

@@ -14,9 +14,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from harness.cluster_agents import ClusterAgent
 from ledger.errors import LedgerError
 from ledgerd.remote import Client
-from ledgerd.setup.cluster import ClusterAgent, ClusterNode
+from ledgerd.setup.cluster import ClusterNode
 
 START_SECONDS: Final = 30.0
 STOP_SECONDS: Final = 20.0
@@ -59,7 +60,7 @@ class LocalProcess:
     def start(self) -> None:
         """Start the process in its own session, so that Ctrl-C does not reach it."""
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(  # noqa: S603 - our own program
+            self.process = subprocess.Popen(
                 [sys.executable, *self._arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
