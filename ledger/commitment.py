@@ -173,17 +173,6 @@ def encode_private_parts_in_python(values: list[list[bytes]], salts: bytes) -> l
     return parts
 
 
-def prove_field(part: PrivatePart, name: str) -> list[bytes]:
-    """Return the Merkle path that proves one private field without showing the others.
-
-    Raises FieldError for a name that is no private field.
-    """
-    if name not in PRIVATE_FIELDS:
-        raise FieldError("unknown private field", where=name, expected=", ".join(PRIVATE_FIELDS))
-    leaves = [merkle.leaf_hash(field_leaf(field)) for field in part.fields]
-    return merkle.inclusion_proof(leaves, PRIVATE_FIELDS.index(name))
-
-
 def check_field(field: PrivateField, path: list[bytes], commitment: bytes) -> None:
     """Raise InvalidProof unless ``path`` proves that the record with this commitment has this private field."""
     if field.name not in PRIVATE_FIELDS:

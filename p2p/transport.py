@@ -179,10 +179,6 @@ class Transport:
 
     # --- For the driver -------------------------------------------------------------------------------------------
 
-    def attach(self, app: web.Application) -> None:
-        """Add the endpoint ``PATH`` to an aiohttp application."""
-        app.router.add_get(PATH, self.handle)
-
     async def start(self) -> None:
         """Connect to the configured peers, and reconnect whenever a connection is lost."""
         self._session = aiohttp.ClientSession()

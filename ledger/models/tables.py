@@ -57,13 +57,6 @@ class Codec(NamedTuple):
     grade: str
     """A (cross-checked) to D (conflicting or absent): how well Ie and Bpl are known."""
 
-    @property
-    def is_ratable(self) -> bool:
-        """Whether the E-model can rate the codec: narrowband, both values known, grade A or B."""
-        return (
-            self.grade in {"A", "B"} and self.band == "N" and self.ie_milli is not None and self.bpl_milli is not None
-        )
-
 
 class NetworkFactor(NamedTuple):
     """The energy factors of the network for one method and boundary."""

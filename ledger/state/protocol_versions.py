@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 from ledger.codec import Wire, decode
 from ledger.crypto import is_valid_signature
 from ledger.errors import InvalidTransaction
-from ledger.genesis import VERSION_NEWEST, Role
+from ledger.genesis import Role
 from ledger.state.agreements import (
     Agreement,
     EncryptedMessage,
@@ -59,9 +59,6 @@ from ledger.state.statements import StatementDigest, apply_statement, check_stat
 from ledger.state_entries import CarrierCheckpoint, Proposal, ProposalAction
 from ledger.texts import Command, Text
 from ledger.transaction import Kind
-
-VERSIONS: Final = range(1, VERSION_NEWEST + 1)
-"""The versions that this program knows."""
 
 LATER_PROTOCOL_HINT: Final = Text("It requires a later protocol version", Text(": see ", Command("ledgerctl upgrade")))
 

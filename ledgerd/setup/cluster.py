@@ -118,33 +118,20 @@ def make_cluster(
     nodes = []
     for i, member in enumerate(member_ids):
         peers = [f"ws://{address}" for other, address in listen.items() if other != member]
-        node = _write_node_directory(
+        node = write_node_directory(
             directory / member, keys[member], Address(HOST, ports[2 * i]), listen[member], zones[member]
         )
-        write_private(node.config, _node_toml(node, directory / "genesis.json", peers).encode())
+        write_private(node.config, node_toml(node, directory / "genesis.json", peers).encode())
         nodes.append(node)
     write_private(directory / "genesis.json", genesis_to_json(genesis))
     (directory / "genesis.json").chmod(0o644)
     return Cluster(directory, genesis, tuple(nodes))
 
 
-def add_member_node(cluster: Cluster, member_id: str) -> ClusterNode:
-    """Write the files of a node whose member is not admitted to ``cluster`` yet; return the node.
-
-    Raises ConfigError if a file already exists.
-    """
-    api, listen = (Address(HOST, port) for port in free_ports(2))
-    keys = (PrivateKey.generate(), PrivateKey.generate(), PrivateKey.generate())
-    zone = GRID_ZONES[len(member_id) % len(GRID_ZONES)]
-    node = _write_node_directory(cluster.directory / member_id, keys, api, listen, zone)
-    peers = [f"ws://{other.listen}" for other in cluster.nodes]
-    write_private(node.config, _node_toml(node, cluster.genesis_file, peers, is_joining=True).encode())
-    return node
-
-
-def _write_node_directory(
+def write_node_directory(
     home: Path, keys: tuple[PrivateKey, PrivateKey, PrivateKey], api: Address, listen: Address, grid_zone: str
 ) -> ClusterNode:
+    """Create a node's directory with its keys, secret and token. Raises ConfigError."""
     try:
         home.mkdir(parents=True, mode=0o700)
     except OSError as error:
@@ -159,7 +146,7 @@ def _write_node_directory(
     return ClusterNode(home.name, home, api, listen, text, grid_zone)
 
 
-def _node_toml(node: ClusterNode, genesis: Path, peers: list[str], *, is_joining: bool = False) -> str:
+def node_toml(node: ClusterNode, genesis: Path, peers: list[str], *, is_joining: bool = False) -> str:
     """Return the text of a node's configuration file."""
     values: dict[str, object] = {
         "genesis": str(genesis),

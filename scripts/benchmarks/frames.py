@@ -14,7 +14,7 @@ from ledger.genesis import Role
 from ledger.state_entries import KeyEntry, KeyStatus
 from ledgerd.setup.free_ports import HOST, free_ports
 from p2p.messages import Message, Votes, encode_message
-from p2p.transport import Transport, TransportConfig
+from p2p.transport import PATH, Transport, TransportConfig
 
 FRAMES = scaled(5_000, 100)
 CHAIN_ID = bytes(32)
@@ -53,7 +53,7 @@ async def _measure(message: Message) -> float:
         for number, key in enumerate(keys)
     ]
     app = web.Application()
-    transports[0].attach(app)
+    app.router.add_get(PATH, transports[0].handle)
     runner = web.AppRunner(app)
     await runner.setup()
     await web.TCPSite(runner, HOST, port).start()

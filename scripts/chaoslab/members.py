@@ -8,12 +8,13 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from harness.cluster_members import add_member_node
 from harness.stage import held
 from harness.warm_start import TRUST, run_program
 
 from chaoslab.machines import Machine
 from ledger.errors import LedgerError
-from ledgerd.setup.cluster import Cluster, ClusterNode, add_member_node
+from ledgerd.setup.cluster import Cluster, ClusterNode
 
 WEIGHT: Final = 1
 """Of a newcomer: the founders alone decide who else joins."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ledger.cdr import CallRecord, Leg, ReleasedBy, Service
 from ledger.codec import encode
-from ledger.commitment import PRIVATE_FIELDS, PrivatePart, make_private_part, party_commitment, prove_field
+from ledger.commitment import PRIVATE_FIELDS, PrivatePart, make_private_part, party_commitment
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledger.readable_json import to_readable
@@ -22,6 +22,7 @@ from ledgerd.client.joint_call import JointCall, Measured, Side, joint_call_text
 from ledgerd.client.own_number_keys import NumberCertificate, UserKey
 from ledgerd.node.calls.registrations import make_certificate
 from tests.browser.kit import HOUR_MS, MEMBER, DevNode
+from tests.ledger.field_proofs import prove_field
 from tests.waiting import wait_until
 
 OWN: Final = "+442071838750"

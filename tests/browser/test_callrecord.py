@@ -22,6 +22,7 @@ from ledger.state.validation import check_transaction
 from ledger.state_entries import KeyEntry, KeyStatus
 from ledger.transaction import Transaction, tx_id_of
 from tests.browser.kit import BROWSER, serve_modules
+from tests.ledger.models.ratable_codecs import is_ratable
 
 pytestmark = BROWSER
 RULES = RuleSet(default_rule_set_pin("lifecycle"), carbon_basis="lifecycle")
@@ -170,7 +171,7 @@ async def test_javascript_e_model_matches_the_python_one(modules: Page) -> None:
         expected = rng.randint(1, 2_000_000)
         lost = rng.choice([0, rng.randint(0, expected)])
         events = rng.randint(1, lost) if lost else 0
-        codec = rng.choice([codec for codec in CODECS.values() if codec.is_ratable])
+        codec = rng.choice([codec for codec in CODECS.values() if is_ratable(codec)])
         cases.append([codec.ie_milli, codec.bpl_milli, lost, expected, events, rng.randint(0, 2_000_000)])
     script = """async (cases) => {
         const { rate } = await import("/protocol/e_model.js");

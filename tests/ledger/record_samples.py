@@ -32,9 +32,10 @@ from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS, INTENSITY_MG_PER_KWH
 from ledger.rules import limits
 from ledger.rules.base import RuleContext
+from tests.ledger.models.ratable_codecs import is_ratable
 
 SETUP_MS = 1_767_225_600_000
-RATABLE = [row for row, codec in CODECS.items() if codec.is_ratable]
+RATABLE = [row for row, codec in CODECS.items() if is_ratable(codec)]
 TABLES = sorted({table for table, _ in INTENSITY_MG_PER_KWH})
 PLACES = sorted(place for place in INTENSITY_MG_PER_KWH if place[0] == "ember-2026")
 EDGES = sorted({e for n in (5, 7, 8, 15, 16, 31, 32, 40, 42, 53, 63) for e in (2**n - 1, 2**n, 2**n + 1)})

@@ -19,10 +19,10 @@ from ledger.commitment import (
     field_leaf,
     make_private_part,
     party_commitment,
-    prove_field,
 )
 from ledger.crypto import hash_of
 from ledger.errors import FieldError, InvalidProof
+from tests.ledger.field_proofs import prove_field
 from tests.ledger.ledger_samples import plain, values_of
 
 SALTS = [bytes([i]) * 32 for i in range(7)]

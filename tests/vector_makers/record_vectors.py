@@ -9,10 +9,11 @@ import msgspec
 from ledger import cdr, merkle, streaming_session
 from ledger.cdr import CallRecord, call_commitment, record_key_of, talk_ms
 from ledger.codec import INT_MAX, encode
-from ledger.commitment import PRIVATE_FIELDS, field_leaf, make_private_part, party_commitment, prove_field
+from ledger.commitment import PRIVATE_FIELDS, field_leaf, make_private_part, party_commitment
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import INTENSITY_MG_PER_KWH
 from ledger.readable_json import to_readable
+from tests.ledger.field_proofs import prove_field
 
 GENESIS_MS = 1_767_225_600_000
 RECORD_KEY = bytes(range(32))

@@ -11,7 +11,7 @@ import fcntl
 import os
 import time
 from pathlib import Path
-from typing import BinaryIO, Final, Self, cast
+from typing import BinaryIO, Final, cast
 
 from consensus.rows import FinalPoint
 from ledger.block import Header, Totals
@@ -20,6 +20,7 @@ from ledger.errors import ConfigError, EncodingError, StoreDamaged, StoreError
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.state import EMPTY_STATE, changed_entry_rows, state_changes, state_from_rows
 from ledger.state.transition import block_time_ms
+from ledger.util.closable import Closable
 from ledgerd.audit.chain.auditor import ChainAuditor
 from ledgerd.audit.chain.index_rows import ExpectedRowCounts
 from ledgerd.audit.chain.seen_records import SeenRecords, SpillFile, SpillFrameType
@@ -68,7 +69,7 @@ class SavedAudit(Wire, frozen=True):
     """The counts of index rows; None if the source has none."""
 
 
-class ResumeFile:
+class ResumeFile(Closable):
     """The open file with the saved progress of an audit, locked so that no second audit uses it. A context manager.
 
     Attributes:
@@ -95,12 +96,6 @@ class ResumeFile:
         except BaseException:
             self._file.close()
             raise
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def index(self) -> SeenRecords:
         """Return the records and transactions that the saved audit has seen; further ones are stored in this file."""

@@ -12,11 +12,12 @@ import sys
 from collections import deque
 from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
-from typing import IO, Final, Self
+from typing import IO, Final
 
 from ledger.codec import decode_noncanonical, encode
 from ledger.errors import WorkInterrupted
 from ledger.genesis import Genesis
+from ledger.util.closable import Closable
 from ledgerd.audit.chain.prechecks import ChainUpdate, PrecheckResult
 from ledgerd.audit.chain.read_ahead import Pool, PrecheckBatch
 from ledgerd.audit.chain.worker_process import READY
@@ -49,7 +50,7 @@ class _Worker:
     updates_sent: int = 0
 
 
-class WorkerProcesses(Pool):
+class WorkerProcesses(Closable, Pool):
     """Checks batches of headers, transactions and signatures in processes on this machine.
 
     A context manager that ends these processes.
@@ -61,12 +62,6 @@ class WorkerProcesses(Pool):
         self._chain_updates: list[ChainUpdate] = []
         self._workers: list[_Worker] = []
         self._selector = selectors.DefaultSelector()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def start(self, count: int, updates: list[ChainUpdate]) -> None:
         """Start ``count`` processes.

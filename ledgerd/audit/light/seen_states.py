@@ -129,18 +129,21 @@ def _read_report(document: dict[str, Any], genesis: Genesis, where: str) -> Seen
     return SeenState(where, state.height, state.block_id)
 
 
+def _parse_head(text: str, genesis: Genesis) -> TreeHead:
+    head = parse_tree_head(text)
+    name = log_name_of(chain_id_of(genesis))
+    # [REJECT] The note is of this chain
+    if head.origin != name:
+        raise InvalidProof("the note belongs to a different log", where="origin", expected=name, actual=head.origin)
+    return head
+
+
 def _read_note(data: bytes, genesis: Genesis, where: str) -> SeenState:
     note = parse_note(data)
-    head = parse_tree_head(note.text)
-    chain_id = chain_id_of(genesis)
-    # [REJECT] The note is of this chain
-    if head.origin != log_name_of(chain_id):
-        raise InvalidProof(
-            "the note belongs to a different log", where="origin", expected=log_name_of(chain_id), actual=head.origin
-        )
+    head = _parse_head(note.text, genesis)
     if not 0 < head.size < 10**HEIGHT_DIGITS_MAX:
         raise EncodingError("invalid block height", where="note, line 2", actual=head.size)
-    proof = finality_proof_in(note, chain_id)
+    proof = finality_proof_in(note, chain_id_of(genesis))
     return SeenState(where, head.size, None if proof is None else point_of(proof.header).block_id, head.root)
 
 
@@ -256,18 +259,13 @@ def check_note(
     Raises EncodingError, BadSignature or InvalidProof.
     """
     note = parse_note(data)
-    head = parse_tree_head(note.text)
-    chain_id = chain_id_of(genesis)
-    # [REJECT] It is of this chain
-    if head.origin != log_name_of(chain_id):
-        raise InvalidProof(
-            "the note belongs to a different log", where="origin", expected=log_name_of(chain_id), actual=head.origin
-        )
+    head = _parse_head(note.text, genesis)
     signed = note.verify(keys)
     # [REJECT] Every key asked for signed it
     for key in keys:
         if key not in [signature.key for signature in signed]:
             raise BadSignature("a signature is missing", where="note", expected=f"a signature from {key.to_text()}")
+    chain_id = chain_id_of(genesis)
     proof = finality_proof_in(note, chain_id)
     if proof is None:
         return CheckedNote(head, signed, None, "the header has no certificate")

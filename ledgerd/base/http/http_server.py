@@ -14,7 +14,8 @@ import asyncio
 import errno
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Final, Protocol, cast
 
@@ -51,13 +52,17 @@ _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 _HTTP_FAULTS: Final = (httptools.HttpParserError, httptools.HttpParserUpgrade)
 
 
-def listen_error(error: OSError, where: str) -> ConfigError:
-    """Return the error for an address on which a program cannot listen; ``where``: its option and the address."""
-    if error.errno == errno.EADDRINUSE:
-        hint = "Check whether this program is already running, or choose another port (0 picks a free one)"
-        return ConfigError("the port is in use", where=where, hint=hint)
-    hint = "Use one of this machine's addresses, or 0.0.0.0 for all of them"
-    return ConfigError(f"cannot listen: {error.strerror}", where=where, hint=hint)
+@contextmanager
+def listen_errors(where: str, in_use_hint: str = "") -> Iterator[None]:
+    """Turn an OSError into a ConfigError about listening; ``where``: the option and its address."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            hint = "Check whether this program is already running, or choose another port (0 picks a free one)"
+            raise ConfigError("the port is in use", where=where, hint=in_use_hint or hint) from None
+        hint = "Use one of this machine's addresses, or 0.0.0.0 for all of them"
+        raise ConfigError(f"cannot listen: {error.strerror}", where=where, hint=hint) from None
 
 
 class Application(Protocol):

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.storage.durable_files import read_json_file, store_file
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.logs import get_log, log_and_suppress
 from ledgerd.carrier.installation.mail_server import (
     TIMEOUT_S,
     Letter,
@@ -196,10 +196,8 @@ class MailOutbox:
     def _update(self, state: OutboxState) -> None:
         # What was sent counts as sent even if the disk is full.
         self._state = state
-        try:
+        with log_and_suppress(LedgerError, self._log.warning, "mail: writing the outbox failed"):
             self._write(state)
-        except LedgerError as error:
-            self._log.warning("mail: writing the outbox failed", error=error.sentence())
 
     def _write(self, state: OutboxState) -> None:
         store_file(self._path, msgspec.json.encode(state))

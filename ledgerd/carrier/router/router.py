@@ -22,6 +22,7 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.batch_turns import batch_turn
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
+from ledgerd.base.runtime.logs import log_and_suppress
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.base.runtime.tasks import wait_for_event
@@ -487,11 +488,9 @@ class Router(SpoolService):
         while True:
             # Not at once: after a long stop, trunks that were assigned meanwhile first get their calls.
             await asyncio.sleep(UPKEEP_S)
-            try:
+            with log_and_suppress(StoreError, self._log.error, "retention: deletion failed"):
                 await self.delete_expired()
                 await self.count_pairs()
-            except StoreError as error:
-                self._log.error("retention: deletion failed", error=error.sentence())
 
     async def count_pairs(self) -> None:
         """Count the pairs of recent days in advance, so that a page need not read their calls. Raises StoreError."""

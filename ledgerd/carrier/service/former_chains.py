@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.storage.durable_files import locked
-from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.logs import get_log, log_and_suppress
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
@@ -279,14 +279,11 @@ class FormerChains:
     def _delete_expired(self, agent: ChainAgent, time_ms: int) -> None:
         for chain in self._host.carrier.former_chains():
             log = self._log.bind(chain=chain.name)
-            try:
-                with open_vault(chain) as vault:
-                    if (policy := agent.vault.erasure.retention) != vault.erasure.retention:
-                        vault.erasure.set_retention(policy)
-                    for month in vault.erasure.apply_retention(time_ms):
-                        log.info("retention: month deleted", month=month.what, records=month.records, held=month.held)
-            except LedgerError as error:
-                self._log.error("retention: deletion failed", chain=chain.name, error=error.sentence())
+            with log_and_suppress(LedgerError, log.error, "retention: deletion failed"), open_vault(chain) as vault:
+                if (policy := agent.vault.erasure.retention) != vault.erasure.retention:
+                    vault.erasure.set_retention(policy)
+                for month in vault.erasure.apply_retention(time_ms):
+                    log.info("retention: month deleted", month=month.what, records=month.records, held=month.held)
 
 
 async def _finish(chain: Chain, own_agent: ChainAgent) -> None:

@@ -37,8 +37,8 @@ def locate_records(running: RunningNode, places: Iterable[str]) -> dict[str, Rec
     """Return by place the records whose transactions the node still has. Blocks; raises StoreError."""
     indexes_by_transaction = defaultdict[str, list[int]](list)
     for place in places:
-        tx_id, index = place.split("/")
-        indexes_by_transaction[tx_id].append(int(index))
+        tx_id, digits = place.split("/")
+        indexes_by_transaction[tx_id].append(int(digits))
     positions = {}
     for tx_id, indexes in indexes_by_transaction.items():
         if (encoded := running.node.store.body(bytes.fromhex(tx_id))) is None:

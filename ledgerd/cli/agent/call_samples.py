@@ -8,7 +8,6 @@ Source: docs/connect/connect.md.
 from __future__ import annotations
 
 import asyncio
-import errno
 import io
 import os
 from collections.abc import Coroutine, Mapping, Sequence
@@ -19,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
 from ledger.errors import ConfigError, EncodingError
-from ledgerd.base.http.http_server import listen_error
+from ledgerd.base.http.http_server import listen_errors
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.cli.agent.cdr_trial import (
     RefusedCdr,
@@ -123,13 +122,8 @@ def read_sample(
 
 def _listen(address: str, sampling: Coroutine[object, object, T]) -> T:
     """Return what arrives at a port. Raises ConfigError if it cannot be opened."""
-    try:
+    with listen_errors(address, "Stop the program that listens there, which may be your agent, or choose another port"):
         return asyncio.run(sampling)
-    except OSError as error:
-        if error.errno == errno.EADDRINUSE:
-            hint = "Stop the program that listens there, which may be your agent, or choose another port"
-            raise ConfigError("the port is in use", where=address, hint=hint) from None
-        raise listen_error(error, address) from None
 
 
 def _sample_database(

@@ -94,7 +94,7 @@ async def _serve(app: Application, address: Address, tls: SSLContext | None, not
 
     from aiohttp.web import AppRunner, TCPSite
 
-    from ledgerd.base.http.http_server import listen_error
+    from ledgerd.base.http.http_server import listen_errors
 
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -103,10 +103,8 @@ async def _serve(app: Application, address: Address, tls: SSLContext | None, not
     runner = AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     try:
-        try:
+        with listen_errors(f"--listen {address}"):
             await TCPSite(runner, address.host, address.port, ssl_context=tls).start()
-        except OSError as error:
-            raise listen_error(error, f"--listen {address}") from None
         host = socket.gethostname() if address.host in {"0.0.0.0", "::"} else address.host  # noqa: S104 - only compared
         url = f"http{'s' if tls else ''}://{replace(address, host=host, port=runner.addresses[0][1])}/"
         typer.echo("\n".join([f"Open {url} in a browser. Press Ctrl-C to stop.", *notices]))

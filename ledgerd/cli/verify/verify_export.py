@@ -10,7 +10,7 @@ import shutil
 import tempfile
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final
 
 import duckdb
 import msgspec
@@ -18,6 +18,7 @@ import msgspec
 from ledger.block import BodyItem
 from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError
+from ledger.util.closable import Closable
 from ledger.util.time_units import DAY_MS
 from ledgerd.cli.common.export_files import (
     FORMATS,
@@ -49,7 +50,7 @@ READERS: Final = {
 _KEY: Final = "height, tx_id, index"
 
 
-class ExportComparison:
+class ExportComparison(Closable):
     """Compares an exported file with the records of a chain."""
 
     def __init__(self, path: Path) -> None:
@@ -81,14 +82,6 @@ class ExportComparison:
                 expected="all columns, in their original order",
                 actual=odd,
             )
-
-    def __enter__(self) -> Self:
-        """Return itself."""
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Delete the temporary files."""
-        self.close()
 
     def close(self) -> None:
         """Delete the temporary files."""

@@ -12,10 +12,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
+from ledger.util.closable import Closable
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.cell_lookup import quote_sql
 from ledgerd.base.tables.column_names import column_hint
@@ -69,7 +70,7 @@ MEMORY_MIB: Final = 3_000
 """Default memory limit of DuckDB; half of the machine's memory if that is less."""
 
 
-class PricedFiles:
+class PricedFiles(Closable):
     """Reads and prices the calls of one or two carriers. Close it to delete the temporary files.
 
     Attributes:
@@ -354,12 +355,6 @@ class PricedFiles:
         """Delete the temporary files; calling it again does nothing."""
         self.db.close()
         shutil.rmtree(self._folder, ignore_errors=True)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 def rate_calls(ours: Files, price_list: Files, choices: Choices, *, countries: tuple[str, ...] = ()) -> PricedFiles:

@@ -11,11 +11,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import date, tzinfo
 from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.errors import ConfigError, InputError
+from ledger.util.closable import Closable
 from ledgerd.base.tables.file_reading import FileReading
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.table_file import Files, as_file_list
@@ -54,7 +55,7 @@ NEVER_SETTLED: Final = frozenset({INCREMENT, FINAL_AMOUNT})
 
 
 @dataclass(frozen=True, slots=True)
-class InvoiceCheck:
+class InvoiceCheck(Closable):
     """The result of checking an invoice. Amounts are in 10^-4 of the currency. Close it to delete temporary files.
 
     Attributes:
@@ -124,12 +125,6 @@ class InvoiceCheck:
     def close(self) -> None:
         """Delete the temporary files."""
         self.files.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 class _Outcome(NamedTuple):

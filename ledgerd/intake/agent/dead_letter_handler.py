@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 import structlog
 
 from ledger.errors import LedgerError
+from ledgerd.base.runtime.logs import log_and_suppress
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.intake.agent.call_counts import DUPLICATE, CountChanges
 from ledgerd.intake.agent.dead_letters.queue import (
@@ -121,10 +122,8 @@ class DeadLetterHandler:
         is_due = self._earliest_end_ms <= ledger_ms and abs(ledger_ms - self._scanned_ms) >= FUTURE_SCAN_INTERVAL_MS
         if is_due and len(self._letters):
             self._scanned_ms = ledger_ms
-            try:
+            with log_and_suppress(LedgerError, self._log.error, "dead letters: retry failed"):
                 await self._in_thread(self._mark_ended_calls, ledger_ms)
-            except LedgerError as error:
-                self._log.error("dead letters: retry failed", error=error.sentence())
 
     def _mark_ended_calls(self, ledger_ms: int) -> None:
         ends_ms = {
@@ -141,14 +140,12 @@ class DeadLetterHandler:
         """Retry the dead letters that are marked for it, at intervals until cancelled."""
         while True:
             await poll_until(lambda: len(self._letters), RETRY_POLL_INTERVAL_S)
-            try:
+            with log_and_suppress(LedgerError, self._log.error, "dead letters: retry failed"):
                 await self.reload()
                 retries = await self._in_thread(self._letters.retries)
                 for batch in _in_batches(retries):
                     async with self.retrying:
                         await self._retry(batch)
-            except LedgerError as error:
-                self._log.error("dead letters: retry failed", error=error.sentence())
 
     async def reload(self) -> None:
         """Read what others have added to the file. Raises StoreError."""

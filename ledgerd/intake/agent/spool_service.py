@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ledger.errors import StoreError
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.logs import log_and_suppress
 from ledgerd.base.runtime.spool_files import spool_id
 from ledgerd.intake.agent.agent_service import PURGE_POLL_S, PURGE_S, AgentService, VaultLocation
 from ledgerd.intake.agent.inputs.intake import Intake
@@ -95,10 +96,8 @@ class SpoolService(AgentService):
 
     async def _clean_spool(self) -> None:
         """Delete processed CDRs from the spool, which is not encrypted; the vault keeps them encrypted."""
-        try:
+        with log_and_suppress(StoreError, self._log.error, "spool: deleting delivered CDRs failed"):
             await self._writer.delete_if_processed()
-        except StoreError as error:
-            self._log.error("spool: deleting delivered CDRs failed", error=error.sentence())
 
     @property
     def sources_in_doubt(self) -> dict[str, dict[str, int]]:

@@ -14,7 +14,7 @@ from typing import Final, Generic, TypeVar
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.keyfile import ReloadableFile
-from ledgerd.base.runtime.logs import get_log, set_up_logs
+from ledgerd.base.runtime.logs import get_log, log_and_suppress, set_up_logs
 from ledgerd.intake.config.options import AgentConfig, NodeConfig
 
 T = TypeVar("T")
@@ -69,9 +69,7 @@ async def watch_file(file: ReloadableFile[T], name: str, apply: Callable[[T], No
     log = get_log("tokens")
     while True:
         await asyncio.sleep(CHECK_INTERVAL_S)
-        try:
+        with log_and_suppress(ConfigError, log.warning, "file reload failed, keeping previous contents", what=name):
             if await asyncio.to_thread(file.refresh):
                 apply(file.value)
                 log.info("file reloaded", what=name, file=str(file.path))
-        except ConfigError as error:
-            log.warning("file reload failed, keeping previous contents", what=name, error=error.sentence())

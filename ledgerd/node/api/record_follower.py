@@ -18,7 +18,7 @@ from ledger.state.transition import block_time_ms
 from ledger.state.validation import record_keys
 from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.logs import get_log, log_and_suppress
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.intake.cdr.record_checks import check_valid
 from ledgerd.intake.vault import packed_transactions as stored
@@ -53,10 +53,8 @@ class RecordFollower:
     async def run(self) -> None:
         """Take steps until cancelled."""
         while True:
-            try:
+            with log_and_suppress(LedgerError, self._log.error, "delivery failed, records kept"):
                 await self.step()
-            except LedgerError as error:
-                self._log.error("delivery failed, records kept", error=error.sentence())
             await poll_until(lambda: self._unfinal or self._count_due_ms <= self._now_ms(), POLL_S)
 
     async def step(self) -> None:

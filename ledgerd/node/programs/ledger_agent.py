@@ -20,7 +20,7 @@ from ledger.errors import ConfigError
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, genesis_from_json
 from ledger.state.rule_set_cache import RuleInputs
 from ledger.storage.durable_files import disk_errors, replace_file
-from ledgerd.base.http.http_server import HttpServer, listen_error
+from ledgerd.base.http.http_server import HttpServer, listen_errors
 from ledgerd.base.http.messages import ROLE
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import size_of, warn_world_readable
@@ -218,10 +218,8 @@ async def serving_agent(
 
 async def start_server(server: HttpServer, address: Address, option: str) -> Address:
     """Listen at ``address``; return it with the actual port. Raises ConfigError that names ``option``."""
-    try:
+    with listen_errors(f"{option} {address}"):
         return Address(address.host, await server.start(address.host, address.port))
-    except OSError as error:
-        raise listen_error(error, f"{option} {address}") from None
 
 
 def _agent_settings(config: AgentConfig, token: Callable[[], str]) -> AgentSettings:

@@ -28,7 +28,7 @@ from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, parse_note_key
 from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.connection_limits import PortLimits, PortListener
-from ledgerd.base.http.http_server import listen_error
+from ledgerd.base.http.http_server import listen_errors
 from ledgerd.base.http.local_api import LOCAL_API, LocalApi
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import now_ms
@@ -433,10 +433,8 @@ async def serve_app(
     assert runner.server is not None
     if LOCAL_API in app:
         await stack.enter_async_context(app[LOCAL_API].serving(runner.server, STOP_SECONDS))
-    try:
+    with listen_errors(f"{option} {address}"):
         listener = await port.open(runner.server, address.host, address.port, tls)
-    except OSError as error:
-        raise listen_error(error, f"{option} {address}") from None
     stack.push_async_callback(stop_listening, listener)
     return Address(address.host, listener.sockets[0].getsockname()[1])
 

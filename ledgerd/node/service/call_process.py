@@ -16,7 +16,7 @@ from contextlib import AsyncExitStack
 from typing import Any, Final
 
 from ledger.crypto import PrivateKey
-from ledgerd.base.http.http_server import HttpServer, listen_error
+from ledgerd.base.http.http_server import HttpServer, listen_errors
 from ledgerd.base.runtime.keyfile import ReloadableFile, read_tokens
 from ledgerd.base.runtime.logs import run_in_background, set_up_logs
 from ledgerd.base.runtime.python_process import run_main
@@ -107,17 +107,13 @@ class CallProcess:
                 run_in_background(watch_file(tokens, "tokens of proxies", endpoints.set_tokens)).cancel
             )
         server, listen = CallServer(endpoints), Address(options.calls_api.host, port or options.calls_api.port)
-        try:
+        with listen_errors(f"--calls-api {listen}"):
             port = await server.start(listen.host, listen.port)
-        except OSError as error:
-            raise listen_error(error, f"--calls-api {listen}") from None
         self._stack.push_async_callback(server.close, STOP_S)
         listen = options.calls_listen or Address(options.listen.host, 0)
         self._stack.callback(connections.close)
-        try:
+        with listen_errors(f"--calls-listen {listen}"):
             offer = DirectPort(await connections.listen(listen.host, listen.port))
-        except OSError as error:
-            raise listen_error(error, f"--calls-listen {listen}") from None
         self._stack.callback(run_in_background(self._send_port_to_nodes(service, connections, offer)).cancel)
         return port
 

@@ -67,8 +67,6 @@ from p2p.traffic import Traffic
 CHAIN_ROW = KeySpace.META.value + b"chain"
 REFUSED = "refused"
 """Reason for dropping a transaction that is invalid since the rules changed."""
-STATES = ("stored", "accepted", "included", "final", "void", "expired")
-"""Values of ``TransactionStatus.state``, in API, commands, metrics and docs."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ ROOT = Path(__file__).resolve().parents[3]
 sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 
 import msgspec  # noqa: E402
+from harness.cluster_members import add_member_node  # noqa: E402
 from harness.local_processes import LocalNode, stop_all  # noqa: E402
 from harness.stage import (  # noqa: E402
     EQUIVOCATOR,
@@ -37,7 +38,7 @@ from demos.scenario.feed import LOOK_S, Feeder, FinalityWatch, OfficeWatch, wait
 from ledger.crypto import PrivateKey  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledgerd.base.runtime.keyfile import read_key, write_key  # noqa: E402
-from ledgerd.setup.cluster import Cluster, add_member_node, make_cluster  # noqa: E402
+from ledgerd.setup.cluster import Cluster, make_cluster  # noqa: E402
 from ledgerd.setup.founding import DEFAULT_PARAMETERS  # noqa: E402
 
 FOUNDERS = ("alpha", "beta", "gamma", "delta")

@@ -103,7 +103,7 @@ class End:
 
     async def listen(self, port=0):
         app = web.Application()
-        self.transport.attach(app)
+        app.router.add_get(PATH, self.transport.handle)
         self.runner = web.AppRunner(app, shutdown_timeout=1)
         await self.runner.setup()
         # One that the system gives to nobody else: some come back at theirs.

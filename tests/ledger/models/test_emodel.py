@@ -14,6 +14,7 @@ from ledger.errors import FieldError
 from ledger.models import emodel
 from ledger.models.tables import CODECS
 from tests.ledger.models import float_emodel
+from tests.ledger.models.ratable_codecs import is_ratable
 
 ROOT = Path(__file__).resolve().parents[3]
 VECTORS = list(csv.DictReader((ROOT / "tests" / "vectors" / "g107.csv").read_text(encoding="ascii").splitlines()))
@@ -52,7 +53,7 @@ def test_float_reference_model_gives_the_default_r_and_mos():
 
 
 @given(
-    codec=st.sampled_from([codec for codec in CODECS.values() if codec.is_ratable]),
+    codec=st.sampled_from([codec for codec in CODECS.values() if is_ratable(codec)]),
     expected=st.integers(1, 10**7),
     lost_ppm=st.integers(0, 10**6),
     events_ppm=st.integers(0, 10**6),
@@ -136,7 +137,7 @@ def test_contradictory_input_is_unratable(lost, expected, loss_events, one_way_u
 
 
 @given(
-    codec=st.sampled_from([codec for codec in CODECS.values() if codec.is_ratable]),
+    codec=st.sampled_from([codec for codec in CODECS.values() if is_ratable(codec)]),
     received=st.integers(0, 10**6),
     lost=st.integers(0, 10**6),
     events=st.integers(1, 10**6),

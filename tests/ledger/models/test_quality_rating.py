@@ -9,9 +9,10 @@ from ledger.errors import FieldError
 from ledger.models import delay, emodel, freeswitch_mos, quality_rating, rtpengine10_mos, rtpengine13_mos
 from ledger.models.quality_rating import Network
 from ledger.models.tables import CODECS
+from tests.ledger.models.ratable_codecs import is_ratable
 
 PCMU, G729A, G722, OPUS, T38 = (CODECS[row] for row in (1, 20, 70, 80, 100))
-RATABLE = [codec for codec in CODECS.values() if codec.is_ratable]
+RATABLE = [codec for codec in CODECS.values() if is_ratable(codec)]
 WIDE = {
     QualityMethod.G107_1: G722._replace(ie_milli=13_000, bpl_milli=20_000, grade="A"),
     QualityMethod.G107_2: OPUS._replace(ie_milli=10_000, bpl_milli=20_000, grade="A"),

@@ -8,6 +8,7 @@ import pytest
 from ledger.errors import ConfigError
 from ledger.models import carbon, tables
 from ledger.models.tables import CODECS, INTENSITY_MG_PER_KWH, PINNED_HASHES, TABLES
+from tests.ledger.models.ratable_codecs import is_ratable
 
 MODELS = Path(tables.__file__).parent
 
@@ -50,7 +51,7 @@ def test_every_intensity_table_has_a_basis():
 
 
 def test_only_well_known_narrowband_codecs_are_ratable():
-    ratable = {codec.name for codec in CODECS.values() if codec.is_ratable}
+    ratable = {codec.name for codec in CODECS.values() if is_ratable(codec)}
     assert ratable == {"PCMU", "PCMA", "G729A", "G723-6.3", "GSM-EFR", "AMR-12.2"}
     assert not any(c.ie_milli is not None for c in CODECS.values() if c.grade in {"C", "D"})
 

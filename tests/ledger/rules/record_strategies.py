@@ -28,10 +28,11 @@ from ledger.models import carbon, emodel, energy, freeswitch_mos, rtpengine10_mo
 from ledger.models.media_limits import PACKET_OCTETS_MAX, PAYLOAD_OCTETS_MAX
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS, INTENSITY_MG_PER_KWH, NETWORK_FACTORS
+from tests.ledger.models.ratable_codecs import is_ratable
 
 SETUP_MS = 1_767_225_600_000
 ALL_CODECS = sorted(CODECS)
-RATABLE = sorted(row for row, codec in CODECS.items() if codec.is_ratable)
+RATABLE = sorted(row for row, codec in CODECS.items() if is_ratable(codec))
 ZONES = sorted(zone for table, zone in INTENSITY_MG_PER_KWH if table == "ember-2026")
 
 

@@ -15,7 +15,7 @@ from typing import Final, NoReturn
 from ledger.errors import ConfigError
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.keyfile import ReloadableFile, read_small_file
-from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.logs import get_log, log_and_suppress, run_in_background
 from ledgerd.intake.config.reloading import watch_file
 from ledgerd.node.calls.placement_service_list import read_placement_service_list
 from ledgerd.node.calls.service.call_options import CallOptions
@@ -69,10 +69,8 @@ async def _keep_reloading_certificate(tls: ssl.SSLContext, certificate: Path, ke
     """Load a server's certificate again every hour: many are renewed every two months."""
     while True:
         await asyncio.sleep(RENEW_S)
-        try:
+        with log_and_suppress(ConfigError, get_log("calls").warning, "certificate of the CPS not renewed"):
             read_certificate(certificate, key).load_into(tls)
-        except ConfigError as error:
-            get_log("calls").warning("certificate of the CPS not renewed", error=error.sentence())
 
 
 def _raise_missing_option(option: str, needed: str) -> NoReturn:

@@ -46,7 +46,7 @@ from ledger.cdr import (
     Service,
 )
 from ledger.codec import encode
-from ledger.commitment import PRIVATE_FIELDS, PrivatePart, make_private_part, party_commitment, prove_field
+from ledger.commitment import PRIVATE_FIELDS, PrivatePart, make_private_part, party_commitment
 from ledger.crypto import PrivateKey
 from ledger.genesis import Candidate, Delegation, Genesis, GenesisMember, MemberKey, Parameters, Role, chain_id_of
 from ledger.readable_json import to_readable
@@ -60,6 +60,7 @@ from ledgerd.audit.proofs.voting_sets import genesis_voting_set
 from ledgerd.audit.receipts.receipt_file import pack, pack_bytes, pack_final_proof, pack_path
 from ledgerd.audit.receipts.revealed_fields import RevealedField, revealed_to_json
 from ledgerd.client.receipt_file import write_file
+from tests.ledger.field_proofs import prove_field
 
 GENESIS_MS = 1_767_225_600_000
 SUBMIT_KEY = PrivateKey.from_seed(b"submit")

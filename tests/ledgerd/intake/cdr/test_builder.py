@@ -22,13 +22,14 @@ from ledger.cdr import (
     call_commitment,
 )
 from ledger.codec import decode, encode
-from ledger.commitment import check_field, party_commitment, prove_field
+from ledger.commitment import check_field, party_commitment
 from ledger.errors import ConfigError
 from ledger.models import carbon, energy, rtpengine10_mos, rtpengine13_mos
 from ledger.models.tables import CODECS
 from ledgerd.intake.cdr.builder import CarrierProfile, build_record, fresh_salts
 from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
+from tests.ledger.field_proofs import prove_field
 from tests.ledgerd.intake.cdr.builder_kit import FIXTURES, KEY, QUALITIES, SALTS, ZONE, energy_profile, recorded
 
 SAMPLES = [json.loads(line) for line in (FIXTURES / "kamailio-5.6.3-acc_json-cdr.jsonl").read_text().splitlines()]

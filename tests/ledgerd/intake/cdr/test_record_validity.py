@@ -38,6 +38,7 @@ from ledgerd.intake.cdr.platforms.parsed_calls import (
     SourceQualityReading,
     merge_key,
 )
+from tests.ledger.models.ratable_codecs import is_ratable
 from tests.ledgerd.intake.cdr.builder_kit import KEY, SALTS, energy_profile, recorded
 from tests.ledgerd.intake.cdr.documents import split_documents
 from tests.ledgerd.intake.cdr.platforms.fuzzing import damaged
@@ -224,7 +225,7 @@ def test_any_call_with_times_in_order(call: SourceCall, profile: EnergyProfile |
     assert ("energy left out" in left_out) == (profile is not None and record.energy is None)
 
 
-RATABLE = sorted({codec.name for codec in CODECS.values() if codec.is_ratable})
+RATABLE = sorted({codec.name for codec in CODECS.values() if is_ratable(codec)})
 
 
 @given(st.data(), st.sampled_from(RATABLE), st.sampled_from(Leg))

@@ -15,7 +15,7 @@ from ledgerd.node.calls.messages import CallAnnouncement, CallMessage
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.peer_transport import make_transport
 from ledgerd.node.simulator.sim_chain import SimChain
-from p2p.transport import Transport
+from p2p.transport import PATH, Transport
 from tests.waiting import end_serving
 
 Start = Callable[..., Awaitable["End"]]
@@ -42,7 +42,7 @@ class End:
         config = NodeConfig(peers=tuple(peer.url for peer in peers))
         self.transport = make_transport(self.node, config, "", None)
         app = web.Application()
-        self.transport.attach(app)
+        app.router.add_get(PATH, self.transport.handle)
         runner = web.AppRunner(app, shutdown_timeout=1)
         await runner.setup()
         stack.push_async_callback(end_serving, runner)
