@@ -86,7 +86,7 @@ KEYS = {
         *("wholesale_file_s", "wholesale_file_ratio"),
         *("workers_central_share", "workers_overhead_ratio"),
         *("workers_central_us", "workers_worker_us", "workers_broker_us"),
-        "partners_call_us",
+        *("partners_call_us", "growth_closing_call_us"),
         "start_page_ms",
         "start_page_current_ms",
     ),

@@ -1,6 +1,6 @@
 """Reduces the obstacles and notices of many periods to their causes.
 
-Source: docs/settle/books.md, "Close the period for all partners".
+Source: docs/settle/closing.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The routes for the details of the carrier and its partners.
 
-Source: docs/settle/many-partners.md, "Send the statements".
+Source: docs/settle/closing.md, "4. Send the statements".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Closes the ended periods of all partners, and lists those that have obstacles. It never overrides one.
 
-Source: docs/settle/books.md, "Close the period for all partners".
+Source: docs/settle/closing.md.
 """
 
 from __future__ import annotations

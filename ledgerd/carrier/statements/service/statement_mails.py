@@ -3,7 +3,7 @@
 A statement is first put into the outbox, which ignores a second one with its digest, and then noted in
 ``statement-mails.json``, because the outbox forgets what it sent long ago.
 
-Source: docs/settle/many-partners.md, "Send the statements".
+Source: docs/settle/closing.md, "4. Send the statements".
 """
 
 from __future__ import annotations
