@@ -8,7 +8,10 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final
+from itertools import starmap
+from typing import Final
+
+import msgspec
 
 from ledger.commitment import PRIVATE_FIELDS
 from ledgerd.intake.vault.encoding.record_blocks import RecordRow, find_rows
@@ -16,6 +19,7 @@ from ledgerd.intake.vault.encoding.route_lists import ROUTES_SQL
 from ledgerd.intake.vault.old_rows.stored_record import document_hash_of, fields_of_row, parties_of_rows, read_row
 from ledgerd.intake.vault.private_parts import GROUP_OF_FIELD, GROUPS, RecordFields, UnreadableBody
 from ledgerd.intake.vault.schema import TX_ID_SQL
+from ledgerd.intake.vault.segments.pieces import SegmentRecord
 from ledgerd.intake.vault.segments.reader import SegmentReader
 from ledgerd.intake.vault.vault_files import VaultFiles
 
@@ -23,72 +27,105 @@ _ROUTES: Final = f"""SELECT r.route_list, r.post_dial_ms, {ROUTES_SQL} FROM (
     SELECT json_extract(value, '$[0]') AS route_list, json_extract(value, '$[1]') AS post_dial_ms FROM json_each(?)
 ) AS r"""  # noqa: S608 - names only
 
-Located = tuple[int, bytes, int | None, Any, Any]
-"""A record's number, key and segment, which is None for a row; then two values that depend on the method."""
+
+class Located(msgspec.Struct, gc=False):
+    """Where a record is stored. One is made for each record read, and a struct costs no more than a tuple."""
+
+    number: int
+    record_key: bytes
+    segment: int | None
+    """None for a record in an old row."""
+    tx_id: bytes | None
+    """Only ``locate`` sets this and ``tx_index``."""
+    tx_index: int | None
+    routes: str
+    """Only ``locate_with_routes`` sets this."""
 
 
 class RecordLookup:
     """Reads many records at once. Its methods need the vault's lock, and raise StoreError or sqlite3.Error."""
 
     def __init__(self, files: VaultFiles, reader: SegmentReader) -> None:
-        self._files, self._reader = files, reader
+        self._files = files
+        self._reader = reader
 
-    def locate(self, records: Sequence[tuple[int, bytes]]) -> list[Located]:
-        """Return those of some pairs of number and record key that exist, each with its transaction's id and index."""
-        rows = find_rows(self._files.db, records)
+    def locate(self, wanted: Sequence[tuple[int, bytes]]) -> list[Located]:
+        """Return the records that exist, with their transactions. wanted: pairs of number and record key."""
+        rows = find_rows(self._files.db, wanted)
+        # A row names its transaction by a number in the table "tx".
+        tx_numbers = list({row.tx_id for row in rows})
         query = "SELECT number, id FROM tx WHERE number IN (SELECT value FROM json_each(?))"
-        tx_ids = dict(self._files.db.execute(query, (json.dumps(list({row.tx_id for row in rows})),)))
-        located: list[Located] = [(*row[:3], tx_ids.get(row.tx_id), row.tx_index) for row in rows]
-        return located + self._old_rows(records, rows, f"{TX_ID_SQL}, r.tx_index")
+        tx_ids = dict(self._files.db.execute(query, (json.dumps(tx_numbers),)))
+        in_segments = [
+            Located(row.number, row.record_key, row.segment, tx_ids.get(row.tx_id), row.tx_index, "") for row in rows
+        ]
+        return in_segments + self._locate_old_rows(wanted, rows, f"{TX_ID_SQL}, r.tx_index, ''")
 
-    def locate_with_routes(self, records: Sequence[tuple[int, bytes]]) -> list[Located]:
-        """Return the same records as ``locate``, each with its routes."""
-        rows = find_rows(self._files.db, records)
-        stored = json.dumps(list({row[-2:] for row in rows}))
-        routes = {row[:2]: row[2] for row in self._files.db.execute(_ROUTES, (stored,))}
-        located: list[Located] = [(*row[:3], routes[row[-2:]], None) for row in rows]
-        return located + self._old_rows(records, rows, f"{ROUTES_SQL}, NULL")
+    def locate_with_routes(self, wanted: Sequence[tuple[int, bytes]]) -> list[Located]:
+        """Return the same records as ``locate``, each with its routes instead of its transaction."""
+        rows = find_rows(self._files.db, wanted)
+        # Many records have the same routes, so each distinct text is built once.
+        route_keys = list({(row.route_list, row.post_dial_ms) for row in rows})
+        route_rows = self._files.db.execute(_ROUTES, (json.dumps(route_keys),))
+        routes = {(route_list, post_dial_ms): text for route_list, post_dial_ms, text in route_rows}
+        in_segments = [
+            Located(row.number, row.record_key, row.segment, None, None, routes[row.route_list, row.post_dial_ms])
+            for row in rows
+        ]
+        return in_segments + self._locate_old_rows(wanted, rows, f"NULL, NULL, {ROUTES_SQL}")
 
-    def _old_rows(self, records: Sequence[tuple[int, bytes]], others: list[RecordRow], columns: str) -> list[Located]:
-        if not (wanted := set(records).difference([row[:2] for row in others])):
+    def _locate_old_rows(
+        self, wanted: Sequence[tuple[int, bytes]], in_segments: list[RecordRow], columns: str
+    ) -> list[Located]:
+        """Find the wanted records that no segment has. columns: the SQL of the last three fields of ``Located``."""
+        missing = set(wanted).difference([(row.number, row.record_key) for row in in_segments])
+        if not missing:
             return []
+        numbers = sorted({number for number, _ in missing})
         query = f"""SELECT r.number, r.record_key, NULL, {columns}
             FROM json_each(?) CROSS JOIN record AS r ON r.number = value"""  # noqa: S608 - names only
-        rows = self._files.db.execute(query, (str(sorted({number for number, _ in wanted})),)).fetchall()
-        return [row for row in rows if row[:2] in wanted]
+        rows = self._files.db.execute(query, (str(numbers),)).fetchall()
+        # Callers may guess a number, so the key must match too.
+        return [record for record in starmap(Located, rows) if (record.number, record.record_key) in missing]
 
     def fields_of(self, record: Located) -> RecordFields | None:
         """Return what is left of a record's private part; None if it never had one."""
-        number, record_key, segment = record[:3]
-        with self._reported_damage((), record_key):
-            return fields_of_row(self._files, number) if segment is None else self._reader.fields_of(segment, number)
+        with self._reporting_damage_of(record):
+            if record.segment is None:
+                return fields_of_row(self._files, record.number)
+            return self._reader.fields_of(record.segment, record.number)
 
     def values_of(self, records: Sequence[Located]) -> dict[bytes, dict[str, bytes]]:
         """Return by record key the values of the fields that ``fields_of`` returns, without deriving their salts."""
-        with self._reported_damage(records):
-            stored = self._reader.records([(row[2], row[0]) for row in records if row[2] is not None])
+        with self._reporting_damage_among(records):
+            stored_by_number = self._read_segments(records)
         values = dict[bytes, dict[str, bytes]]()
-        for row in records:
-            if (record := stored.get(row[0])) is not None and not record.fields.erased:
-                values[row[1]] = dict(zip(PRIVATE_FIELDS, record.fields.values, strict=True))
-            elif (left := self.fields_of(row)) is not None:
-                values[row[1]] = {field.name: field.value for field in left.fields}
+        for record in records:
+            stored = stored_by_number.get(record.number)
+            if stored is not None and not stored.fields.erased:
+                values[record.record_key] = dict(zip(PRIVATE_FIELDS, stored.fields.values, strict=True))
+                continue
+            # Old rows and partly erased records are read one by one.
+            remaining = self.fields_of(record)
+            if remaining is not None:
+                values[record.record_key] = {field.name: field.value for field in remaining.fields}
         return values
 
     def document_hashes(self, records: Sequence[Located]) -> dict[bytes, bytes]:
         """Return the keyed hash of each record's document, by record key; empty if it was erased."""
         hashes = {}
-        with self._reported_damage(records):
-            stored = self._reader.records([(row[2], row[0]) for row in records if row[2] is not None])
-            for number, record_key, segment, *_ in records:
-                if segment is None:
-                    with self._reported_damage((), record_key):
-                        hashes[record_key] = document_hash_of(self._files, read_row(self._files, number))
-                elif number in stored:
-                    hashes[record_key] = stored[number].fields.content_hash(self._files.names)
+        with self._reporting_damage_among(records):
+            stored_by_number = self._read_segments(records)
+            for record in records:
+                if record.segment is None:
+                    with self._reporting_damage_of(record):
+                        document_hash = document_hash_of(self._files, read_row(self._files, record.number))
+                elif record.number in stored_by_number:
+                    document_hash = stored_by_number[record.number].fields.content_hash(self._files.names)
                 else:
-                    remains = self._reader.remains_of(number)
-                    hashes[record_key] = remains.content if remains else b""
+                    remains = self._reader.remains_of(record.number)
+                    document_hash = remains.content if remains else b""
+                hashes[record.record_key] = document_hash
         return hashes
 
     def parties(self, records: Sequence[Located], sides: Sequence[str]) -> list[dict[bytes, bytes]]:
@@ -96,23 +133,43 @@ class RecordLookup:
 
         ``call_id`` may follow as a last side. Only records in segments return it.
         """
-        with self._reported_damage(records):
-            numbers, people = [row[0] for row in records if row[2] is None], [side for side in sides if side in GROUPS]
-            parties = parties_of_rows(self._files, numbers, people) + [{} for _ in sides[len(people) :]]
-            stored = self._reader.records([(row[2], row[0]) for row in records if row[2] is not None])
-        fields = [(row[1], stored[row[0]].fields) for row in records if row[0] in stored]
-        for side, by_key in zip(sides, parties, strict=True):
-            index, group = PRIVATE_FIELDS.index(side), GROUPS[GROUP_OF_FIELD[side]]
-            by_key.update({record_key: own.values[index] for record_key, own in fields if not own.erased & group})
-        return parties
+        old_numbers = [record.number for record in records if record.segment is None]
+        sides_in_old_rows = [side for side in sides if side in GROUPS]
+        with self._reporting_damage_among(records):
+            parties_by_side = parties_of_rows(self._files, old_numbers, sides_in_old_rows)
+            stored_by_number = self._read_segments(records)
+        parties_by_side += [{} for side in sides if side not in GROUPS]
+        stored_fields = [
+            (record.record_key, stored_by_number[record.number].fields)
+            for record in records
+            if record.number in stored_by_number
+        ]
+        for side, parties in zip(sides, parties_by_side, strict=True):
+            field_index = PRIVATE_FIELDS.index(side)
+            erased_bit = GROUPS[GROUP_OF_FIELD[side]]
+            for record_key, fields in stored_fields:
+                if not fields.erased & erased_bit:
+                    parties[record_key] = fields.values[field_index]
+        return parties_by_side
+
+    def _read_segments(self, records: Sequence[Located]) -> dict[int, SegmentRecord]:
+        """Return by number the records in segments that still have private data. Raises UnreadableBody."""
+        places = [(record.segment, record.number) for record in records if record.segment is not None]
+        return self._reader.records(places)
 
     @contextmanager
-    def _reported_damage(self, records: Sequence[Located], record_key: bytes = b"") -> Iterator[None]:
-        """Convert UnreadableBody to StoreDamaged, which names ``record_key`` or the one of ``records`` that failed."""
+    def _reporting_damage_of(self, record: Located) -> Iterator[None]:
+        """Convert UnreadableBody to StoreDamaged."""
+        try:
+            yield
+        except UnreadableBody:
+            raise self._files.damage_error(f"the private part of record {record.record_key.hex()}") from None
+
+    @contextmanager
+    def _reporting_damage_among(self, records: Sequence[Located]) -> Iterator[None]:
+        """Convert UnreadableBody, which has a record's number, to StoreDamaged, which has its key."""
         try:
             yield
         except UnreadableBody as error:
-            name = record_key.hex() or next(
-                (row[1].hex() for row in records if str(row[0]) == error.where), error.where
-            )
-            raise self._files.damage_error(f"the private part of record {name}") from None
+            keys = (record.record_key.hex() for record in records if str(record.number) == error.where)
+            raise self._files.damage_error(f"the private part of record {next(keys, error.where)}") from None

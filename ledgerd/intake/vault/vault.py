@@ -228,12 +228,13 @@ class Vault:
     def _read_rows(self, records: Sequence[tuple[int, bytes]]) -> dict[bytes, VaultRow]:
         rows = self._lookup.locate(records)
         contents = self._lookup.document_hashes(rows)
-        return {key: VaultRow(contents[key], tx_id, index or 0) for _, key, _, tx_id, index in rows}
+        return {row.record_key: VaultRow(contents[row.record_key], row.tx_id, row.tx_index or 0) for row in rows}
 
     def routes_of(self, record_keys: Sequence[bytes]) -> dict[bytes, str]:
         """Return the routes of each record that the vault has, as in ``VaultEntry``."""
         with self._lock, self._translated():
-            return {row[1]: row[3] for row in self._lookup.locate_with_routes(self._files.numbers.find(record_keys))}
+            rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
+            return {row.record_key: row.routes for row in rows}
 
     def routes_and_callees(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
         """Return the result of ``routes_of``, and each callee that was not erased."""
@@ -244,14 +245,14 @@ class Vault:
         with self._lock, self._translated():
             rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
             values = self._lookup.values_of(rows)
-            return {row[1]: (row[3], values[row[1]]) for row in rows if row[1] in values}
+            return {row.record_key: (row.routes, values[row.record_key]) for row in rows if row.record_key in values}
 
     def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
         """Return what settlement needs of the records that the vault has."""
         with self._lock, self._translated():
             rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
             callees, call_ids = self._lookup.parties(rows, ["callee", "call_id"])
-            return RoutedRecords({row[1]: row[3] for row in rows}, callees, call_ids)
+            return RoutedRecords({row.record_key: row.routes for row in rows}, callees, call_ids)
 
     def routes_and_parties(
         self, records: Sequence[RecordPosition]
@@ -265,10 +266,10 @@ class Vault:
             rows = self._lookup.locate_with_routes(
                 [(starts.get(at.tx_id, 0) + at.index, at.record_key) for at in records]
             )
-            others = {record.record_key for record in records}.difference([row[1] for row in rows])
+            others = {record.record_key for record in records}.difference([row.record_key for row in rows])
             rows += self._lookup.locate_with_routes(self._files.numbers.find(others))
             callers, callees = self._lookup.parties(rows, ["caller", "callee"])
-            return {row[1]: row[3] for row in rows}, callers, callees
+            return {row.record_key: row.routes for row in rows}, callers, callees
 
     def store_routes(self, routes: Mapping[bytes, str]) -> None:
         """Replace the routes of records, by record key, durably."""
