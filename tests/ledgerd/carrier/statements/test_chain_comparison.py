@@ -7,7 +7,7 @@ import pytest
 
 from ledger.errors import StoreDamaged
 from ledgerd.carrier.installation.reconciliation import OpenItem, Size
-from ledgerd.carrier.statements import chain_comparison
+from ledgerd.carrier.statements import chain_legs
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.refusals import Obstructed
 from ledgerd.rating.schedule.deck_files import checksum_of
@@ -54,7 +54,7 @@ def change(account, query):
 
 
 def test_each_changed_leg_stops_the_closing_until_the_database_is_rebuilt(account, monkeypatch):
-    monkeypatch.setattr(chain_comparison, "WINDOW_LEGS", 1)
+    monkeypatch.setattr(chain_legs, "WINDOW_LEGS", 1)
     for query, problem in CHANGES.items():
         change(account, query)
         with pytest.raises(Obstructed, match=problem):
