@@ -95,7 +95,7 @@ class DayCloser:
 
         calls_by_day = Counter[int]()
         for group in account.sums:
-            calls_by_day[group.day] += group.totals[0]
+            calls_by_day[group.day] += group.calls
 
         def needs_tree(day: int) -> bool:
             return day not in billed and period_with(day) != (day, day) and calls_by_day[day] >= HASHED_CALLS_MIN
