@@ -1,5 +1,8 @@
 """Adds the fees, notes and payments in the books to a statement.
 
+A closed statement must never change, so it uses the books as they were at its closing. Functions here name a closing
+by its index among the account's closings; the index after the last one stands for a draft.
+
 Source: docs/settle/own-statements.md, "The PDF".
 """
 
@@ -93,43 +96,54 @@ def add_shared_account(
     if review.state == "agreed" and review.obstacles:
         # It supersedes another statement, or the reverse, so the account has no single row for these days.
         return BookedStatement(review)
-    known, periods = {period.digest for period in books.periods}, list(books.periods)
-    in_force = Books(0, statements=history.agreed).in_force
+    booked_digests = {period.digest for period in books.periods}
+    periods = list(books.periods)
     # The service copies a period to the books only when it next reads the account.
-    for sent in filter(None, (history.find(each.digest) for each in in_force if each.digest.hex() not in known)):
-        billed = _periods_of(statement_lines(sent.statement, sent.details), sent.days, review.partner)
-        periods += (replace(period, digest=sent.digest.hex()) for period in billed)
+    for agreed in Books(0, statements=history.agreed).in_force:
+        sent = None if agreed.digest.hex() in booked_digests else history.find(agreed.digest)
+        if sent is not None:
+            lines = statement_lines(sent.statement, sent.details)
+            periods += _make_periods(lines, sent.days, review.partner, sent.digest.hex())
     return _book(review, replace(books, periods=tuple(periods)), signings, "")
 
 
 def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[ClosedAt], title: str) -> BookedStatement:
     """present: the books, with the periods of all closings. title: the partner's display name, if it has one."""
-    days, partner = parse_period_days(review.period), review.partner
+    partner = review.partner
+    days = parse_period_days(review.period)
+    _, last_day = days
     if review.state != "agreed":
-        if any(each.partner == partner and overlaps(each.days, days) for each in present.periods_in_force):
+        if any(period.partner == partner and overlaps(period.days, days) for period in present.periods_in_force):
             return BookedStatement(review)
+        # Show the account as it would be if this statement were closed now.
         present, closings = _close_earlier_drafts(review, present, closings)
-        present = replace(present, periods=(*present.periods, *_periods_of(review.lines, days, partner)))
+        present = replace(present, periods=(*present.periods, *_make_periods(review.lines, days, partner)))
     digests = [closing.digest for closing in closings]
-    place = digests.index(review.digest) if review.digest in digests and review.state != "draft" else len(closings)
-    books = books_at(present, closings, place, days[1])
-    entries = find_stated_entries(books, closings, place, partner, days) if review.is_own_records else []
-    movements, previous = _movements_until(books, partner, days[1]), _find_previous(present, closings, place, review)
-    entries, movements, previous = (
-        _with_title(entries, title),
-        _with_title(movements, title),
-        previous and _with_title(previous, title),
-    )
-    lines = [*review.lines, *(_line_of(each, review) for each in entries)]
+    is_closed = review.digest in digests and review.state != "draft"
+    index = digests.index(review.digest) if is_closed else len(closings)
+    books = books_at(present, closings, index, last_day)
+
+    entries = []
+    if review.is_own_records:
+        entries = _with_title(find_stated_entries(books, closings, index, partner, days), title)
+    lines = [*review.lines, *(_line_of(entry, review) for entry in entries)]
     payments = {payment.currency: payment for payment in review.payments}
-    payments |= {each.currency: _payment_of(lines, each.currency, review) for each in entries}
-    currencies = sorted({each.currency for each in (*movements, *(previous or ()))})
+    for entry in entries:
+        payments[entry.currency] = _payment_of(lines, entry.currency, review)
     unpaid = _find_unpaid(books, partner, days, entries)
+
+    movements = _with_title(_movements_until(books, partner, last_day), title)
+    previous = _find_previous(present, closings, index, review)
+    if previous is not None:
+        previous = _with_title(previous, title)
+    accounts = {}
+    for currency in sorted({movement.currency for movement in movements + (previous or [])}):
+        accounts[currency] = list(_account_rows(movements, previous, entries, currency, days))
     return BookedStatement(
         review=replace(review, lines=lines, payments=list(payments.values())),
         due_date=format_day(books.due_day(partner, days)),
-        accounts={name: list(_account_rows(movements, previous, entries, name, days)) for name in currencies},
-        amounts_due={name: _amount_due(payment, partner, unpaid[name]) for name, payment in payments.items()},
+        accounts=accounts,
+        amounts_due={currency: _amount_due(payments[currency], partner, unpaid[currency]) for currency in payments},
         titles={partner: title} if title else {},
     )
 
@@ -140,15 +154,17 @@ def _close_earlier_drafts(
     """Return the books and the closings as they would be if the periods before a draft were closed now, in order."""
     if not review.earlier_drafts:
         return books, closings
-    partner, periods, closings = review.partner, list(books.periods), list(closings)
-    books = with_due_fees(books, parse_period_days(review.earlier_drafts[-1].period)[1])
+    periods = list(books.periods)
+    closings = list(closings)
+    _, last_day = parse_period_days(review.earlier_drafts[-1].period)
+    books = with_due_fees(books, last_day)
     for draft in review.earlier_drafts:
-        days, digest = parse_period_days(draft.period), draft.digest or draft.period
-        entries = find_billed_entries(books, partner, days, closings) if review.is_own_records else []
+        days = parse_period_days(draft.period)
+        digest = draft.digest or draft.period
+        entries = find_billed_entries(books, review.partner, days, closings) if review.is_own_records else []
         entry_ids = tuple(entry.id for entry in list_fees_and_notes(books, entries))
-        periods += (
-            replace(each, digest=digest, entry_ids=entry_ids) for each in _periods_of(draft.lines, days, partner)
-        )
+        draft_periods = _make_periods(draft.lines, days, review.partner, digest)
+        periods += (replace(period, entry_ids=entry_ids) for period in draft_periods)
         if all(closing.digest != digest for closing in closings):
             closings.append(ClosedAt(digest, days, now_ms(), len(books.log), frozenset(entry_ids)))
     return replace(books, periods=tuple(periods)), closings
@@ -160,46 +176,46 @@ def follows_open_period(review: StatementReview) -> bool:
 
 
 def find_stated_entries(
-    books: CarrierBooks, closings: Sequence[ClosedAt], place: int, partner: str, days: Days
+    books: CarrierBooks, closings: Sequence[ClosedAt], index: int, partner: str, days: Days
 ) -> list[Movement]:
-    """Return the entries on the statement at ``place``. books: as ``books_at`` returns them."""
-    is_of_earlier_release = place < len(closings) and closings[place].position is None
-    return find_billed_entries(books, partner, days, [] if is_of_earlier_release else closings[:place])
+    """Return the entries on the statement at ``index``. books: as ``books_at`` returns them."""
+    is_of_earlier_release = index < len(closings) and closings[index].position is None
+    return find_billed_entries(books, partner, days, [] if is_of_earlier_release else closings[:index])
 
 
 def _find_unpaid(books: CarrierBooks, partner: str, days: Days, entries: Sequence[Movement]) -> Counter[str]:
     """Return by currency what the books leave to pay for a period, once its entries are due with it."""
     entry_ids = tuple(entry.id for entry in list_fees_and_notes(books, entries))
     periods = tuple(
-        replace(each, entry_ids=entry_ids) if each.days == days else each
-        for each in books.periods
-        if each.partner == partner
+        replace(period, entry_ids=entry_ids) if period.days == days else period
+        for period in books.periods
+        if period.partner == partner
     )
-    debts = compute_balances(replace(books, periods=periods), days[1]).debts
+    _, last_day = days
+    debts = compute_balances(replace(books, periods=periods), last_day).debts
     return Counter({debt.currency: debt.outstanding for debt in debts if (debt.partner, debt.days) == (partner, days)})
 
 
 def _amount_due(payment: Payment, partner: str, unpaid: int) -> str:
     amount = to_call_units(Decimal(payment.amount))
-    return format_money(abs(usable_part(unpaid, amount if payment.pays == partner else -amount)), payment.currency)
+    owed_by_partner = amount if payment.pays == partner else -amount
+    return format_money(abs(usable_part(unpaid, owed_by_partner)), payment.currency)
 
 
-def books_at(books: CarrierBooks, closings: Sequence[ClosedAt], place: int, last_day: int) -> CarrierBooks:
-    """Return the books as they were at the closing at ``place``, or else now, with all entries that were due."""
+def books_at(books: CarrierBooks, closings: Sequence[ClosedAt], index: int, last_day: int) -> CarrierBooks:
+    """Return the books as they were at the closing at ``index``, or else now, with all entries that were due."""
     time_ms = now_ms()
-    if place < len(closings):
-        time_ms, later = closings[place].time_ms, {closing.digest for closing in closings[place + 1 :]}
-        listed = {name for closing in closings[: place + 1] for name in closing.entry_ids}
-        log = (
-            record
-            for index, record in enumerate(books.log)
-            if closings[place].knows(index, record)
-            or _is_first_term(record)
-            or (isinstance(record, Entry) and record.id in listed)
-        )
-        books = replace(
-            books, periods=tuple(each for each in books.periods if each.digest not in later), log=tuple(log)
-        )
+    if index < len(closings):
+        time_ms = closings[index].time_ms
+        later_digests = {closing.digest for closing in closings[index + 1 :]}
+        periods = [period for period in books.periods if period.digest not in later_digests]
+        billed_ids = frozenset[str]().union(*(closing.entry_ids for closing in closings[: index + 1]))
+        log = []
+        for position, record in enumerate(books.log):
+            is_billed = isinstance(record, Entry) and record.id in billed_ids
+            if is_billed or closings[index].knows(position, record) or _is_first_term(record):
+                log.append(record)
+        books = replace(books, periods=tuple(periods), log=tuple(log))
     books = with_due_fees(books, last_day)
     return replace(books, log=(*books.log, *due_offsets(books, time_ms)))
 
@@ -210,15 +226,19 @@ def _is_first_term(record: Record) -> bool:
 
 
 def _find_previous(
-    books: CarrierBooks, closings: Sequence[ClosedAt], place: int, review: StatementReview
+    books: CarrierBooks, closings: Sequence[ClosedAt], index: int, review: StatementReview
 ) -> list[Movement] | None:
-    """Return the movements in the balance of the statement before the one at ``place``; None if it is the first."""
+    """Return the movements in the balance of the statement before the one at ``index``; None if it is the first."""
     first_day, _ = parse_period_days(review.period)
-    earlier = [(each.days[1], index) for index, each in enumerate(closings[:place]) if each.days[1] < first_day]
+    earlier = []
+    for earlier_index, closing in enumerate(closings[:index]):
+        _, last_day = closing.days
+        if last_day < first_day:
+            earlier.append((last_day, earlier_index))
     if not earlier:
         return None
-    last_day, index = max(earlier)
-    return _movements_until(books_at(books, closings, index, last_day), review.partner, last_day)
+    last_day, previous_index = max(earlier)
+    return _movements_until(books_at(books, closings, previous_index, last_day), review.partner, last_day)
 
 
 def with_total(review: StatementReview, journal: OwnJournal | None) -> StatementReview:
@@ -238,13 +258,16 @@ def after_drafts(review: StatementReview, earlier: Sequence[StatementReview], bo
     if not (earlier and review.is_own_records):
         return review
     billed = {line.reference for draft in earlier for line in draft.entry_lines}
-    unbilled = with_due_fees(books, parse_period_days(review.period)[1]).entries.keys() - billed
+    _, last_day = parse_period_days(review.period)
+    unbilled = with_due_fees(books, last_day).entries.keys() - billed
     lines = [line for line in review.lines if line.period == review.period]
     entry_lines = [line for line in review.entry_lines if line.reference in unbilled]
     if (lines, entry_lines) == (review.lines, review.entry_lines):
         return review
-    payments = [_payment_of(lines, each.currency, review) for each in review.payments]
-    total = [_payment_of(lines + entry_lines, each.currency, review) for each in review.total] if entry_lines else []
+    payments = [_payment_of(lines, payment.currency, review) for payment in review.payments]
+    total = []
+    if entry_lines:
+        total = [_payment_of(lines + entry_lines, payment.currency, review) for payment in review.total]
     return replace(review, lines=lines, entry_lines=entry_lines, payments=payments, total=total)
 
 
@@ -252,7 +275,7 @@ def find_fee_days(books: CarrierBooks, partner: str, cycle: Cycle) -> set[int]:
     """Return the days on which our fees and notes to a partner count, up to the end of the current period."""
     _, last_day = period_of(now_ms() // DAY_MS, cycle)
     entries = find_billed_entries(with_due_fees(books, last_day), partner, (0, last_day), ())
-    return {each.effective_day for each in entries if is_ours(each)}
+    return {entry.effective_day for entry in entries if is_ours(entry)}
 
 
 def is_ours(movement: Movement) -> bool:
@@ -274,17 +297,18 @@ def read_books_of(journal: OwnJournal) -> CarrierBooks:
 def with_closings(books: CarrierBooks, journal: OwnJournal, own: str, partner: str) -> CarrierBooks:
     """Add what the service copies to the books only when it next reads the account."""
     members = sorted((own, partner))
-    known, periods = {period.digest for period in books.periods}, list(books.periods)
+    booked_digests = {period.digest for period in books.periods}
+    periods = list(books.periods)
+    fees_and_notes: list[Entry] = []
     for closing in journal.closings:
-        if closing.digest.hex() not in known:
+        fees_and_notes += closing.fees_and_notes
+        if closing.digest.hex() not in booked_digests:
             lines = make_lines(closing.details.entries, members, statement_places(closing.details))
-            days = closing.statement.period.first_day, closing.statement.period.last_day
+            days = (closing.statement.period.first_day, closing.statement.period.last_day)
             entry_ids = tuple(entry.id for entry in closing.fees_and_notes)
-            periods += (
-                replace(period, digest=closing.digest.hex(), entry_ids=entry_ids)
-                for period in _periods_of(lines, days, partner)
-            )
-    log = *books.log, *books.lacking(entry for closing in journal.closings for entry in closing.fees_and_notes)
+            closed_periods = _make_periods(lines, days, partner, closing.digest.hex())
+            periods += (replace(period, entry_ids=entry_ids) for period in closed_periods)
+    log = (*books.log, *books.lacking(fees_and_notes))
     return _with_first_term(replace(books, periods=tuple(periods), log=log), journal, partner)
 
 
@@ -295,13 +319,14 @@ def _with_first_term(books: CarrierBooks, journal: OwnJournal, partner: str) -> 
     return replace(books, log=(*books.log, term))
 
 
-def _periods_of(lines: Sequence[Line], days: Days, partner: str) -> Iterator[BilledPeriod]:
+def _make_periods(lines: Sequence[Line], days: Days, partner: str, digest: str = "") -> Iterator[BilledPeriod]:
+    """Yield a statement as the books have it: one period for each currency."""
     for currency in sorted({line.currency for line in lines} - {NO_CURRENCY}):
         revenue, cost = _sum_charges(lines, currency, partner)
         yield BilledPeriod(
             partner=partner,
             days=days,
-            digest="",
+            digest=digest,
             currency=currency,
             revenue=revenue,
             cost=cost,
@@ -312,33 +337,32 @@ def _periods_of(lines: Sequence[Line], days: Days, partner: str) -> Iterator[Bil
 
 def _sum_charges(lines: Sequence[Line], currency: str, partner: str) -> tuple[int, int]:
     """Return what we charge, and what the partner charges."""
-    by_partner = Counter[bool]()
-    for line in lines:
-        if line.currency == currency:
-            by_partner[line.charged_by == partner] += to_call_units(Decimal(line.amount))
-    return by_partner[False], by_partner[True]
+    in_currency = [line for line in lines if line.currency == currency]
+    revenue = sum(to_call_units(Decimal(line.amount)) for line in in_currency if line.charged_by != partner)
+    cost = sum(to_call_units(Decimal(line.amount)) for line in in_currency if line.charged_by == partner)
+    return revenue, cost
 
 
 def _movements_until(books: CarrierBooks, partner: str, last_day: int) -> list[Movement]:
     """Return the movements of an account in order, without the entries that were wrong from the start."""
     mistakes = {name for name, entry in books.entries.items() if name in books.reversals and entry.kind != "payment"}
-    movements = (
-        each
-        for each in list_movements(books)
-        if each.partner == partner and each.effective_day <= last_day and each.amount
-    )
-    valid = (each for each in movements if each.id.removesuffix(REVERSAL_SUFFIX) not in mistakes)
-    return sorted(valid, key=lambda each: each.effective_day)
+    movements = []
+    for movement in list_movements(books):
+        is_in_account = movement.partner == partner and movement.effective_day <= last_day
+        if is_in_account and movement.amount and movement.id.removesuffix(REVERSAL_SUFFIX) not in mistakes:
+            movements.append(movement)
+    return sorted(movements, key=lambda movement: movement.effective_day)
 
 
-def _with_title(movements: Sequence[Movement], title: str) -> list[Movement]:
+def _with_title(movements: list[Movement], title: str) -> list[Movement]:
     """Return movements whose texts have the partner's display name. Their references are not in these texts."""
 
-    def retitle(each: Movement) -> Movement:
-        name = rf"\b(to|from|by) {re.escape(each.partner)}(?= for |$)"
-        return each._replace(text=re.sub(name, lambda match: f"{match[1]} {title}", each.text))
+    def retitle(movement: Movement) -> Movement:
+        pattern = rf"\b(to|from|by) {re.escape(movement.partner)}(?= for |$)"
+        # With a function as the replacement, a backslash in the title stays text.
+        return movement._replace(text=re.sub(pattern, lambda match: f"{match[1]} {title}", movement.text))
 
-    return list(map(retitle, movements) if title else movements)
+    return list(map(retitle, movements)) if title else movements
 
 
 def _text_of(movement: Movement) -> str:
@@ -351,7 +375,8 @@ def _text_of(movement: Movement) -> str:
 
 def _line_of(movement: Movement, review: StatementReview) -> Line:
     text = _text_of(movement)
-    if movement.effective_day < parse_period_days(review.period)[0]:
+    first_day, _ = parse_period_days(review.period)
+    if movement.effective_day < first_day:
         text = f"{text}, for {format_periods(movement.periods)}"
     return Line(
         period=review.period,
@@ -368,8 +393,10 @@ def _line_of(movement: Movement, review: StatementReview) -> Line:
 
 def _payment_of(lines: Sequence[Line], currency: str, review: StatementReview) -> Payment:
     revenue, cost = _sum_charges(lines, currency, review.partner)
-    pays, to = (review.partner, review.made_by) if revenue >= cost else (review.made_by, review.partner)
-    return Payment(pays, to, format_money(abs(revenue - cost), currency), currency)
+    amount = format_money(abs(revenue - cost), currency)
+    if revenue >= cost:
+        return Payment(pays=review.partner, to=review.made_by, amount=amount, currency=currency)
+    return Payment(pays=review.made_by, to=review.partner, amount=amount, currency=currency)
 
 
 def _account_rows(
@@ -387,29 +414,44 @@ def _account_rows(
     def row(day: int, text: str, amount: int) -> AccountRow:
         return AccountRow(format_day(day), text, format_money(amount, currency))
 
-    own = [each for each in movements if each.currency == currency]
-    before = [each for each in own if each.effective_day < days[0]]
-    stated = before if previous is None else [each for each in previous if each.currency == currency]
-    carried = [each for each in entries if each.currency == currency and each.effective_day < days[0]]
-    yield row(days[0], "Balance brought forward", sum(each.amount for each in stated))
-    amounts_now, amounts_stated, amounts_carried = map(_sum_by_day_and_text, (before, stated, carried))
-    for key in sorted({*amounts_now, *amounts_stated, *amounts_carried}):
-        if change := amounts_now[key] - amounts_stated[key] - amounts_carried[key]:
-            title = "Not on the previous statement" if key in amounts_now else "Cancelled"
-            yield row(key[0], f"{'Moved to this statement' if key in amounts_carried else title}: {key[1]}", change)
-    total, entry_ids = sum(each.amount for each in carried), {each.id for each in entries}
-    for each in (each for each in own if each.effective_day >= days[0]):
-        if each.id in entry_ids or each.type in {"revenue", "cost"}:
-            total += each.amount
+    first_day, last_day = days
+    in_currency = [movement for movement in movements if movement.currency == currency]
+    before = [movement for movement in in_currency if movement.effective_day < first_day]
+    during = [movement for movement in in_currency if movement.effective_day >= first_day]
+    stated = before if previous is None else [movement for movement in previous if movement.currency == currency]
+    carried = [entry for entry in entries if entry.currency == currency and entry.effective_day < first_day]
+    yield row(first_day, "Balance brought forward", sum(movement.amount for movement in stated))
+
+    # The days before the period may have changed since the previous statement.
+    amounts_now = _sum_by_day_and_text(before)
+    amounts_stated = _sum_by_day_and_text(stated)
+    amounts_carried = _sum_by_day_and_text(carried)
+    for day, text in sorted({*amounts_now, *amounts_stated, *amounts_carried}):
+        change = amounts_now[day, text] - amounts_stated[day, text] - amounts_carried[day, text]
+        if not change:
+            continue
+        if (day, text) in amounts_carried:
+            yield row(day, f"Moved to this statement: {text}", change)
+        elif (day, text) in amounts_now:
+            yield row(day, f"Not on the previous statement: {text}", change)
         else:
-            yield row(each.effective_day, _text_of(each), each.amount)
-    yield row(days[1], "This statement", total)
-    yield row(days[1], "Balance", sum(each.amount for each in own))
+            yield row(day, f"Cancelled: {text}", change)
+
+    # The calls and the entries on this statement share one row. Payments and the like have their own.
+    statement_total = sum(entry.amount for entry in carried)
+    entry_ids = {entry.id for entry in entries}
+    for movement in during:
+        if movement.id in entry_ids or movement.type in {"revenue", "cost"}:
+            statement_total += movement.amount
+        else:
+            yield row(movement.effective_day, _text_of(movement), movement.amount)
+    yield row(last_day, "This statement", statement_total)
+    yield row(last_day, "Balance", sum(movement.amount for movement in in_currency))
 
 
 def _sum_by_day_and_text(movements: Sequence[Movement]) -> Counter[tuple[int, str]]:
     """An offset that is not in the books yet has no lasting ID, so movements are compared as the partner reads them."""
     sums = Counter[tuple[int, str]]()
-    for each in movements:
-        sums[each.effective_day, _text_of(each)] += each.amount
+    for movement in movements:
+        sums[movement.effective_day, _text_of(movement)] += movement.amount
     return sums

@@ -61,8 +61,10 @@ class _Account:
     def forget_changed(self, versions: Mapping[int, int]) -> None:
         """Forget the days whose calls have changed."""
         changed = {day for day, version in versions.items() if version != self.versions.get(day)}
-        nearby = {day + shift for day in changed for shift in range(-SHIFT_DAYS, SHIFT_DAYS + 1)}
-        self.known -= changed | (nearby & self.corrected)
+        self.known -= changed
+        for day in changed:
+            # A corrected day also counts the calls that were shifted from it to this one.
+            self.known -= self.corrected.intersection(range(day - SHIFT_DAYS, day + SHIFT_DAYS + 1))
         self.versions = versions
 
 
@@ -70,81 +72,112 @@ class OwnCallCounter:
     """Counts our calls, and keeps the result for each day until its calls change. Any thread can use it."""
 
     def __init__(self, log: AccountLog, tables: CallDatabase) -> None:
-        self._log, self._tables = log, tables
+        self._log = log
+        self._tables = tables
         self._accounts: dict[str, _Account] = {}
         self._lock = Lock()
 
     def count(self, terms: Sequence[PartnerTerms], days: Days) -> list[OwnCalls]:
         """Return the calls of some days with the partners of these agreements. Raises LedgerError."""
-        wanted, changes = set(range(days[0], days[1] + 1)), defaultdict[str, list[TermsChange]](list)
-        for each in terms:
-            changes[each.partner] += each.changes
+        first_day, last_day = days
+        wanted = set(range(first_day, last_day + 1))
+        changes_by_partner = defaultdict[str, list[TermsChange]](list)
+        for agreement in terms:
+            changes_by_partner[agreement.partner] += agreement.changes
         with self._lock:
-            versions, revisions = self._tables.read_versions(), self._log.revisions()
+            # Read before the snapshot begins, so that a day that changes meanwhile is counted again next time.
+            versions = self._tables.read_versions()
+            revisions = self._log.revisions()
             with self._tables.snapshot() as tables:
-                unknown = defaultdict[Days, list[str]](list)
-                for partner, own in changes.items():
-                    account = self._account_with(tables, partner, own, revisions.get(partner))
+                # Partners that lack the same run of days share a query.
+                partners_by_run = defaultdict[Days, list[str]](list)
+                for partner, changes in changes_by_partner.items():
+                    account = self._open_account(tables, partner, changes, revisions.get(partner))
                     account.forget_changed(versions.get(partner, {}))
                     for run in runs_of(wanted - account.known):
-                        unknown[run].append(partner)
-                for run, partners in unknown.items():
-                    self._count_days(tables, partners, run)
-            accounts = (self._accounts[partner].days for partner in sorted(changes))
-            return [counted[day] for counted in accounts for day in sorted(counted.keys() & wanted)]
+                        partners_by_run[run].append(partner)
+                for run, partners in partners_by_run.items():
+                    self._update_days(tables, partners, run)
+            counts = []
+            for partner in sorted(changes_by_partner):
+                by_day = self._accounts[partner].days
+                counts += [by_day[day] for day in sorted(by_day.keys() & wanted)]
+            return counts
 
-    def _account_with(
+    def _open_account(
         self, tables: DatabaseReader, partner: str, changes: Sequence[TermsChange], revision: int | None
     ) -> _Account:
-        ((events,),) = tables.fetch_cached("SELECT count(*) FROM book.event")
-        state = events, revision, len(changes), len(tables.fetch_by_partner("FROM book.applied").get(partner, ()))
-        if (account := self._accounts.get(partner)) is None or account.state != state:
-            corrected = {
-                day
-                for change in changes
-                if not change.is_rate and change.last_day is not None
-                for day in range(change.first_day - 1, change.last_day + 2)
-            }
-            is_readable = self._log.find_damage(partner) is None
-            agreed = read_history(self._log, partner, tables).agreed if is_readable else []
-            books = Books(member_index(self._log.member_id, partner), statements=agreed)
-            account = self._accounts[partner] = _Account(state if is_readable else None, books, corrected)
-        return account
+        """Return what has been counted for a partner, or begin again if its statements or terms have changed."""
+        ((event_count,),) = tables.fetch_cached("SELECT count(*) FROM book.event")
+        applied_changes = tables.fetch_by_partner("FROM book.applied").get(partner, ())
+        state = (event_count, revision, len(changes), len(applied_changes))
+        account = self._accounts.get(partner)
+        if account is not None and account.state == state:
+            return account
+        corrected = set[int]()
+        for change in changes:
+            if not change.is_rate and change.last_day is not None:
+                corrected.update(range(change.first_day - 1, change.last_day + 2))
+        is_readable = self._log.find_damage(partner) is None
+        agreed = read_history(self._log, partner, tables).agreed if is_readable else []
+        books = Books(member_index(self._log.member_id, partner), statements=agreed)
+        # A damaged account gets no state, so that it is read again next time.
+        self._accounts[partner] = _Account(state if is_readable else None, books, corrected)
+        return self._accounts[partner]
 
-    def _count_days(self, tables: DatabaseReader, partners: Sequence[str], run: Days) -> None:
-        counted = {partner: dict[int, OwnCalls]() for partner in partners}
-        cut_offs = [max((each.height for each in self._accounts[name].books.in_force), default=0) for name in partners]
-        accounts = ", ".join(f"({text_sql(name)}, {height})" for name, height in zip(partners, cut_offs, strict=True))
+    def _update_days(self, tables: DatabaseReader, partners: Sequence[str], run: Days) -> None:
+        """Replace the counts of a run of days in the accounts of some partners."""
+        first_day, last_day = run
+        days = range(first_day, last_day + 1)
+        counted = self._count_stored_calls(tables, partners, run)
+        dropped = tables.fetch_by_partner("FROM book.dropped_day")
+        for partner, by_day in counted.items():
+            account = self._accounts[partner]
+            corrected = account.corrected.intersection(days)
+            if corrected:
+                _add_corrections(tables, partner, corrected, by_day)
+            # A day whose calls were dropped from the database has left its counts behind.
+            for day, encoded in dropped.get(partner, ()):
+                if day in days:
+                    for calls in msgspec.msgpack.decode(encoded, type=list[OwnCalls]):
+                        by_day[day] = calls
+            other_days = {day: calls for day, calls in account.days.items() if day not in days}
+            account.days = other_days | by_day
+            account.known.update(days)
+
+    def _count_stored_calls(
+        self, tables: DatabaseReader, partners: Sequence[str], run: Days
+    ) -> dict[str, dict[int, OwnCalls]]:
+        """Return the calls that the database has of a run of days, by partner and day."""
+        first_day, last_day = run
+        cut_off_rows = []
+        for partner in partners:
+            cut_off = max((statement.height for statement in self._accounts[partner].books.in_force), default=0)
+            cut_off_rows.append(f"({text_sql(partner)}, {cut_off})")
         rows = tables.fetch_rows(
-            f"""SELECT partner, start_ms // {DAY_MS}, {days_sql(tables, partners, run[1] + 1)},
+            f"""SELECT partner, start_ms // {DAY_MS}, {days_sql(tables, partners, last_day + 1)},
                 outcome = 'duplicate', price_ours IS NULL, greatest(height_ours, height_theirs, 0) <= cut_off,
                 currency, count(*), CAST(sum(seconds_ours) AS BIGINT), {units_sql("sum(price_ours)")}
-            FROM book.call_row JOIN (VALUES {accounts}) account(partner, cut_off) USING (partner)
-            WHERE start_ms >= {run[0] * DAY_MS} AND start_ms < {(run[1] + 1) * DAY_MS} AND seconds_ours > 0
+            FROM book.call_row JOIN (VALUES {", ".join(cut_off_rows)}) account(partner, cut_off) USING (partner)
+            WHERE start_ms >= {first_day * DAY_MS} AND start_ms < {(last_day + 1) * DAY_MS} AND seconds_ours > 0
             GROUP BY ALL"""
         )
+        counted: dict[str, dict[int, OwnCalls]] = {partner: {} for partner in partners}
         outcome: Outcome
         for partner, day, billing_day, is_duplicate, lacks_price, is_before_cut_off, *totals in rows:
             currency, calls, seconds, amount = totals
             of_day = counted[partner].setdefault(day, OwnCalls(partner, day, defaultdict(Size), []))
-            if is_duplicate or lacks_price:
-                outcome = "duplicates" if is_duplicate else "unpriced"
+            if is_duplicate:
+                outcome = "duplicates"
+            elif lacks_price:
+                outcome = "unpriced"
             else:
+                # A late call of a closed day is billed by the next statement.
                 is_billed = is_before_cut_off and billing_day in self._accounts[partner].books.closed_by
                 outcome = "billed" if is_billed else "to_be_billed"
                 of_day.priced.append(PricedCalls(currency, seconds, amount))
             of_day.outcomes[outcome] += Size(calls, seconds)
-        days = range(run[0], run[1] + 1)
-        dropped = tables.fetch_by_partner("FROM book.dropped_day")
-        for partner, own in counted.items():
-            account = self._accounts[partner]
-            if corrected := account.corrected.intersection(days):
-                _add_corrections(tables, partner, corrected, own)
-            for day, counts in dropped.get(partner, ()):
-                if day in days:
-                    own.update((day, calls) for calls in msgspec.msgpack.decode(counts, type=list[OwnCalls]))
-            account.days = {day: calls for day, calls in account.days.items() if day not in days} | own
-            account.known.update(days)
+        return counted
 
 
 def _add_corrections(tables: DatabaseReader, partner: str, days: set[int], counted: dict[int, OwnCalls]) -> None:
@@ -157,5 +190,7 @@ def _add_corrections(tables: DatabaseReader, partner: str, days: set[int], count
     recorded = {day: Size(calls, seconds) for day, calls, seconds in tables.fetch_rows(query, [partner])}
     for day in days:
         of_day = counted.get(day) or OwnCalls(partner, day, defaultdict(Size), [])
-        if change := recorded.get(day, Size()) - sum(of_day.outcomes.values(), Size()):
-            of_day.outcomes["corrected"], counted[day] = change, of_day
+        difference = recorded.get(day, Size()) - sum(of_day.outcomes.values(), Size())
+        if difference:
+            of_day.outcomes["corrected"] = difference
+            counted[day] = of_day
