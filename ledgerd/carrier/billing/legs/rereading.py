@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
@@ -60,20 +61,22 @@ class _Window(NamedTuple):
 def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[tuple[str, TermsChange]]:
     """Return the changes that the calls in the database do not reflect, each with its partner."""
     applied = tables.fetch_by_partner("FROM book.applied")
-    return [
-        (one.partner, change)
-        for one in terms
-        for change in one.changes
-        if (change.key,) not in applied.get(one.partner, ())
-    ]
+    unapplied = []
+    for agreement in terms:
+        applied_rows = applied.get(agreement.partner, ())
+        unapplied += [(agreement.partner, change) for change in agreement.changes if (change.key,) not in applied_rows]
+    return unapplied
 
 
 def forget_lost_steps(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> None:
     """Have each own account read again whose legs reflect a step that its journal lacks, as after a restore."""
-    present = {(one.partner, change.key) for one in terms for change in one.changes}
-    readable = {one.partner for one in terms if one.schedule is not None}
-    lost = {(partner, key.removeprefix(BEGUN)) for partner, key in tables.fetch_rows("FROM book.applied")} - present
-    for partner in readable.intersection(partner for partner, key in lost if _STEP_KEY.fullmatch(key)):
+    in_journals = set[tuple[str, str]]()
+    for agreement in terms:
+        in_journals.update((agreement.partner, change.key) for change in agreement.changes)
+    applied = {(partner, key.removeprefix(BEGUN)) for partner, key in tables.fetch_rows("FROM book.applied")}
+    with_lost_steps = {partner for partner, key in applied - in_journals if _STEP_KEY.fullmatch(key)}
+    readable = {agreement.partner for agreement in terms if agreement.schedule is not None}
+    for partner in readable & with_lost_steps:
         with tables.transaction():
             tables.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
 
@@ -85,19 +88,22 @@ def with_added_agents(
 
     The change is about the recent days with calls whose called number no agent had: the added agent may have it.
     """
-    key, applied = f"{agents} agents", set(tables.fetch_rows("FROM book.applied"))
-    latest = {one.partner: one for one in terms if (one.partner, key) not in applied}
-    if not latest or not agents:
+    key = f"{agents} agents"
+    applied = set(tables.fetch_rows("FROM book.applied"))
+    partners = {agreement.partner for agreement in terms if (agreement.partner, key) not in applied}
+    if not partners or not agents:
         return list(terms)
     query = f"""SELECT partner, min(start_ms) // {DAY_MS}, max(start_ms) // {DAY_MS} FROM book.call_row
         WHERE start_ms >= ? AND record_ours IS NOT NULL AND prefix IS NULL GROUP BY partner"""
-    days = {partner: days for partner, *days in tables.fetch_rows(query, [(today - ADDED_AGENT_DAYS) * DAY_MS])}
-    height, changed = tables.read_position().height, []
-    for one in terms:
-        first_day, last_day = days.get(one.partner, (_LAST_DAY, 0))
-        change = TermsChange(key, first_day, last_day, height, is_rate=False)
-        changed.append(replace(one, changes=[*one.changes, change]) if latest.get(one.partner) is one else one)
-    return changed
+    rows = tables.fetch_rows(query, [(today - ADDED_AGENT_DAYS) * DAY_MS])
+    days_without_numbers = {partner: (first_day, last_day) for partner, first_day, last_day in rows}
+    height = tables.read_position().height
+    changes = {}
+    for partner in partners:
+        # A partner without such calls gets a change of no days, so that it is noted as applied.
+        first_day, last_day = days_without_numbers.get(partner, (_LAST_DAY, 0))
+        changes[partner] = TermsChange(key, first_day, last_day, height, is_rate=False)
+    return _with_changes(terms, changes)
 
 
 def with_routes_fixed(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
@@ -105,9 +111,20 @@ def with_routes_fixed(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> 
 
     Release 1.1.0 had the direction of a call only in this database.
     """
-    height, latest = tables.read_position().height, {one.partner: one for one in terms}
-    change = TermsChange(ROUTES_KEY, 0, None, height, is_rate=False)
-    return [replace(one, changes=[*one.changes, change]) if latest[one.partner] is one else one for one in terms]
+    change = TermsChange(ROUTES_KEY, 0, None, tables.read_position().height, is_rate=False)
+    return _with_changes(terms, {agreement.partner: change for agreement in terms})
+
+
+def _with_changes(terms: Sequence[PartnerTerms], changes: Mapping[str, TermsChange]) -> list[PartnerTerms]:
+    """Return the terms with each partner's change added to its latest agreement."""
+    latest = {agreement.partner: agreement for agreement in terms}
+    changed = []
+    for agreement in terms:
+        if agreement.partner in changes and agreement is latest[agreement.partner]:
+            changed.append(replace(agreement, changes=[*agreement.changes, changes[agreement.partner]]))
+        else:
+            changed.append(agreement)
+    return changed
 
 
 def start_rereading(
@@ -126,44 +143,48 @@ def start_rereading(
     check_block: raises an error if the node does not have the blocks from a height on. Nothing is removed then.
     moved: the partners with calls from a former chain, which precede even the first block.
     """
-    changes, position = find_unapplied(tables, terms), tables.read_position()
+    changes = find_unapplied(tables, terms)
+    position = tables.read_position()
     if not changes:
         return
     windows = []
     for partner, change in changes:
-        floor = first_key_days.get(partner, _LAST_DAY)
-        first, last = max(change.first_day, floor), _LAST_DAY if change.last_day is None else change.last_day
-        has_read_calls = position.height > 0 and first * DAY_MS <= position.time_ms + EARLY_MS
-        if first <= last and (has_read_calls or partner in moved):
-            windows.append(
-                _Window(partner, first, last, floor, change.height if change.is_in_block else position.height)
-            )
+        floor_day = first_key_days.get(partner, _LAST_DAY)
+        first_day = max(change.first_day, floor_day)
+        last_day = _LAST_DAY if change.last_day is None else change.last_day
+        has_read_calls = position.height > 0 and first_day * DAY_MS <= position.time_ms + EARLY_MS
+        if first_day <= last_day and (has_read_calls or partner in moved):
+            height = change.height if change.is_in_block else position.height
+            windows.append(_Window(partner, first_day, last_day, floor_day, height))
     heights = [window.height for window in windows]
     if windows and tables.has_legs:
         # Before anything is written, because this may be a part of a longer transaction.
         first_ms = min(window.first_day for window in windows) * DAY_MS
-        check_block(max(min(height_since(first_ms - EARLY_MS), *heights), 1))
+        first_height = min(height_since(first_ms - EARLY_MS), *heights)
+        check_block(max(first_height, 1))
+    changed_partners = {partner for partner, _ in changes}
     with tables.transaction():
-        _store_calendars(tables, [one for one in terms if any(partner == one.partner for partner, _ in changes)])
+        _store_calendars(tables, [agreement for agreement in terms if agreement.partner in changed_partners])
         for partner, change in changes:
             tables.db.execute("INSERT INTO book.applied VALUES (?, ?)", [partner, change.key])
         for window in windows:
             _remove_window(tables, window)
         if windows:
             # A call that was shifted to a later time may be in a block before that time.
-            shift_ms = max([0, *(shift.shift_ms for one in terms for shift in one.shifts)])
-            check_block(_restart(tables, heights, lambda time_ms: height_since(time_ms - shift_ms)))
+            shifts = chain.from_iterable(agreement.shifts for agreement in terms)
+            shift_ms = max([0, *(shift.shift_ms for shift in shifts)])
+            first_height = _restart(tables, heights, height_since, shift_ms)
+            check_block(first_height)
 
 
 def _remove_window(tables: CallDatabase, window: _Window) -> None:
-    partner, first_day, last_day, floor_day, _ = window
-    _reopen_days(tables, partner, first_day, last_day)
+    _reopen_days(tables, window.partner, window.first_day, window.last_day)
     if tables.has_legs:
-        _remove_legs(tables, partner, first_day, last_day)
+        _remove_legs(tables, window.partner, window.first_day, window.last_day)
     else:
-        _remove_calls(tables, partner, first_day, last_day, floor_day)
+        _remove_calls(tables, window)
     query = "DELETE FROM book.quality WHERE partner = ? AND day BETWEEN ? AND ?"
-    tables.db.execute(query, [partner, first_day, last_day])
+    tables.db.execute(query, [window.partner, window.first_day, window.last_day])
 
 
 def remove_days(tables: CallDatabase, partner: str, days: Days) -> None:
@@ -181,15 +202,16 @@ def mark_outdated(tables: CallDatabase) -> None:
 def _store_calendars(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> None:
     """Store the time zones of all agreements with some partners."""
     query = "SELECT partner, first_day, zone FROM book.calendar WHERE list_contains(?, partner)"
-    partners = sorted({one.partner for one in terms})
-    before = set(tables.db.execute(query, [partners]).fetchall())
+    partners = sorted({agreement.partner for agreement in terms})
+    zones_before = set(tables.db.execute(query, [partners]).fetchall())
     tables.db.execute("DELETE FROM book.calendar WHERE list_contains(?, partner)", [partners])
-    for one in terms:
-        zone = "UTC" if one.billing is None else one.billing.zone
-        tables.db.execute(
-            "INSERT INTO book.calendar VALUES (?, ?, ?, ?)", [one.partner, one.agreement, one.first_day, zone]
-        )
-    for partner, first_day, _ in before.symmetric_difference(tables.db.execute(query, [partners]).fetchall()):
+    for agreement in terms:
+        zone = "UTC" if agreement.billing is None else agreement.billing.zone
+        row = [agreement.partner, agreement.agreement, agreement.first_day, zone]
+        tables.db.execute("INSERT INTO book.calendar VALUES (?, ?, ?, ?)", row)
+    zones_after = set(tables.db.execute(query, [partners]).fetchall())
+    # Stored sums are by billing day, which another time zone moves.
+    for partner, first_day, _ in zones_before ^ zones_after:
         _reopen_days(tables, partner, first_day, _LAST_DAY)
 
 
@@ -204,61 +226,69 @@ def _remove_legs(tables: CallDatabase, partner: str, first_day: int, last_day: i
     """Remove the legs of an own account that began on some days."""
     span = [partner, first_day * DAY_MS, (last_day + 1) * DAY_MS - 1]
     chosen = "FROM book.leg WHERE partner = ? AND start_ms BETWEEN ? AND ?"
+    # The digits are kept, because the vault may have erased a number since.
     known = f"partner, {PLACE}, start_ms, prefix, direction, trunk, transit_key, product"
     tables.db.execute(f"INSERT INTO book.known_number SELECT {known} {chosen} AND prefix IS NOT NULL", span)
     tables.db.execute(f"DELETE {chosen}", span)
     tables.db.execute("INSERT INTO book.reread VALUES (?, ?, ?, ?, ?)", [*span, first_day, last_day])
 
 
-def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: int, floor_day: int) -> None:
-    """Remove the calls with a partner of which a record began on one of some days."""
-    db, named = tables.db, {"partner": partner}
-    window = f"BETWEEN {first_day * DAY_MS} AND {(last_day + 1) * DAY_MS - 1}"
-    theirs = "start_ms + coalesce(shift_ms, 0)"
-    near = f"start_ms BETWEEN {first_day * DAY_MS - SHIFT_MS_MAX} AND {(last_day + 1) * DAY_MS + SHIFT_MS_MAX}"
-    is_readable = f"least(start_ms, {theirs}) >= {floor_day * DAY_MS}"
+def _remove_calls(tables: CallDatabase, window: _Window) -> None:
+    """Remove the calls with a partner on a chain of which a record began in a window."""
+    from_ms = window.first_day * DAY_MS
+    until_ms = (window.last_day + 1) * DAY_MS
+    parameters = {"partner": window.partner}
+    in_window = f"BETWEEN {from_ms} AND {until_ms - 1}"
+    their_start = "start_ms + coalesce(shift_ms, 0)"
+    is_near = f"start_ms BETWEEN {from_ms - SHIFT_MS_MAX} AND {until_ms + SHIFT_MS_MAX}"
+    is_readable = f"least(start_ms, {their_start}) >= {window.floor_day * DAY_MS}"
     # Pairs of which only one record is in the window are removed whole, or kept whole if the other cannot be read.
-    db.execute(
+    tables.db.execute(
         f"""CREATE OR REPLACE TEMP TABLE edge AS
-        SELECT unnest([record_ours, record_theirs]) AS place, unnest([start_ms, {theirs}]) AS record_ms,
+        SELECT unnest([record_ours, record_theirs]) AS place, unnest([start_ms, {their_start}]) AS record_ms,
             {is_readable} AS is_removed
-        FROM book.settled WHERE partner = $partner AND {near} AND (start_ms {window}) <> ({theirs} {window})""",
-        named,
+        FROM book.settled
+        WHERE partner = $partner AND {is_near} AND (start_ms {in_window}) <> ({their_start} {in_window})""",
+        parameters,
     )
 
     def is_removed(place: str) -> str:
-        return f"""partner = $partner AND {near} AND ({place} IN (SELECT place FROM edge WHERE is_removed)
-            OR (start_ms {window} AND {place} NOT IN (SELECT place FROM edge)))"""
+        return f"""partner = $partner AND {is_near} AND ({place} IN (SELECT place FROM edge WHERE is_removed)
+            OR (start_ms {in_window} AND {place} NOT IN (SELECT place FROM edge)))"""
 
-    paired = is_removed("coalesce(record_ours, record_theirs)")
+    is_removed_pair = is_removed("coalesce(record_ours, record_theirs)")
+    is_removed_record = is_removed("place")
     for query in (
+        # The digits are kept, because the vault may have erased a number since.
         f"""INSERT INTO book.known_number SELECT partner, record_ours, start_ms, prefix, direction, trunk, transit_key,
-            product FROM book.settled WHERE {paired} AND prefix IS NOT NULL""",
+            product FROM book.settled WHERE {is_removed_pair} AND prefix IS NOT NULL""",
         f"""INSERT INTO book.known_number SELECT partner, place, start_ms, prefix, direction, trunk, transit_key,
-            product FROM book.record WHERE {is_removed("place")} AND prefix IS NOT NULL""",
-        f"DELETE FROM book.settled WHERE {paired}",
-        f"DELETE FROM book.record WHERE {is_removed('place')}",
-        f"DELETE FROM book.seen WHERE {is_removed('place')}",
-        f"""INSERT INTO book.reread SELECT $partner, least(min(record_ms), {first_day * DAY_MS}),
-            greatest(max(record_ms), {(last_day + 1) * DAY_MS - 1}), {first_day}, {last_day}
+            product FROM book.record WHERE {is_removed_record} AND prefix IS NOT NULL""",
+        f"DELETE FROM book.settled WHERE {is_removed_pair}",
+        f"DELETE FROM book.record WHERE {is_removed_record}",
+        f"DELETE FROM book.seen WHERE {is_removed_record}",
+        f"""INSERT INTO book.reread SELECT $partner, least(min(record_ms), {from_ms}),
+            greatest(max(record_ms), {until_ms - 1}), {window.first_day}, {window.last_day}
             FROM edge WHERE is_removed""",
     ):
-        db.execute(query, named)
+        tables.db.execute(query, parameters)
 
 
-def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callable[[int], int]) -> int:
+def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callable[[int], int], shift_ms: int) -> int:
     """Begin with the first block that may have a removed record, or one of ``heights``, and return its height.
 
     An agreement's own block is included, because the database of release 1.0.0 has none of the events since then.
     """
     tables.db.execute("""DELETE FROM book.unmatched
         WHERE EXISTS (FROM book.reread WHERE day BETWEEN first_day AND last_day)""")
-    ((from_ms, pending),) = tables.db.execute(
-        "SELECT min(from_ms), min(reread_height) FROM book.reread, book.about"
-    ).fetchall()
-    first_height = min(height_since(from_ms - EARLY_MS), *heights, pending or heights[0])
-    tables.db.execute("UPDATE book.about SET reread_height = ?", [max(first_height, 1)])
-    return int(max(first_height, 1))
+    query = "SELECT min(from_ms), min(reread_height) FROM book.reread, book.about"
+    ((from_ms, unfinished_height),) = tables.db.execute(query).fetchall()
+    candidates = [height_since(from_ms - EARLY_MS - shift_ms), *heights]
+    if unfinished_height:
+        candidates.append(unfinished_height)
+    first_height = max(min(candidates), 1)
+    tables.db.execute("UPDATE book.about SET reread_height = ?", [first_height])
+    return first_height
 
 
 def reread_height(tables: DatabaseReader) -> int | None:
@@ -282,16 +312,21 @@ def finish_rereading(tables: CallDatabase) -> None:
 
 def select_for_rereading(tables: CallDatabase, records: Sequence[RecordToMatch]) -> list[RecordToMatch]:
     """Return those records of earlier blocks that the database lacks."""
-    windows = tables.fetch_rows("FROM book.reread")
+    rows = tables.fetch_rows("FROM book.reread")
+    removed_days = [(partner, range(first_day, last_day + 1)) for partner, _, _, first_day, last_day in rows]
+    # These reach beyond the days if a pair of records lay across their edge.
+    removed_times = [(partner, range(from_ms, last_ms + 1)) for partner, from_ms, last_ms, _, _ in rows]
     selected = []
     for record in records:
         day = record.start_ms // DAY_MS
-        if any(record.partner in {"", partner} and first <= day <= last for partner, _, _, first, last in windows):
+        # The records without a partner were removed with the days of any partner.
+        if any(record.partner in {"", partner} and day in days for partner, days in removed_days):
             selected.append(record)
-        elif any(record.partner == partner and low <= record.start_ms <= high for partner, low, high, _, _ in windows):
+        elif any(record.partner == partner and record.start_ms in times_ms for partner, times_ms in removed_times):
             # The quality of other days was not removed, and already has this call.
             selected.append(record._replace(is_in_quality=True))
-    seen = {row[:2] for row in join_records(tables, "seen", [record for record in selected if record.partner])}
+    with_partner = [record for record in selected if record.partner]
+    seen = set(join_records(tables, "seen", with_partner))
     return [record for record in selected if (record.partner, record.place) not in seen]
 
 
