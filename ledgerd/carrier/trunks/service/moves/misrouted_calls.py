@@ -1,19 +1,22 @@
 """Compares the recorded calls of a quarter of an hour with the present trunks.
 
+A call has an incoming and an outgoing *side*, each recorded in the account of its partner. The comparison finds the
+records that an account has wrongly, and those that it lacks.
+
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from typing import Final, Literal, NamedTuple
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import QUARTER_HOUR_MS
-from ledgerd.carrier.duplicates.one_to_one import match_one_to_one
+from ledgerd.carrier.duplicates.one_to_one import Distance, match_one_to_one
 from ledgerd.carrier.duplicates.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.quotes import Quote, QuotedCall, without_rates
@@ -80,6 +83,14 @@ class _Need(NamedTuple):
     direction: str
 
 
+class _Missing(NamedTuple):
+    """What is known of a need that no record from the same CDR meets."""
+
+    found_by: RecordedSide
+    call: QuotedCall
+    change: TrunkChange
+
+
 class SlotComparison:
     """The calls that were set up in one quarter of an hour. Methods block, and raise LedgerError."""
 
@@ -87,8 +98,11 @@ class SlotComparison:
         self, service: CarrierService, runners: Mapping[str, ChainRunner], slot_ms: int, sides: Sequence[RecordedSide]
     ) -> None:
         """sides: the records that were set up in it, or within ``MARGIN_MS`` of it."""
-        self._service, self._runners, self._router = service, runners, service.router
-        self._table, self._hash_name = self._router.table, cache(partial(hash_name, self._router.vault))
+        self._service = service
+        self._runners = runners
+        self._router = service.router
+        self._table = self._router.table
+        self._hash_name = cache(partial(hash_name, self._router.vault))
         self._slot = range(slot_ms, slot_ms + QUARTER_HOUR_MS)
         self._sides = sides
         self._by_call = defaultdict[CallKey, list[RecordedSide]](list)
@@ -107,7 +121,7 @@ class SlotComparison:
     def compare(self, changes: Sequence[TrunkChange]) -> dict[Difference, Total]:
         """Return the differences that some changes may have caused. changes: the earliest first."""
         owners = owners_of(changes)
-        sides = (
+        concerned = (
             side
             for side in self._sides
             if side.setup_ms in self._slot
@@ -115,16 +129,20 @@ class SlotComparison:
             and not self._is_between_others(side, owners)
             and (side.seconds or self._has_moved_out(side))
         )
-        needs = dict[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]()
-        for record in self._read(sides):
+        needs: dict[_Need, _Missing] = {}
+        for record in self._read(concerned):
             side = record.side
-            own = [change for change in reversed(changes) if change.may_concern(side.partner, side.setup_ms)]
+            latest_first = [change for change in reversed(changes) if change.may_concern(side.partner, side.setup_ms)]
             if side.seconds:
-                self._compare_record(record, own)
-                self._count_unknown_side(record, own)
+                if record.cdr is None:
+                    self._compare_erased(side, latest_first)
+                else:
+                    self._compare_record(record, latest_first)
+                    self._count_unknown_side(record, latest_first)
             for need, trunk in self._unmet_needs(record):
-                if (change := self._change_of([trunk], own)) is not None:
-                    needs[need] = side, _as_quoted(record, trunk, self._service.platform.region), change
+                change = self._change_of([trunk], latest_first)
+                if change is not None:
+                    needs[need] = _Missing(side, _as_quoted(record, trunk, self._service.platform.region), change)
         self._lacking += self._find_lacking(needs)
         self._count_lacking()
         self._count_renumbered()
@@ -139,20 +157,25 @@ class SlotComparison:
         return has_both_sides and owners.isdisjoint(other.partner for other in sides)
 
     def _read(self, sides: Iterable[RecordedSide]) -> Iterator[_Record]:
-        accounts, unmatched = defaultdict[tuple[str, str], list[RecordedSide]](list), MatchedTrunks()
+        by_account = defaultdict[tuple[str, str], list[RecordedSide]](list)
         for side in sides:
-            accounts[side.chain, side.partner].append(side)
-        for (chain, partner), own in accounts.items():
-            for side, fields, route in read_records(self._runners[chain], partner, own):
-                cdr = CallSides.of_record(fields, side.setup_ms) if "raw" in fields and "callee" in fields else None
-                yield _Record(side, fields, route, cdr, unmatched if cdr is None else self._table.references.match(cdr))
+            by_account[side.chain, side.partner].append(side)
+        no_trunks = MatchedTrunks()
+        for (chain, partner), account_sides in by_account.items():
+            for side, fields, route in read_records(self._runners[chain], partner, account_sides):
+                if "raw" in fields and "callee" in fields:
+                    cdr = CallSides.of_record(fields, side.setup_ms)
+                    yield _Record(side, fields, route, cdr, self._table.references.match(cdr))
+                else:
+                    yield _Record(side, fields, route, None, no_trunks)
 
     def _read_called(self, sides: Sequence[RecordedSide]) -> dict[RecordedSide, bytes]:
         return {record.side: _called_digits(record) for record in self._read(sides)}
 
     def _count(self, difference: Difference, seconds: int, quote: Quote | None) -> None:
         units, currency, _ = quote or Quote(0, "")
-        total = self._totals[key := difference._replace(currency=currency)]
+        key = difference._replace(currency=currency)
+        total = self._totals[key]
         self._totals[key] = Total(total.size + Size(1, seconds), total.units + units)
 
     def _count_wrong(self, kind: _Kind, side: RecordedSide, change: TrunkChange, *, stops_closing: bool) -> None:
@@ -162,36 +185,42 @@ class SlotComparison:
     def _has_moved_out(self, side: RecordedSide) -> bool:
         """Return whether a record was withdrawn because of its trunk, and not by a user."""
         withdrawn_from = self._router.earlier.delivered.withdrawn_from
-        return not side.seconds and side.partner in withdrawn_from(side.setup_ms, -(-side.talk_ms // 1000))
+        return not side.seconds and side.partner in withdrawn_from(side.setup_ms, (side.talk_ms + 999) // 1000)
+
+    def _compare_erased(self, side: RecordedSide, changes: Sequence[TrunkChange]) -> None:
+        """Count a record whose CDR was erased, if a change may concern it, and the sides that partners may gain."""
+        others = [other for other in self._by_call[side.call] if other.direction != side.direction]
+        concerning = [change for change in changes if self._erased.may_differ(side, others, change)]
+        rerouting = [change for change in concerning if not self._erased.has_only_lost_trunk(side, change)]
+        if rerouting:
+            self._count_wrong("uncomparable", side, rerouting[0], stops_closing=True)
+        elif concerning:
+            self._count_wrong("uncomparable", side, concerning[0], stops_closing=False)
+        # A partner gains the call only once, so the latest change overwrites the earlier ones.
+        gains = {}
+        for change in reversed(concerning):
+            for call in self._erased.find_gains(side, others, change):
+                gains[call.partner] = (_difference("uncomparable", call.partner, side, change, is_lacking=True), call)
+        self._lacking += gains.values()
 
     def _compare_record(self, record: _Record, changes: Sequence[TrunkChange]) -> None:
         """Count a record that its account should not have as it is."""
-        side = record.side
-        if record.cdr is None:
-            others = [other for other in self._by_call[side.call] if other.direction != side.direction]
-            concerning = [each for each in changes if self._erased.may_differ(side, others, each)]
-            rerouting = [change for change in concerning if not self._erased.has_only_lost_trunk(side, change)]
-            if concerning:
-                self._count_wrong("uncomparable", side, (rerouting or concerning)[0], stops_closing=bool(rerouting))
-            gains = {
-                call.partner: (_difference("uncomparable", call.partner, side, each, is_lacking=True), call)
-                for each in reversed(concerning)
-                for call in self._erased.find_gains(side, others, each)
-            }
-            self._lacking += gains.values()
-            return
         change = self._change_of(record.matched.trunks, changes)
-        if change is not None and self._is_wrong(record):
-            if (trunk := _find_trunk_with_same_rates(record)) is not None:
-                self._renumbered.append((side, change, _as_quoted(record, trunk, self._service.platform.region)))
-            else:
-                self._count_wrong("misrouted", side, change, stops_closing=True)
-        elif (removal := _find_removal(record, changes)) is not None:
-            self._count_wrong("misrouted", side, removal, stops_closing=self._is_wrong(record))
+        if change is None or not self._is_wrong(record):
+            removal = _find_removal(record, changes)
+            if removal is not None:
+                self._count_wrong("misrouted", record.side, removal, stops_closing=self._is_wrong(record))
+            return
+        trunk = _find_trunk_with_same_rates(record)
+        if trunk is None:
+            self._count_wrong("misrouted", record.side, change, stops_closing=True)
+        else:
+            self._renumbered.append((record.side, change, _as_quoted(record, trunk, self._service.platform.region)))
 
     def _count_unknown_side(self, record: _Record, changes: Sequence[TrunkChange]) -> None:
         """Count a record whose other side has no trunk, if the router may have no task for it."""
-        side, change = record.side, next((each for each in changes if each.trunks is None), None)
+        side = record.side
+        change = next((change for change in changes if change.trunks is None), None)
         if change and record.cdr and self._unknown_sides.may_lack_side(side, record.cdr, record.matched):
             difference = _difference("unbilled_side", side.partner, side, change, is_lacking=True)
             self._count(difference._replace(is_unknown_side=True), side.seconds, _price_of(side))
@@ -204,85 +233,97 @@ class SlotComparison:
     def _is_wrong(self, record: _Record) -> bool:
         """Return whether applying the trunks would withdraw a record, turn it round, or price it again."""
         side, fields, route, _, matched = record
-        if (trunk := matched.of_partner(side.partner, side.direction)) is None:
-            ends = {side.direction, *(route.ends & {""} if route else ())}
+        trunk = matched.of_partner(side.partner, side.direction)
+        if trunk is None:
+            # The partner has no trunk for the call. That is wrong only if another one clearly takes its side.
+            ends = {side.direction}
+            if route and "" in route.ends:
+                ends.add("")
             return any(other.shown_side in ends and not other.rivals for other in matched.trunks)
         if _is_decided(trunk) and trunk.side != side.direction:
             return True
-        references, region = self._table.references, self._service.platform.region
+        references = self._table.references
+        region = self._service.platform.region
         return route is not None and route != correct_route(
             route, fields, setup_ms=side.setup_ms, direction=side.direction, linking=references, region=region
         )
 
     def _unmet_needs(self, record: _Record) -> Iterator[tuple[_Need, MatchedTrunk]]:
         """Yield the sides that the trunks give to partners who have no record from the same CDR."""
-        side, matched = record.side, record.matched
+        side = record.side
+        matched = record.matched
         for trunk in filter(_is_decided, matched.trunks):
             need = _Need(side.call, trunk.rule.partner, trunk.side)
             # A partner that is at both sides has one record, unless the call has used two declared trunks.
             is_own_side = need.partner == side.partner and bool(side.seconds)
             needs_record = matched.is_loop or (trunk is matched.of_partner(need.partner) and not is_own_side)
-            if (
-                needs_record
-                and need.partner != self._table.carrier
-                and not any(
-                    (other.partner, other.direction) == (need.partner, need.direction)
-                    and not self._has_moved_out(other)
-                    for other in self._by_call[side.call]
-                )
-            ):
+            if needs_record and need.partner != self._table.carrier and not self._is_met_by_same_cdr(need):
                 yield need, trunk
+
+    def _is_met_by_same_cdr(self, need: _Need) -> bool:
+        return any(
+            side.partner == need.partner and side.direction == need.direction and not self._has_moved_out(side)
+            for side in self._by_call[need.call]
+        )
 
     def _billed_directions(self, call: CallKey) -> frozenset[str]:
         return frozenset(side.direction for side in self._by_call[call] if side.seconds)
 
     def _records_near(self, need: _Need) -> list[RecordedSide]:
         """Return the partner's records that began with a call, except those whose CDR is billed at the same side."""
-        second, reach, billed = need.call[0] // 1000, START_TOLERANCE_MS // 1000, self._billed_directions(need.call)
+        setup_ms, _, _ = need.call
+        billed = self._billed_directions(need.call)
+        nearby: list[RecordedSide] = []
+        for second in _seconds_around(setup_ms, START_TOLERANCE_MS):
+            nearby += self._by_second.get((need.partner, need.direction, second), ())
         return [
-            other
-            for near in range(second - reach, second + reach + 1)
-            for other in self._by_second.get((need.partner, need.direction, near), ())
-            if other.call != need.call and billed.isdisjoint(self._billed_directions(other.call))
+            side for side in nearby if side.call != need.call and billed.isdisjoint(self._billed_directions(side.call))
         ]
 
-    def _pair_with_other_sources(self, wanted: Mapping[_Need, object]) -> dict[_Need, RecordedSide]:
+    def _pair_with_other_sources(self, wanted: Collection[_Need]) -> dict[_Need, RecordedSide]:
         """Return the records from other CDRs that meet some needs. Calls that no change concerns may need them too."""
-        if not (near := {other for need in wanted for other in self._records_near(need)}):
+        seconds = set[int]()
+        for need in wanted:
+            for side in self._records_near(need):
+                seconds.update(_seconds_around(side.setup_ms, MARGIN_MS))
+        if not seconds:
             return {}
-        reach = MARGIN_MS // 1000
-        seconds = {other.setup_ms // 1000 + step for other in near for step in range(-reach, reach + 1)}
-        records = {
+        records = {}
+        for record in self._read(side for side in self._sides if side.setup_ms // 1000 in seconds):
             # A busy quarter of an hour has too many CDRs to keep them in memory.
-            record.side: record._replace(fields={"callee": record.fields.get("callee", b"")}, cdr=None)
-            for record in self._read(side for side in self._sides if side.setup_ms // 1000 in seconds)
-        }
-        candidates = dict[_Need, dict[tuple[RecordedSide, frozenset[str]], tuple[int, ...]]]()
+            records[record.side] = record._replace(fields={"callee": record.fields.get("callee", b"")}, cdr=None)
+        candidates = {}
         for record in records.values():
             for need, _ in self._unmet_needs(record):
-                others = (records[other] for other in self._records_near(need) if other in records)
-                distances = ((_distance(record, other), other.side) for other in others)
-                # A record may stand for a call's billed side and for one that has moved out, if two sources had them.
-                billed = self._billed_directions(need.call)
-                candidates[need] = {
-                    (other, billed): (self._has_moved_out(other), *each) for each, other in distances if each
-                }
+                candidates[need] = self._rank_candidates(need, record, records)
         # If two calls fit a record equally well, the one that a change concerns goes without, and is reported.
+        # The Call-ID is left out of the order, because it may be None.
         needs = sorted(candidates, key=lambda need: (need in wanted, need.call[:2]))
-        paired = match_one_to_one(dict(enumerate(candidates[need] for need in needs)))
-        return {needs[position]: other for position, (other, _) in paired.items()}
+        paired = match_one_to_one({position: candidates[need] for position, need in enumerate(needs)})
+        return {needs[position]: side for position, (side, _) in paired.items()}
 
-    def _find_lacking(
-        self, needs: Mapping[_Need, tuple[RecordedSide, QuotedCall, TrunkChange]]
-    ) -> Iterator[tuple[Difference, QuotedCall]]:
+    def _rank_candidates(
+        self, need: _Need, record: _Record, records: Mapping[RecordedSide, _Record]
+    ) -> dict[tuple[RecordedSide, frozenset[str]], Distance]:
+        """Return the records that may meet the need of a record's call, each with how badly it fits."""
+        # A record may stand for a call's billed side and for one that has moved out, if two sources had them.
+        billed = self._billed_directions(need.call)
+        ranks: dict[tuple[RecordedSide, frozenset[str]], Distance] = {}
+        for side in self._records_near(need):
+            distance = _distance(record, records[side]) if side in records else None
+            if distance is not None:
+                ranks[side, billed] = (self._has_moved_out(side), *distance)
+        return ranks
+
+    def _find_lacking(self, needs: Mapping[_Need, _Missing]) -> Iterator[tuple[Difference, QuotedCall]]:
         """Yield the sides that the trunks give to partners who do not have them."""
         paired = self._pair_with_other_sources(needs)
-        for need, (side, call, change) in needs.items():
+        for need, missing in needs.items():
             if need in paired and not self._has_moved_out(paired[need]):
                 continue
-            has_record = need in paired or any(each.direction == need.direction for each in self._by_call[need.call])
+            has_record = need in paired or any(side.direction == need.direction for side in self._by_call[need.call])
             kind: _Kind = "misrouted" if has_record else "unbilled_side"
-            yield _difference(kind, need.partner, side, change, is_lacking=True), call
+            yield _difference(kind, need.partner, missing.found_by, missing.change, is_lacking=True), missing.call
 
     def _count_lacking(self) -> None:
         quotes = self._quote([call for _, call in self._lacking])
@@ -301,6 +342,10 @@ class SlotComparison:
         with suppress(LedgerError):
             return quote_calls(self._service, calls)
         return without_rates(calls)
+
+
+def _seconds_around(time_ms: int, reach_ms: int) -> range:
+    return range(time_ms // 1000 - reach_ms // 1000, time_ms // 1000 + reach_ms // 1000 + 1)
 
 
 def _price_of(side: RecordedSide) -> Quote | None:
@@ -322,12 +367,19 @@ def _find_trunk_with_same_rates(record: _Record) -> MatchedTrunk | None:
 
 def _find_removal(record: _Record, changes: Sequence[TrunkChange]) -> TrunkChange | None:
     """Return the first change that has left a record's side without a trunk of its partner."""
-    side, trunk = record.side, record.matched.of_partner(record.side.partner, record.side.direction)
-    if record.cdr is None or (trunk is not None and not (_is_decided(trunk) and trunk.side != side.direction)):
+    side = record.side
+    trunk = record.matched.of_partner(side.partner, side.direction)
+    keeps_trunk = trunk is not None and (trunk.side == side.direction or not _is_decided(trunk))
+    if record.cdr is None or keeps_trunk:
         return None
     for change in changes:
-        lost = (old for old in change.lost if old.partner == side.partner)
-        if side.trunk_name if change.trunks is None else any(old.may_match(record.cdr, side.direction) for old in lost):
+        if change.trunks is None:
+            # The former trunks are unknown, but the record shows whether it had one.
+            had_trunk = bool(side.trunk_name)
+        else:
+            lost = (outline for outline in change.lost if outline.partner == side.partner)
+            had_trunk = any(outline.may_match(record.cdr, side.direction) for outline in lost)
+        if had_trunk:
             return change
     return None
 
@@ -339,29 +391,31 @@ def _called_digits(record: _Record) -> bytes:
 
 def _distance(record: _Record, other: _Record) -> tuple[int, int] | None:
     """Return how much two records differ that began together; None if they cannot be of one call."""
-    talk_ms = abs(other.side.talk_ms - record.side.talk_ms)
-    mismatches = (talk_ms > START_TOLERANCE_MS) + (_called_digits(record) != _called_digits(other))
+    talk_apart_ms = abs(other.side.talk_ms - record.side.talk_ms)
+    setup_apart_ms = abs(other.side.setup_ms - record.side.setup_ms)
     # The CDRs may name different carriers at one side, as when the call has passed two of the carrier's switches.
-    owners = {
-        (trunk.side, trunk.rule.partner) for each in (record, other) for trunk in each.matched.trunks if trunk.side
-    }
-    mismatches += len(owners) > len(dict(owners))
-    return (mismatches, talk_ms + abs(other.side.setup_ms - record.side.setup_ms)) if mismatches < 2 else None
+    trunks = (*record.matched.trunks, *other.matched.trunks)
+    owners = {(trunk.side, trunk.rule.partner) for trunk in trunks if trunk.side}
+    has_other_carrier = len(owners) > len({side for side, _ in owners})
+    has_other_number = _called_digits(record) != _called_digits(other)
+    mismatches = sum((talk_apart_ms > START_TOLERANCE_MS, has_other_number, has_other_carrier))
+    return (mismatches, talk_apart_ms + setup_apart_ms) if mismatches < 2 else None
 
 
 def _as_quoted(record: _Record, trunk: MatchedTrunk, region: str) -> QuotedCall:
     """Return the side of a record's call that is on a trunk."""
     assert record.cdr is not None
-    side, numbers = record.side, NumberReader(region).read_called(record.cdr, record.matched)
-    called, caller = (record.fields.get(name, b"").decode("utf-8", "replace") for name in ("callee", "caller"))
+    side = record.side
+    numbers = NumberReader(region).read_called(record.cdr, record.matched)
+    called = record.fields.get("callee", b"").decode("utf-8", "replace")
     return QuotedCall(
         partner=trunk.rule.partner,
         direction=trunk.side,
         product=trunk.rule.product,
         called=numbers[trunk.side].number or called,
-        caller=caller,
+        caller=record.fields.get("caller", b"").decode("utf-8", "replace"),
         answer_ms=side.start_ms,
-        talk_ms=1000 * (side.seconds or -(-side.talk_ms // 1000)),
+        talk_ms=1000 * (side.seconds or (side.talk_ms + 999) // 1000),
     )
 
 

@@ -2,7 +2,7 @@
 
 A difference ends when the trunks are applied, when a person keeps the calls as they are, or when its account closes
 a period in spite of it. Only calls that may have used a changed trunk are read. The result for each
-quarter of an hour is reused until its calls or the trunks change.
+*slot*, a quarter of an hour, is reused until its calls or the trunks change.
 
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
@@ -13,10 +13,10 @@ import asyncio
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
-from itertools import chain
+from itertools import chain, starmap
 from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -66,20 +66,36 @@ class Period(NamedTuple):
     until_ms: int
 
 
+class _Doubt(NamedTuple):
+    """Calls that a change may bill differently."""
+
+    change: TrunkChange
+    finding: Finding
+    is_lacking: bool = False
+    """Whether the account lacks the calls."""
+
+
 class _Result(NamedTuple):
-    undecided: list[tuple[Finding, bool]]
-    """Each with whether its account lacks the calls."""
+    undecided: list[_Doubt]
     settled: list[TrunkChange]
+    """The changes that can be forgotten."""
     is_complete: bool
 
 
+class _SlotResult(NamedTuple):
+    inputs: Hashable
+    """What ``totals`` depends on."""
+    totals: dict[Difference, Total]
+
+
 class _Comparisons:
-    """The results so far, by the start of their quarter of an hour, each with what it depends on."""
+    """The results so far, by the start of their slot."""
 
     def __init__(self) -> None:
-        self.lock, self.due = threading.Lock(), asyncio.Event()
+        self.lock = threading.Lock()
+        self.due = asyncio.Event()
         self.version: Hashable = None
-        self.by_slot: dict[int, tuple[Hashable, dict[Difference, Total]]] = {}
+        self.by_slot: dict[int, _SlotResult] = {}
         self.summaries: dict[str, SlotSummaries] = {}
         """By chain."""
 
@@ -102,29 +118,31 @@ async def find_misrouted(service: CarrierService, known: Sequence[Finding], peri
     except LedgerError as error:
         get_log("service").warning("moving calls failed", error=error.sentence())
         result = _Result([], [], is_complete=False)
-    spans = defaultdict[str, set[tuple[int, int]]](set)
-    for calls in (calls for calls in known if calls.kind in _ON_THEIR_WAY and calls.size.calls > 0):
-        spans[calls.partner].add((calls.from_ms, calls.until_ms))
-    # While a decision is being carried out, its calls are in no particular partner's items.
-    decided = {
-        (calls.from_ms, calls.until_ms)
-        for calls in known
-        if calls.kind == "waiting" and calls.from_ms and not calls.partner
-    }
-    # The router has its own task for an unknown side of a call that it holds, or has read from a chain again.
-    asked = {(calls.other_partner, calls.from_ms, calls.until_ms) for calls in known if calls.other_partner}
-    missing = [
-        calls
-        for calls, is_lacking in result.undecided
-        if (calls.other_partner, calls.from_ms, calls.until_ms) not in asked
-        and not any(
-            first <= calls.from_ms and calls.until_ms <= after
-            for first, after in chain(decided, spans[calls.partner] if is_lacking else ())
-        )
-    ]
+    findings = list(_without_explained(result.undecided, known))
     if period and not result.is_complete:
-        missing.append(Finding("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
-    return missing
+        findings.append(Finding("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
+    return findings
+
+
+def _without_explained(doubts: Sequence[_Doubt], known: Sequence[Finding]) -> Iterator[Finding]:
+    """Yield the findings that no other open item explains."""
+    on_their_way = defaultdict[str, set[tuple[int, int]]](set)
+    being_moved = set[tuple[int, int]]()
+    asked = set[tuple[str, int, int]]()
+    for item in known:
+        if item.kind in _ON_THEIR_WAY and item.size.calls > 0:
+            on_their_way[item.partner].add((item.from_ms, item.until_ms))
+        # While a decision is being carried out, its calls are in no particular partner's items.
+        if item.kind == "waiting" and item.from_ms and not item.partner:
+            being_moved.add((item.from_ms, item.until_ms))
+        # The router has its own task for an unknown side of a call that it holds, or has read from a chain again.
+        if item.other_partner:
+            asked.add((item.other_partner, item.from_ms, item.until_ms))
+    for _, finding, is_lacking in doubts:
+        spans = chain(being_moved, on_their_way[finding.partner]) if is_lacking else being_moved
+        is_explained = any(from_ms <= finding.from_ms and finding.until_ms <= until_ms for from_ms, until_ms in spans)
+        if not is_explained and (finding.other_partner, finding.from_ms, finding.until_ms) not in asked:
+            yield finding
 
 
 async def keep_comparing(service: CarrierService) -> None:
@@ -140,7 +158,8 @@ async def keep_comparing(service: CarrierService) -> None:
 
 async def _check(service: CarrierService, wait_s: float, period: Period | None = None) -> _Result:
     comparisons = _comparisons_of(service)
-    if not (changes := await service.read_trunk_changes()):
+    changes = await service.read_trunk_changes()
+    if not changes:
         comparisons.by_slot = {}
         comparisons.summaries = {}
         return _Result([], [], is_complete=True)
@@ -169,34 +188,39 @@ def _find_undecided(
     chains = {name: runner for name, runner in dict(service.chains).items() if name not in service.closed}
     # A chain that does not run must not stop the statements of all others.
     runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
-    stopped = {partner for name, runner in chains.items() if name not in runners for partner in runner.partners}
+    stopped_chains = chains.keys() - runners.keys()
+    stopped_partners = set(chain.from_iterable(chains[name].partners for name in stopped_chains))
     retried = RetriedCalls(service, runners.values())
     delivered = _read_deliveries_after_removals(service.router, changes)
-    old = _find_old(service.router, chains.values(), changes, retried, delivered) if len(runners) == len(chains) else []
+    old_changes = [] if stopped_chains else _find_old(service.router, chains.values(), changes, retried, delivered)
     delivered_ms = defaultdict[tuple[str, int], int](int)
     for count in delivered:
         delivered_ms[count.partner, count.day] = max(delivered_ms[count.partner, count.day], count.changed_ms)
+
     closed_periods = cache(partial(_read_closed_periods, runners))
-    is_any_unknown = any(change.trunks is None for change in changes)
-    open_ms = _find_first_open(service.router.table, closed_periods) if is_any_unknown else 0
+    has_unknown_trunks = any(change.trunks is None for change in changes)
+    open_ms = _find_first_open(service.router.table, closed_periods) if has_unknown_trunks else 0
     first_ms = min(_first_compared_ms(change, open_ms, retried) for change in changes)
     with comparisons.lock:
         scope = _find_scope(comparisons, changes, first_ms, period)
         is_complete = _compare(service, comparisons, runners, changes, scope=scope, deadline_s=deadline_s)
-        differences = [pair for _, totals in comparisons.by_slot.values() for pair in totals.items()]
-    undecided, unsettled = list[tuple[Finding, bool]](), set[TrunkChange]()
-    counted = find_unread(service, runners, changes, chains.keys() - runners.keys())
-    unread = ((*each, False) for each in chain(counted, find_uncounted(service, changes)))
-    for change, calls, is_lacking in chain(_list_calls(differences, changes), unread):
-        if calls.partner in stopped or (not calls.partner and calls.until_ms <= open_ms):
+        doubts = list(_list_doubts(comparisons.by_slot.values(), changes))
+    doubts += starmap(_Doubt, find_unread(service, runners, changes, stopped_chains))
+    doubts += starmap(_Doubt, find_uncounted(service, changes))
+
+    undecided = []
+    for change, finding, is_lacking in doubts:
+        is_closed_for_all = not finding.partner and finding.until_ms <= open_ms
+        if finding.partner in stopped_partners or is_closed_for_all:
             continue
-        recorded_ms = retried.last_ms(calls.from_ms)
-        if any(trunk.partner == calls.partner for trunk in change.lost):
-            recorded_ms = max(recorded_ms, delivered_ms[calls.partner, calls.from_ms // DAY_MS])
-        if until_ms := _stops_until(calls, change, closed_periods(calls.partner), recorded_ms):
-            undecided.append((calls._replace(until_ms=until_ms), is_lacking))
-            unsettled.add(change)
-    return _Result(undecided, [change for change in old if change not in unsettled], is_complete)
+        recorded_ms = retried.last_ms(finding.from_ms)
+        if any(trunk.partner == finding.partner for trunk in change.lost):
+            recorded_ms = max(recorded_ms, delivered_ms[finding.partner, finding.from_ms // DAY_MS])
+        until_ms = _stops_until(finding, change, closed_periods(finding.partner), recorded_ms)
+        if until_ms:
+            undecided.append(_Doubt(change, finding._replace(until_ms=until_ms), is_lacking))
+    unsettled = {doubt.change for doubt in undecided}
+    return _Result(undecided, [change for change in old_changes if change not in unsettled], is_complete)
 
 
 def _find_first_open(table: RoutingTable, closed_periods: Callable[[str], Sequence[_ClosedPeriod]]) -> int:
@@ -207,7 +231,8 @@ def _find_first_open(table: RoutingTable, closed_periods: Callable[[str], Sequen
         # The router learns of an account's first day some time after the start.
         open_ms = min((from_ms for from_ms, _ in destination.cover), default=0) if destination else 0
         for period in sorted(closed_periods(partner)):
-            open_ms = max(open_ms, period.until_ms) if period.from_ms <= open_ms else open_ms
+            if period.from_ms <= open_ms:
+                open_ms = max(open_ms, period.until_ms)
         first_ms = min(first_ms, open_ms)
     return first_ms
 
@@ -228,16 +253,15 @@ def _find_scope(
     until_ms = max(change.until_ms for change in changes)
     if period is None:
         return Period("", first_ms, until_ms)
-    # What was found earlier in the partner's other periods may have been corrected since.
-    found_ms = [
-        slot_ms
-        for slot_ms, (_, totals) in comparisons.by_slot.items()
-        if any(difference.partner == period.partner for difference in totals)
-    ]
     # A shifted call is billed at another time than it was set up.
-    from_ms = min([period.from_ms - SHIFT_DAYS * DAY_MS, *found_ms])
-    after_ms = max([period.until_ms + SHIFT_DAYS * DAY_MS, *(slot_ms + QUARTER_HOUR_MS for slot_ms in found_ms)])
-    return Period(period.partner, max(from_ms, first_ms), min(after_ms, until_ms))
+    period_from_ms = period.from_ms - SHIFT_DAYS * DAY_MS
+    period_until_ms = period.until_ms + SHIFT_DAYS * DAY_MS
+    # What was found earlier in the partner's other periods may have been corrected since.
+    for slot_ms, result in comparisons.by_slot.items():
+        if any(difference.partner == period.partner for difference in result.totals):
+            period_from_ms = min(period_from_ms, slot_ms)
+            period_until_ms = max(period_until_ms, slot_ms + QUARTER_HOUR_MS)
+    return Period(period.partner, max(period_from_ms, first_ms), min(period_until_ms, until_ms))
 
 
 def _compare(
@@ -268,24 +292,22 @@ def _compare(
                 wanted.add(summary.slot_ms)
     resent = _count_resent(service.router, runners, scope.from_ms)
 
-    def key_of(slot_ms: int, totals: Mapping[Difference, Total]) -> Hashable:
+    def inputs_of(slot_ms: int, totals: Mapping[Difference, Total]) -> Hashable:
         # A CDR that is sent again may fill a gap in the vault, which changes no account.
-        lacks_cdrs = any(each.kind == "uncomparable" for each in totals)
+        lacks_cdrs = any(difference.kind == "uncomparable" for difference in totals)
         around = tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS)
         return around, resent[slot_ms // DAY_MS] if lacks_cdrs else 0
 
     results = comparisons.by_slot
-    for slot_ms, (key, totals) in list(results.items()):
-        if _has_slot(scope, slot_ms):
-            is_current = key == key_of(slot_ms, totals) and (bool(scope.partner) or slot_ms in wanted)
-        else:
-            # Another partner's statement may need it.
-            is_current = bool(scope.partner)
-        if not is_current:
+    for slot_ms, result in list(results.items()):
+        is_outdated = _has_slot(scope, slot_ms) and result.inputs != inputs_of(slot_ms, result.totals)
+        # Only a comparison for all partners shows that none of them needs a result.
+        is_needless = not scope.partner and slot_ms not in wanted
+        if is_outdated or is_needless:
             del results[slot_ms]
     for slot_ms, sides in read_slots(runners, wanted - results.keys(), counts, MARGIN_MS):
         totals = SlotComparison(service, runners, slot_ms, sides).compare(changes)
-        results[slot_ms] = key_of(slot_ms, totals), totals
+        results[slot_ms] = _SlotResult(inputs_of(slot_ms, totals), totals)
         if time.monotonic() >= deadline_s:
             break
     return wanted <= results.keys()
@@ -297,7 +319,7 @@ def _has_slot(scope: Period, slot_ms: int) -> bool:
 
 def _is_wanted(summary: SlotSummary, scope: Period, changes: Sequence[TrunkChange]) -> bool:
     """Return whether a change may concern a record of the scope in a slot."""
-    partners = [partner for partner in summary.partners if scope.partner in {"", partner}]
+    partners = [partner for partner in summary.partners if not scope.partner or partner == scope.partner]
     if not partners or not _has_slot(scope, summary.slot_ms):
         return False
     return any(_may_concern(change, summary.slot_ms, partners) for change in changes)
@@ -319,23 +341,33 @@ def _may_concern(change: TrunkChange, slot_ms: int, partners: Sequence[str]) -> 
     return has_partner and change.from_ms - QUARTER_HOUR_MS < slot_ms < change.until_ms
 
 
-def _list_calls(
-    differences: Sequence[tuple[Difference, Total]], changes: Sequence[TrunkChange]
-) -> Iterator[tuple[TrunkChange, Finding, bool]]:
-    """Yield the calls with their change, and whether their account lacks them."""
-    for each, (size, units) in differences:
-        span, price = (each.slot_ms, each.slot_ms + QUARTER_HOUR_MS), Quote(units, each.currency)
-        calls = Finding(each.kind, each.partner, *span, size, price=price if each.currency else None)
-        calls = calls._replace(stops_closing=each.stops_closing)
-        if each.kind == "misrouted" and not each.stops_closing:
-            calls = calls._replace(wording="removed_trunk")
-        if each.is_unknown_side:
-            calls = calls._replace(partner="", other_partner=each.partner, wording="unknown_side")
-        yield each.change, calls._replace(is_in_account=not each.is_lacking), each.is_lacking
+def _list_doubts(results: Iterable[_SlotResult], changes: Sequence[TrunkChange]) -> Iterator[_Doubt]:
+    """Yield the differences that were found, and the calls that were not stored because they counted as our own."""
+    for result in results:
+        for difference, total in result.totals.items():
+            yield _Doubt(difference.change, _as_finding(difference, total), difference.is_lacking)
     for change in changes:
-        for partner, day, count, seconds in change.unstored:
-            calls = Finding("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(count, seconds))
-            yield change, calls if partner else calls._replace(wording="unknown_trunks"), False
+        for partner, day, calls, seconds in change.unstored:
+            finding = Finding("unstored", partner, day * DAY_MS, (day + 1) * DAY_MS, Size(calls, seconds))
+            yield _Doubt(change, finding if partner else finding._replace(wording="unknown_trunks"))
+
+
+def _as_finding(difference: Difference, total: Total) -> Finding:
+    finding = Finding(
+        kind=difference.kind,
+        partner=difference.partner,
+        from_ms=difference.slot_ms,
+        until_ms=difference.slot_ms + QUARTER_HOUR_MS,
+        size=total.size,
+        price=Quote(total.units, difference.currency) if difference.currency else None,
+        stops_closing=difference.stops_closing,
+        is_in_account=not difference.is_lacking,
+    )
+    if difference.is_unknown_side:
+        return finding._replace(partner="", other_partner=difference.partner, wording="unknown_side")
+    if difference.kind == "misrouted" and not difference.stops_closing:
+        return finding._replace(wording="removed_trunk")
+    return finding
 
 
 def _read_deliveries_after_removals(router: Router, changes: Sequence[TrunkChange]) -> list[CallCount]:
@@ -343,7 +375,7 @@ def _read_deliveries_after_removals(router: Router, changes: Sequence[TrunkChang
 
     A held call stays with the partner whose trunk was removed. It is counted when it ceases to wait.
     """
-    starts_ms = [trunk.since_ms for change in changes for trunk in change.lost]
+    starts_ms = [trunk.since_ms for trunk in chain.from_iterable(change.lost for change in changes)]
     return read_counts_since(router.vault, min(starts_ms) // DAY_MS, (DELIVERED,)) if starts_ms else []
 
 
@@ -360,30 +392,33 @@ def _find_old(
 
     def is_old(change: TrunkChange) -> bool:
         last_ms = max(change.time_ms, retried.last_within_ms(change))
-        for partner, from_ms, until_ms in {(each.partner, each.since_ms, each.until_ms) for each in change.lost}:
+        lost_spans = {(trunk.partner, trunk.since_ms, trunk.until_ms) for trunk in change.lost}
+        for partner, from_ms, until_ms in lost_spans:
+            # A call of the removed trunk may still be held.
             if partner in waiting and waiting[partner].oldest_end_ms < until_ms + DAY_MS:
                 return False
-            own = (count for count in counts if count.partner == partner and count.may_be_within(from_ms, until_ms))
-            last_ms = max([last_ms, *(count.changed_ms for count in own)])
-        return now_ms() - last_ms >= SETTLED_MS and all(has_caught_up(each, last_ms + SETTLED_MS) for each in runners)
+            for count in counts:
+                if count.partner == partner and count.may_be_within(from_ms, until_ms):
+                    last_ms = max(last_ms, count.changed_ms)
+        settled_ms = last_ms + SETTLED_MS
+        return now_ms() >= settled_ms and all(has_caught_up(runner, settled_ms) for runner in runners)
 
     return list(filter(is_old, old))
 
 
-def _stops_until(calls: Finding, change: TrunkChange, closed: Sequence[_ClosedPeriod], recorded_ms: int) -> int:
+def _stops_until(finding: Finding, change: TrunkChange, closed: Sequence[_ClosedPeriod], recorded_ms: int) -> int:
     """Return until when periods have to wait for a decision on some calls; 0 if it has been taken.
 
     recorded_ms: when a held call or a dead letter of their day may last have been recorded with the former trunks. An
     earlier closing has not decided on that call.
     """
-    if not all(
-        any(period.from_ms <= time_ms < period.until_ms for period in closed)
-        for time_ms in (calls.from_ms, calls.until_ms - 1)
-    ):
-        return calls.until_ms
+    for time_ms in (finding.from_ms, finding.until_ms - 1):
+        is_closed = any(period.from_ms <= time_ms < period.until_ms for period in closed)
+        if not is_closed:
+            return finding.until_ms
     # A closed period stays closed, so the adjustment belongs on the next statement.
     known_ms = max(change.time_ms, recorded_ms)
-    is_accepted = any(period.until_ms > calls.from_ms and period.signed_ms > known_ms for period in closed)
+    is_accepted = any(period.until_ms > finding.from_ms and period.signed_ms > known_ms for period in closed)
     is_history = change.trunks is None and recorded_ms <= change.time_ms
     return 0 if is_accepted or is_history else now_ms() + DAY_MS
 
@@ -391,13 +426,16 @@ def _stops_until(calls: Finding, change: TrunkChange, closed: Sequence[_ClosedPe
 def _read_closed_periods(runners: Mapping[str, ChainRunner], partner: str) -> list[_ClosedPeriod]:
     periods = []
     for runner in runners.values():
-        if partner not in runner.partners or (follower := runner.settlement.follower) is None:
+        follower = runner.settlement.follower
+        if partner not in runner.partners or follower is None:
             continue
         # A damaged account reports its own failure.
         with suppress(LedgerError):
-            history, calendar = follower.settlement.read_statements(partner), read_calendar(follower.tables, partner)
+            history = follower.settlement.read_statements(partner)
+            calendar = read_calendar(follower.tables, partner)
             for billed in history.agreed:
-                sent, (first_day, last_day) = history.find(billed.digest), billed.days
+                sent = history.find(billed.digest)
+                first_day, last_day = billed.days
                 span = calendar.start_ms(first_day), calendar.start_ms(last_day + 1)
                 periods.append(_ClosedPeriod(*span, signed_ms=sent.time_ms if sent else 0))
     return periods
