@@ -163,6 +163,11 @@ class AccountFollower(ABC):
         return self._terms_reads + self.tables.change_count
 
     @property
+    def terms_change_count(self) -> int:
+        """The number of agreements, decks and corrections that have been read."""
+        return sum(len(terms.changes) for terms in self._agreed.terms)
+
+    @property
     def message_version(self) -> int:
         """A number that grows whenever agreements, statements or messages may have changed, but not with calls."""
         return self._terms_reads + self._events_read
@@ -368,14 +373,22 @@ class AccountFollower(ABC):
     def _update_terms(self, client: Client, links: list[ReferenceSecret], agreed: AgreedTerms) -> None:
         """Remove the calls that changed terms affect, so that they are read again."""
         changed = self._to_read_again(agreed.terms)
-        terms = self._restored.with_changes(changed)
-        first_days, added_ms = agreed.first_days(links), self._earliest_record_ms(terms)
-        node = (lambda time_ms: height_since(client, max(time_ms, added_ms))), partial(self._check_block, client)
-        start_rereading(self.tables, terms, first_days, *node, moved=self._moved_partners)
+        first_days = agreed.first_days(links)
+
+        def start(terms: Sequence[PartnerTerms], moved: Collection[str] = ()) -> None:
+            earliest_ms = self._earliest_record_ms(terms)
+
+            def find_height(time_ms: int) -> int:
+                return height_since(client, max(time_ms, earliest_ms))
+
+            start_rereading(
+                self.tables, terms, first_days, find_height, partial(self._check_block, client), moved=moved
+            )
+
+        start(self._restored.with_changes(changed), self._moved_partners)
         try:
-            terms = with_added_agents(self.tables, changed, self._agents, now_ms() // DAY_MS)
-            start_rereading(self.tables, terms, first_days, *node)
-            start_rereading(self.tables, with_routes_fixed(self.tables, changed), first_days, *node)
+            start(with_added_agents(self.tables, changed, self._agents, now_ms() // DAY_MS))
+            start(with_routes_fixed(self.tables, changed))
         except LedgerError as error:
             # The node may have archived these blocks. The calls then stay without a price.
             self._log.warning("settlement: reading calls failed", error=error.sentence())

@@ -182,10 +182,10 @@ class LegFollower(AccountFollower):
 
         A new account covers a year, but its calls were recorded only after it was added.
         """
-        journals = [self._account_log.journal_of(partner) for partner, _ in find_unapplied(self.tables, terms)]
-        if not journals or self._restored.is_watching:
+        partners = {partner for partner, _ in find_unapplied(self.tables, terms)}
+        if not partners or partners & self._writer.unreadable or self._restored.is_watching:
             return 0
-        added_ms = min(journal.entries()[0].time_ms for journal in journals)
+        added_ms = min(self._account_log.journal_of(partner).entries()[0].time_ms for partner in partners)
         # If it is later, the clock was wrong.
         return added_ms - EARLY_MS if added_ms <= now_ms() else 0
 

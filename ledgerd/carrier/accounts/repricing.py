@@ -15,9 +15,10 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ledger.codec import decode
-from ledger.errors import StoreDamaged
+from ledger.errors import LedgerError, StoreDamaged
 from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.accounts.block_steps import STEP_RECORDS
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.journal.own_journal import Move
@@ -32,6 +33,7 @@ from ledgerd.remote import Client
 
 TURN_S: Final = 5.0
 """After this time, no further commit begins before new calls have been added."""
+RETRY_DELAY_S: Final = 10.0
 _STATUSES_PER_REQUEST: Final = 64
 _LEGS_BY_DAY: Final = (
     f"SELECT start_ms // {DAY_MS}, count(*) FROM book.leg WHERE partner = ? AND start_ms >= ? GROUP BY 1"
@@ -40,7 +42,7 @@ _LEGS_BY_TRANSACTION: Final = """SELECT tx, list(index ORDER BY index), max(foun
     WHERE partner = ? AND start_ms >= ? AND start_ms < ? GROUP BY tx ORDER BY min(found_ms), min(id)"""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Plan:
     """What is left to do for one account."""
 
@@ -48,6 +50,8 @@ class _Plan:
     """Of the changes that it applies."""
     parts: deque[Days]
     """The days of each remaining commit."""
+    retry_s: float = 0.0
+    """After a failure, when to continue."""
 
 
 class Repricer:
@@ -61,8 +65,11 @@ class Repricer:
 
     @property
     def is_due(self) -> bool:
-        """Whether some legs still have the prices of an earlier deck."""
-        return bool(self._plans)
+        """Whether ``take_turn`` has something to do."""
+        return self._next_partner() is not None
+
+    def _next_partner(self) -> str | None:
+        return next((partner for partner, plan in self._plans.items() if plan.retry_s <= time.monotonic()), None)
 
     def plan(self, terms: Sequence[PartnerTerms], first_days: Mapping[str, int], moves: Mapping[str, Move]) -> None:
         """Take on the accounts in which only decks have changed.
@@ -108,13 +115,18 @@ class Repricer:
     def take_turn(self, client: Client, reader: RecordsToMatchReader) -> None:
         """Make one commit or more. Accounts alternate, so that a small one does not wait for a large one."""
         deadline_s = time.monotonic() + TURN_S
-        while self._plans:
-            partner = next(iter(self._plans))
+        while (partner := self._next_partner()) is not None:
             plan = self._plans[partner]
-            with self._tables.transaction():
-                self._note_progress(partner, plan)
-                if plan.parts:
-                    self._replace_legs(client, reader, partner, plan.parts[0])
+            try:
+                with self._tables.transaction():
+                    self._note_progress(partner, plan)
+                    if plan.parts:
+                        self._replace_legs(client, reader, partner, plan.parts[0])
+            except LedgerError as error:
+                # This account stays out of date, which must not keep new calls from the others.
+                get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
+                plan.retry_s = time.monotonic() + RETRY_DELAY_S
+                return
             del self._plans[partner]
             if len(plan.parts) > 1:
                 plan.parts.popleft()

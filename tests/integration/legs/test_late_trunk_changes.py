@@ -215,6 +215,21 @@ def test_a_new_number_format_stops_only_the_closing_whose_prices_it_changes(alph
     assert alpha.close_day("beta") == amounts_of(british, {"beta": {"44": 6, "447": 6}})
 
 
+def test_a_deck_that_gives_only_the_new_numbers_another_price_is_noticed(alpha):
+    def upload(cents):
+        alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(cents), "first_day": str(DAY)})
+        alpha.wait_until_idle()
+
+    upload({"44": 6, "447": 6, "49": 6})
+    replace(alpha, number_format="national:DE")
+    replace(alpha, "gamma", number_format="")
+    alpha.deliver([call._replace(called=f"77009001{call.serial:02}") for call in CALLS], "live")
+    replace(alpha, number_format="national:GB")
+    assert ("misrouted", "beta") not in sizes(alpha)
+    upload({"44": 6, "447": 7, "49": 6})
+    assert sizes(alpha)["misrouted", "beta"] == 4
+
+
 def test_changes_that_route_no_call_differently_ask_nothing_and_are_forgotten(alpha, monkeypatch):
     alpha.deliver(CALLS, "live")
     replace(alpha, address=["198.51.100.0/31"], number_format="")

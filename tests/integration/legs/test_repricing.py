@@ -87,20 +87,20 @@ def test_other_accounts_take_calls_and_close_while_a_deck_is_half_applied(billed
     assert close_each_day(billed, "beta") == [amounts_of(calls[day], RATES)["beta"] for day in DAYS]
 
 
-def test_a_failed_commit_is_repeated(billed, monkeypatch):
-    def fail_at_second_day(client, tx_id):
-        reads.append(tx_id)
-        if len(reads) == 2:
-            raise StoreError("the disk is full")
-        return read_transaction(client, tx_id)
+def test_a_deck_that_cannot_be_applied_stops_only_its_account_until_it_can(billed, monkeypatch):
+    def fail(*_):
+        raise StoreError("the disk cannot be read")
 
-    reads, read_transaction = [], repricing._read_transaction
-    monkeypatch.setattr(repricing, "STEP_RECORDS", 1)
-    monkeypatch.setattr(repricing, "_read_transaction", fail_at_second_day)
-    upload_deck(billed, DAYS[0])
-    until(lambda: len(reads) > len(DAYS))
-    billed.wait_until_idle()
-    assert close_each_day(billed, "beta") == [amounts_of(CALLS[day], RATES)["beta"] for day in DAYS]
+    late = make_calls(5, DAYS[0])[4]._replace(serial=99)
+    calls = CALLS | {DAYS[0]: [*CALLS[DAYS[0]], late]}
+    with monkeypatch.context() as patch:
+        patch.setattr(repricing, "_read_transaction", fail)
+        upload_deck(billed, DAYS[0])
+        billed.advance(30)
+        billed.post_cdrs([late.cdr()])
+        billed.advance(30)
+        assert close_each_day(billed, "gamma") == [amounts_of(calls[day])["gamma"] for day in DAYS]
+    assert close_each_day(billed, "beta") == [amounts_of(calls[day], RATES)["beta"] for day in DAYS]
 
 
 def test_a_period_with_too_many_calls_is_refused_and_shorter_ones_close(billed, monkeypatch):

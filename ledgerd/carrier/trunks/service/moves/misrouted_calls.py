@@ -118,6 +118,11 @@ class SlotComparison:
         self._renumbered: list[tuple[RecordedSide, TrunkChange, QuotedCall]] = []
         """The records that would only get another number, until they are priced with it."""
 
+    @property
+    def has_used_rates(self) -> bool:
+        """Whether the result of ``compare`` may change with a deck that changes no recorded price."""
+        return bool(self._lacking or self._renumbered)
+
     def compare(self, changes: Sequence[TrunkChange]) -> dict[Difference, Total]:
         """Return the differences that some changes may have caused. changes: the earliest first."""
         owners = owners_of(changes)

@@ -208,7 +208,7 @@ def read_records(
         raise StoreError("the chain is not running", where=runner.chain.name)
     keys = {place: at.record_key for place, at in locate_records(running, (side.place for side in sides)).items()}
     if len(keys) < len(sides) and partner in runner.moves:
-        days = (sides[0].setup_ms // DAY_MS,) * 2
+        days = min(map(_SETUP_MS, sides)) // DAY_MS, max(map(_SETUP_MS, sides)) // DAY_MS
         keys |= {
             each.place: each.record_key for each in read_moved_records(follower.settlement.journal_of(partner), days)
         }

@@ -86,6 +86,8 @@ class _SlotResult(NamedTuple):
     inputs: Hashable
     """What ``totals`` depends on."""
     totals: dict[Difference, Total]
+    terms_version: int | None
+    """None unless ``totals`` depends on the rates too."""
 
 
 class _Comparisons:
@@ -298,16 +300,20 @@ def _compare(
         around = tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS)
         return around, resent[slot_ms // DAY_MS] if lacks_cdrs else 0
 
+    followers = filter(None, (runner.settlement.follower for runner in runners.values()))
+    terms_version = sum(follower.terms_change_count for follower in followers)
     results = comparisons.by_slot
     for slot_ms, result in list(results.items()):
         is_outdated = _has_slot(scope, slot_ms) and result.inputs != inputs_of(slot_ms, result.totals)
         # Only a comparison for all partners shows that none of them needs a result.
         is_needless = not scope.partner and slot_ms not in wanted
-        if is_outdated or is_needless:
+        if is_outdated or is_needless or result.terms_version not in {None, terms_version}:
             del results[slot_ms]
     for slot_ms, sides in read_slots(runners, wanted - results.keys(), counts, MARGIN_MS):
-        totals = SlotComparison(service, runners, slot_ms, sides).compare(changes)
-        results[slot_ms] = _SlotResult(inputs_of(slot_ms, totals), totals)
+        comparison = SlotComparison(service, runners, slot_ms, sides)
+        totals = comparison.compare(changes)
+        used_version = terms_version if comparison.has_used_rates else None
+        results[slot_ms] = _SlotResult(inputs_of(slot_ms, totals), totals, used_version)
         if time.monotonic() >= deadline_s:
             break
     return wanted <= results.keys()
