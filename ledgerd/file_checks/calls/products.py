@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 PRODUCT_COLUMN: Final = "product"
+WITHOUT_PRODUCT_SQL: Final = "split_part(prefix, ':', -1)"
 
 
 def product_prefix(product: str, prefix: str) -> str:

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, columns_of_role
 from ledgerd.file_checks.calls.comparison import Comparison
+from ledgerd.file_checks.calls.products import WITHOUT_PRODUCT_SQL
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import COMMON_INCREMENTS
@@ -131,7 +132,8 @@ def _create_invoiced_view(
 ) -> None:
     """Create the view ``SIDE_invoiced``: each answered call with its price and _KEYS.
 
-    A call belongs to the longest prefix on the invoice. party: SQL. day_zone: None if the lines have no days.
+    A call belongs to the line of the code that priced it. If there is none, or the invoice has a longer prefix that the
+    deck lacks, it belongs to the longest prefix on the invoice. party: SQL. day_zone: None if the lines have no days.
     """
     time, outcomes = "answer_ms", "(SELECT NULL::BIGINT AS row, '' AS outcome)"
     if isinstance(files, Comparison):
@@ -147,15 +149,19 @@ def _create_invoiced_view(
             SELECT row, left(digits, length) AS prefix FROM call, (SELECT unnest({prefix_lengths}) AS length)
         ),
         longest_prefix AS (
-            SELECT row, arg_max(cell, length(prefix)) AS cell
+            SELECT row, arg_max(cell, length(prefix)) AS cell, max(prefix) AS prefix
             FROM call_prefix JOIN invoiced_prefix USING (prefix) GROUP BY row
+        ),
+        deck_code AS (SELECT DISTINCT prefix AS rated_prefix, {WITHOUT_PRODUCT_SQL} AS prefix FROM price_list),
+        rated_line AS (
+            SELECT rated_prefix, min(cell) AS rated_cell FROM deck_code JOIN invoiced_prefix USING (prefix) GROUP BY 1
         )
         SELECT row, answer_ms, caller_number, digits, seconds, billed, price, rate, day, party,
-            coalesce(cell, '') AS prefixes,
+            coalesce(CASE WHEN prefix IN (SELECT prefix FROM deck_code) THEN rated_cell END, cell, '') AS prefixes,
             {country_code_sql("digits")} AS country_code,
             coalesce(compared.outcome, 'matched') AS outcome,
             coalesce(nullif(destination, ''), '+' || country_code) AS destination
-        FROM {side}_price JOIN call USING (row)
+        FROM {side}_price JOIN call USING (row) LEFT JOIN rated_line USING (rated_prefix)
             LEFT JOIN longest_prefix USING (row) LEFT JOIN {outcomes} compared USING (row)""")
 
 

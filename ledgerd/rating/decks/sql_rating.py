@@ -30,13 +30,14 @@ def price_calls(
     """Create the table ``SIDE_price`` with the talk time, price and destination of each answered call in ``side``.
 
     The talk time is in seconds, rounded up. The price is in 10^-4 of the currency, rounded as the list says, and null
-    if it has none. has_details: also store the price per minute (``rate``) and the billed seconds (``billed``).
+    if it has none. has_details: also store the price per minute (``rate``), the billed seconds (``billed``) and the
+    code that priced the call (``rated_prefix``).
 
     condition: SQL of the price condition that a call meets; empty if prices have no conditions. For prices with
     conditions, this also creates the table ``SIDE_met`` with the condition of each call, and returns the number of
     calls by condition. number: SQL of the number by which a call is rated.
     """
-    details = ", rate BIGINT, billed BIGINT" if has_details else ""
+    details = ", rate BIGINT, billed BIGINT, rated_prefix VARCHAR" if has_details else ""
     db.execute(f"CREATE TABLE {side}_price (row BIGINT, seconds BIGINT, price BIGINT, destination VARCHAR{details})")
     rated = f"(SELECT row, {number} AS number, answer_ms, talk_ms FROM {side})"
     if not price_list.conditions:
@@ -100,6 +101,7 @@ def _add_prices(
     names: tuple[str, ...] = (*_USUAL, "first_rate", "least") if has_more_terms else _USUAL
     names += ("grace_s",) if price_list.has_grace else ()
     names += ("included_s",) if price_list.has_included else ()
+    names += ("prefix",) if has_details else ()
     has_several_roundings = len(price_list.rate_roundings) > 1
     names += ("places", "is_up") if has_several_roundings else ()
     found = {
@@ -122,7 +124,7 @@ def _add_prices(
         INSERT INTO {side}_price
         WITH found AS (SELECT row, seconds, {", ".join(f"{sql} AS {name}" for name, sql in found.items())}
             FROM open_call {" ".join(joins)})
-        SELECT row, seconds, {price}, destination{f", rate, {billed}" if has_details else ""}
+        SELECT row, seconds, {price}, destination{f", rate, {billed}, prefix" if has_details else ""}
         FROM found
     """)
     db.execute("DROP TABLE open_call")

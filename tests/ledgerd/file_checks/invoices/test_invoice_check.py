@@ -314,3 +314,30 @@ def test_ambiguous_line_is_reported_with_its_effect_on_the_amount(folder):
         assert any("12.50 EUR instead of 4.50: use --include-lines Widgets" in note for note in notes_of(check))
     with check_of(folder, invoice, exclude_lines=("widget",)) as check:
         assert (check.amount, [note for note in notes_of(check) if "Widgets" in note]) == (45_000, [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "special",
+    [
+        pytest.param("447700,Special,0.02,EUR,2026-01-01,2026-12-15", id="expired"),
+        pytest.param("447700,Special,0.02,EUR,2026-12-15,", id="not yet in force"),
+    ],
+)
+def test_call_belongs_to_the_line_of_the_code_that_priced_it(tmp_path: Path, special: str) -> None:
+    (tmp_path / "prices.csv").write_text(
+        f"prefix,destination,rate,currency,effective date,expiry date\n4477,Mobile,0.05,EUR,2026-01-01,\n{special}\n"
+    )
+    numbers = ((10, "447700900001"), (20, "447700900002"), (21, "447711900003"))
+    calls = [[f"2026-12-{day} 10:00:00", 600, f"+{number}"] for day, number in numbers]
+    write(tmp_path / "ours.csv", [["answer", "duration", "called"], *calls])
+    rows: list[list[object]] = [
+        ["Period: 2026-12-01 to 2026-12-31"],
+        [],
+        ["Destination", "Prefix", "Calls", "Minutes", "Rate", "Amount"],
+        ["Mobile", "4477", 1, 10, "0.05", "0.50"],
+        ["Special", "447700", 1, 10, "0.02", "0.20"],
+        ["Breakout that the deck lacks", "447711", 1, 10, "0.05", "0.50"],
+    ]
+    with check_of(tmp_path, write(tmp_path / "invoice.csv", rows)) as check:
+        assert [line.difference for line in check.lines] == [0, 0, 0]
