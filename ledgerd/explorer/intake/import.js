@@ -21,13 +21,18 @@ const DIRECTIONS = [["outgoing", "Calls to the partner"], ["incoming", "Calls fr
  */
 export function mountImport(page, carrier) {
   const [previews, sources] = [h("div"), sourceList(carrier.mayEdit, (files) => showOutcomes(previews, files))];
-  previews.addEventListener("imported", sources.refresh);
+  const allPanels = [];
+  previews.addEventListener("imported", async (/** @type {any} */ { detail: imported }) => {
+    sources.refresh();
+    for (const panel of allPanels) await panel.adoptAnswers(imported);
+  });
   const form = signingForm("Add call files", () => {},
     h("p", { class: "soft" }, "Drop your switch's CDR files or call exports here, with calls of up to a year ago. You will see a preview of each file. " +
       "Importing a file twice changes nothing."),
     h("div", { class: "fields-grid wide" }, field("Call files", h("input", { type: "file", name: "file", multiple: true }))));
   acceptFiles(form, async (files) => {
     const panels = files.map((file) => filePanel(file, carrier));
+    allPanels.push(...panels);
     previews.prepend(...panels.map((panel) => panel.form));
     for (const panel of panels) await panel.preview();
   });
@@ -44,7 +49,7 @@ function filePanel(file, carrier) {
     request = changed;
     if (report.is_imported) await upload.remove();
     setContent(content, report.is_imported ? importedView(report, request, carrier) : previewView());
-    if (report.is_imported) form.dispatchEvent(new Event("imported", { bubbles: true }));
+    if (report.is_imported) form.dispatchEvent(new CustomEvent("imported", { bubbles: true, detail: report }));
   });
   const entered = () => requestOf(Object.fromEntries(new FormData(form)), report);
   const answer = (choices) => {
@@ -74,7 +79,14 @@ function filePanel(file, carrier) {
   clearColumnsOnNewSwitch(form);
   // Only what has been previewed can be imported.
   form.addEventListener("input", () => form.querySelector("button.primary")?.remove());
-  return { form, preview: () => run(request, true) };
+  // An import saves its answers, which may settle the questions about another file with the same columns.
+  async function adoptAnswers({ source, choices }) {
+    if (!report?.questions.length || report.source.layout !== source.layout) return;
+    await run({ ...entered(), saved_profile: "use" }, true);
+    // The service does not apply the zone to a file that may be another switch's.
+    if (report.questions.length && form.elements.timezone) form.elements.timezone.value ||= choices.timezone ?? "";
+  }
+  return { form, adoptAnswers, preview: () => run(request, true) };
 }
 
 const warning = (text) => (text ? h("p", { class: "banner warn" }, text) : null);

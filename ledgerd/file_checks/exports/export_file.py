@@ -201,6 +201,13 @@ class ExportFile(PricedFiles):
             return ""
         return f"durations in {column.name} are taken for talk time. Nothing shows whether they include ringing"
 
+    @property
+    def has_short_call_ids(self) -> bool:
+        """Whether some calls have IDs that are replaced, because they are too short to be unique."""
+        query = f"""SELECT count(*) FROM ours JOIN ours_text ON ours_text.rowid = row
+            WHERE length(call_id) BETWEEN 1 AND {CALL_ID_CHARACTERS_MIN - 1}"""
+        return bool(self.first_row(query)[0])
+
     def _unnamed_duration_guesses(self, guesses: Sequence[Guess]) -> Iterator[Guess]:
         """Yield a doubt if only its values suggest that a column has the durations. It may have charges or delays."""
         file, column = self.file, self.file.talk_sources[0].column

@@ -75,3 +75,23 @@ async def test_the_answer_about_a_direction_is_kept_for_the_import(alpha, page, 
     await form.get_by_role("button", name="Import", exact=True).click()
     await expect(form).to_contain_text("The file was imported")
     until_equal(lambda: alpha.owed_to("beta"), Decimal("1.85"))
+
+
+async def test_one_time_zone_is_offered_for_all_files_with_the_same_columns(alpha, page, faults):
+    def export(number):
+        row = f"c{number}@sbc1,{day(number)} 12:00:07,+442079460001,60,192.0.2.9,192.0.2.1"
+        return as_file(f"Call ID,Start time,Called number,Billsec,Source IP,Destination IP\n{row}\n") | {
+            "name": f"cdr{number}.csv"
+        }
+
+    await sign_in(alpha, page, faults)
+    await page.get_by_role("link", name="Import", exact=True).click()
+    await page.get_by_label("Call files", exact=True).set_input_files([export(10), export(11)])
+    first, second = (page.get_by_role("form", name=f"cdr{number}.csv") for number in (10, 11))
+    await expect(second.get_by_label("Time zone")).to_have_value("")
+    await first.get_by_label("Time zone").select_option("Europe/Berlin")
+    await first.get_by_role("button", name="Update the preview").click()
+    await expect(first).to_contain_text("are replaced by generated IDs")
+    await first.get_by_role("button", name="Import", exact=True).click()
+    await expect(second.get_by_label("Time zone")).to_have_value("Europe/Berlin")
+    await page.goto("about:blank")

@@ -20,6 +20,7 @@ from ledgerd.base.tables.guesses import Guess, OptionValue
 from ledgerd.base.tables.time_columns import is_empty_time, read_time
 from ledgerd.carrier.sources.service.import_messages import ImportReport
 from ledgerd.file_checks.calls.call_file import COLUMN
+from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN
 from ledgerd.file_checks.calls.switch_files import OpenTable, Switch, open_source
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.stated_columns import find_stated_columns
@@ -174,6 +175,8 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
         yield f"any ringing is billed, because {export.ringing}"
     if export.assumed_talk_time:
         yield export.assumed_talk_time
+    if export.has_short_call_ids:
+        yield f"Call-IDs under {CALL_ID_CHARACTERS_MIN} characters may not be unique, and are replaced by generated IDs"
     yield from export.details.notes
     if labels := export.unused_labels:
         yield f"these columns are not used: {'; '.join(map(str, labels))}"
