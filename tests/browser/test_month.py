@@ -266,7 +266,7 @@ async def audit(alpha, token, digest, month):
     await alpha.sees("audit-alpha for alpha (read-only)", "Statement with beta", digest)
     await alpha.region("Lines").get_by_role("link", name="Dispute").click()
     await alpha.region("Calls in this dispute").get_by_role("link").first.click()
-    await alpha.sees("use a token that also has the private role")
+    await alpha.sees("use a token with the settle and private roles")
     await alpha.page.set_viewport_size({"width": 360, "height": 780})
     for section in ("To do", "Statements", "Disputes", "Corrections", "Rates", "Transit"):
         await alpha.go(section)

@@ -10,7 +10,7 @@ from playwright.async_api import expect
 
 from tests.browser.kit import BROWSER
 from tests.integration.service.billing_model import Call
-from tests.integration.service.whole_way_kit import INTERVALS, Service, until_equal
+from tests.integration.service.whole_way_kit import INTERVALS, Service, until, until_equal
 
 pytestmark = BROWSER
 
@@ -125,7 +125,7 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     await page.goto(f"{alpha.carrier.api_url}/#/add-partner")
     await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
     await page.keyboard.press("Enter")
-    await page.get_by_label("Name").fill("gamma")
+    await page.get_by_label("Name").fill("Gamma Łódź Inc.")
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
     await page.get_by_label("What the partner charges").set_input_files(deck("Code,Rate EUR,Date\n44,0.02,01/02/2024"))
@@ -137,7 +137,9 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     await press("Update the preview")
     await expect(page.get_by_role("region", name="Prices of sample calls")).to_contain_text("0.0220")
     await press("Add partner")
-    await expect(main).to_contain_text("gamma was added")
+    await expect(main).to_contain_text("Gamma Łódź Inc. was added")
+    await expect(main).to_contain_text("Gamma Łódź Inc. charges")
+    until(lambda: "Gamma Łódź Inc." in [chain.get("title") for chain in alpha.request("GET", "/v1/chains")["chains"]])
 
     await page.goto(f"{alpha.carrier.api_url}/#/rates?partner=beta")
     await page.get_by_label("Rate deck (CSV").set_input_files(

@@ -117,13 +117,14 @@ def add_partner(
     trunks: Sequence[Trunk],
     payment_days: int,
     actor: str,
+    title: str = "",
 ) -> PartnerSaved:
     """Create a partner's account with its terms, and assign its trunks. Raises LedgerError."""
     terms = _with_defaults(terms)
     with draft_first_rates(carrier, partner, terms, request) as drafts:
         own_terms, priced = _draft_account(carrier.name, partner, terms, drafts)
         check_answered(priced)
-        with _new_account(carrier, partner, Listing(), actor) as (chain, schedule):
+        with _new_account(carrier, partner, Listing(title), actor) as (chain, schedule):
             stored = store_drafts(schedule.store, priced, actor)
             if trunks:
                 write_trunks(carrier, partner, trunks, keep=True)

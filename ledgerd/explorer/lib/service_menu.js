@@ -33,6 +33,19 @@ let titles = new Map();
 /** Return a partner's display name, as the service last reported it; without one, its short name. @param {string} partner */
 export const displayName = (partner) => titles.get(partner) ?? partner;
 
+/** A word that may be a short name, and a full stop after it. It is not a number, a trunk's name, or part of a file name or address. */
+const SHORT_NAME = /(?<![\p{L}\d_./@“'=-]|trunk )([\d-]*[a-z][a-z\d-]*)(?![\p{L}\d_/@-]|\.\w)(\.?)/gu;
+
+/** Return a sentence with display names instead of partners' short names. Content that is not text is returned as it is. */
+export function withDisplayNames(text, names = titles) {
+  return typeof text !== "string" ? text : text.replace(SHORT_NAME, (whole, word, stop) => {
+    const title = names.get(word);
+    // The word may be part of a display name that the text already has.
+    if (!title || title.includes(word) && text.includes(title)) return whole;
+    return title.endsWith(".") ? title : title + stop;
+  });
+}
+
 /** Return the state of the service and its chains, and the user's name and roles, which are null unless signed in. */
 export async function readService(signal) {
   const status = await fetchJson(`${serviceUrl()}v1/chains`, { signal });

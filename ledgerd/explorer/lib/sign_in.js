@@ -4,6 +4,16 @@ import { ApiError, fetchAnswer, isServed, mayBeSignedIn, savedToken, saveToken, 
 import { pageHeading, save } from "./components.js";
 import { h, notify, setContent } from "./dom.js";
 
+export const ADMIN_ROLES = ["settle", "private", "submit"];
+export const LEVELS = [
+  ["settle-read", "View accounts"], ["settle", "View and change accounts"], ["settle private", "Change accounts, and see numbers"],
+  [ADMIN_ROLES.join(" "), "Administrator"], ["cdr", "Submit CDRs (for a platform)"],
+];
+
+/** Return the token that some roles need, as the Team page names it. A node on its own has no such page. @param {string} roles */
+export const tokenWith = (roles) => (isServed() ? `a token with the permissions “${Object.fromEntries(LEVELS)[roles]}”`
+  : `a token with the ${roles.replace(" ", " and ")} role${roles.includes(" ") ? "s" : ""}`);
+
 const sessionPath = () => `${serviceUrl()}v1/session`;
 
 /** Show the current view again. The router handles its errors and its title. */
@@ -35,7 +45,7 @@ export function showSignIn(main, title, error) {
     problem ? h("p", { class: "warn", role: "alert" }, problem) : h("p", null, "This data is confidential. Sign in with your access token."),
     h("div", { class: "other" }, h("label", null, h("span", null, "Token"), input), h("button", { class: "primary" }, "Sign in")),
     h("p", { class: "note", id: "token-note" }, "You can get a token from your operator. The Settlement pages " +
-      `require the settle-read or settle role. You stay signed in ${isServed() ? "for 12 hours, or until you sign out" : "until you sign out or close this tab"}.`)));
+      `require at least ${tokenWith("settle-read")}. You stay signed in ${isServed() ? "for 12 hours, or until you sign out" : "until you sign out or close this tab"}.`)));
 }
 
 export async function signOut() {

@@ -3,13 +3,13 @@
 import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { emptyCell, field, pageHeading, save } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
 import { amountText, listing, section } from "../settlement/parts.js";
 import { headlineAmount, headlineMoney, isZero, periodName } from "../settlement/settlement_api.js";
 import { buttons, doneBanner, grid, note, openForm, reversalForm, rowButton } from "./book_forms.js";
 import * as forms from "./entry_forms.js";
-import { missingBanners, owingText, periodNames, withDisplayName } from "./positions.js";
+import { missingBanners, owingText, periodNames } from "./positions.js";
 
 const ACTIONS = {
   "Payment": forms.transferForm, "Note or fee": forms.noteForm, "Supplier's invoice": forms.invoiceForm,
@@ -50,7 +50,7 @@ function currencyPanels(partner, sums, onAccount, reverse) {
   const figure = (amount) => headlineAmount(amount, currency).replace("-", "\u2212");
   const side = (amount) => (isZero(amount) ? emptyCell() : figure(amount));
   const referenceOf = ({ statement, reference }) => (statement ? `Statement ${statement}` : reference);
-  const rows = sums.lines.map((line) => [line.date, [withDisplayName(line.description, partner), h("span", { class: "second" }, referenceOf(line))], periodNames(line.period) || emptyCell(),
+  const rows = sums.lines.map((line) => [line.date, [withDisplayNames(line.description), h("span", { class: "second" }, referenceOf(line))], periodNames(line.period) || emptyCell(),
     side(line.debit), side(line.credit), figure(line.balance), line.recorded_by, (line.is_reversible && reverse(line)) || emptyCell()]);
   if (!isZero(sums.brought_forward)) rows.unshift([emptyCell(), "Brought forward", emptyCell(), emptyCell(), emptyCell(), figure(sums.brought_forward), emptyCell(), emptyCell()]);
   const owing = isZero(balance) ? "Nothing is owed" : owingText(balance.startsWith("-") ? "payable" : "receivable", partner, balance.replace("-", ""), currency);

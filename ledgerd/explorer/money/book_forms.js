@@ -6,6 +6,9 @@ import { h, setContent } from "../lib/dom.js";
 import { runForm, signingForm, textInput } from "../settlement/forms.js";
 
 const TEXT_LENGTH_MAX = 140;
+/** Seven digits after a plus, or else nine that are not a document's number or a date. The service decides what is masked. */
+const TELEPHONE_NUMBER = /\+\(?\d(?:[\s()./-]{0,3}\d){6}|(?<![#\w./-])(?!\d{4}-\d\d-\d\d\b|\d\d?\.\d\d?\.\d{4}\b)\d(?:[\s()./-]{0,2}\d){8}/;
+const NUMBER_WARNING = "This may be a telephone number. The books would retain it, even after an erasure. Write a document's number as #2027000123.";
 
 export const localToday = () => new Date().toLocaleDateString("sv");
 export const grid = (...fields) => h("div", { class: "fields-grid" }, fields);
@@ -15,8 +18,14 @@ export const saveOrCancel = (label) => buttons(h("button", { class: "primary" },
 export const note = (text) => h("p", { class: "note" }, text);
 export const doneBanner = (message) => (message ? h("p", { class: "banner done", role: "status", tabindex: "-1" }, message) : null);
 export const dateField = () => field("Date", textInput("date", { type: "date", value: localToday(), max: localToday(), required: true }));
-export const textField = (label, name) => field(label, textInput(name, { required: true, maxlength: TEXT_LENGTH_MAX }));
 export const amountField = (label, attributes = {}) => field(label, textInput("amount", { inputmode: "decimal", required: true, ...attributes }));
+
+/** Return the field for a text that the books keep for good, with a warning while it has a telephone number. */
+export function textField(label, name) {
+  const warning = h("p", { class: "warn", role: "alert", hidden: true }, NUMBER_WARNING);
+  const oninput = ({ target }) => warning.toggleAttribute("hidden", !TELEPHONE_NUMBER.test(target.value));
+  return [field(label, textInput(name, { required: true, maxlength: TEXT_LENGTH_MAX, oninput })), warning];
+}
 
 /** A second click, or a retry after a lost response, repeats a form's id. */
 export const newRequestId = () => crypto.getRandomValues(new Uint32Array(4)).join("-");

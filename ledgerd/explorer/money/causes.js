@@ -2,11 +2,10 @@
 
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { statementPath } from "../settlement/parts.js";
 import { operatorCommand, remedyLink, unknownTrunks } from "../settlement/reconciliation.js";
 import { headlineMoney, sumAmounts } from "../settlement/settlement_api.js";
-import { withDisplayName } from "./positions.js";
 
 const NAMED_PARTNERS = 4;
 
@@ -40,7 +39,7 @@ export const causeList = (causes, proposals) => h("ul", { class: "tasks causes" 
   const trunks = cause.stops_closing ? unknownTrunks(cause.kind, proposals) : null;
   const [href, label] = trunks ? [trunks.href, "Assign"] : fixOf(cause);
   return h("li", null,
-    h("div", null, h("p", null, h("strong", null, `${trunks?.text ?? withDisplayName(cause.text, partner)}.`), ` ${figuresOf(cause)}.`),
-      h("p", { class: "note" }, !trunks && cause.remedy ? `${cause.remedy}.` : null, href ? null : operatorCommand(cause.command))),
+    h("div", null, h("p", null, h("strong", null, withDisplayNames(`${trunks?.text ?? cause.text}.`)), ` ${figuresOf(cause)}.`),
+      h("p", { class: "note" }, !trunks && cause.remedy ? withDisplayNames(`${cause.remedy}.`) : null, href ? null : operatorCommand(cause.command))),
     h("a", { class: href && cause.stops_closing ? "button primary" : "button", href: href ?? `chains/${chain}/#/${statementPath(partner, period)}` }, label ?? "Open"));
 }));

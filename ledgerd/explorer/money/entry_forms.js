@@ -4,11 +4,11 @@
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { h, notify } from "../lib/dom.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { headlineMoney, isZero, periodName, sumAmounts } from "../settlement/settlement_api.js";
 import { amountField, dateField, grid, localToday, newRequestId, note, saveOrCancel, textField } from "./book_forms.js";
-import { owingText, withDisplayName } from "./positions.js";
+import { owingText } from "./positions.js";
 
 const requiredSelect = (name, pairs, value = "") => Object.assign(select(name, [["", "Choose…"], ...pairs], value), { required: true });
 const currencyField = ({ currencies }, value = "") => field("Currency", requiredSelect("currency", currencies.map((code) => [code, code]), currencies.length > 1 ? value : currencies[0]));
@@ -29,7 +29,7 @@ function entryForm({ title, fixed, fields, remark }, { partner }, done) {
     const heldBack = dispute === "difference" ? { hold_back: dispute } : {};
     const entry = await fetchJson("v1/books/entries", { body: { ...values, ...heldBack, ...fixed, partner, request_id: requestId } });
     const change = `changes by ${headlineMoney(entry.amount.replace("-", ""), entry.currency)} in ${entry.amount.startsWith("-") ? `${displayName(partner)}'s` : "your"} favour`;
-    await done(`${entry.is_new ? "Recorded" : "Already recorded"}: ${withDisplayName(entry.description, partner)}. The balance ${isZero(entry.amount) ? "is unchanged" : change}.`);
+    await done(`${entry.is_new ? "Recorded" : "Already recorded"}: ${withDisplayNames(`${entry.description}.`)} The balance ${isZero(entry.amount) ? "is unchanged" : change}.`);
     for (const warning of [entry.warning, ...entry.warnings ?? []].filter(Boolean)) await notify(warning);
   });
   return signingForm(title, submit, grid(...fields, dateField(), textField("Reference", "reference")), note(remark), saveOrCancel("Save the entry"));

@@ -1,6 +1,5 @@
 // Leads a new installation to its first checked invoice.
 
-import { displayName } from "../lib/service_menu.js";
 import { section } from "../settlement/parts.js";
 import { isZero } from "../settlement/settlement_api.js";
 import { itemList } from "../settlement/todo.js";
@@ -32,7 +31,7 @@ export function firstSteps({ calls, chains, without_trunks: withoutTrunks, has_c
     { isDone: partners.size > withoutTrunks.length, title: "Say which calls are that partner's", href: "#/trunks", action: "Choose",
       detail: "Trunks are proposed from your calls." },
     { isDone: false, title: "Check your first invoice", href: account && `chains/${account.name}/#/settlement/invoices`, action: "Start",
-      detail: account ? `Drop an invoice from ${displayName(supplier)}. For another supplier, open its account.` : "Once a supplier's calls are priced, drop its invoice to compare the two." },
+      detail: account ? `Drop an invoice from ${supplier}. For another supplier, open its account.` : "Once a supplier's calls are priced, drop its invoice to compare the two." },
   ];
   return section("First steps", null, itemList(steps.map((step, place) => (step.isDone ? { kind: "Done", title: step.title } : { ...step, kind: `Step ${place + 1}` }))));
 }

@@ -22,6 +22,9 @@ export const COLUMNS = [
   { title: "In doubt", fields: [["in_doubt", ""]] },
 ];
 
+/** The table has booked fees and notes in each partner's balance. The totals have no balance, and list them separately. */
+const TILES = [...COLUMNS, { title: "Booked fees and notes", fields: [["unstated", ""]] }];
+
 /** Return who owes an amount to whom. */
 export const owingText = (direction, partner, amount, currency) =>
   `${direction === "payable" ? `You owe ${displayName(partner)}` : `${displayName(partner)} owes you`} ${headlineMoney(amount, currency)}`;
@@ -31,12 +34,12 @@ function labelOf(field, direction, partner) {
   return direction === "payable" ? `You owe ${displayName(partner)}`.trim() : partner ? `${displayName(partner)} owes you` : "Owed to you";
 }
 
-/** Return a position in which the fees and notes of open periods are running, like their calls. */
+/** Return a position in which fees that are not booked yet are running, and those that await a statement are not agreed. */
 function withRunningFees(position) {
   const { unpaid, running, unstated, upcoming_fees: upcoming } = position;
   const sum = (/** @type {(direction: string) => string[]} */ amounts) => Object.fromEntries(["receivable", "payable"]
     .map((direction) => [direction, sumAmounts(amounts(direction))]));
-  return { ...position, unpaid: sum((side) => [unpaid[side], `-${unstated[side]}`]), running: sum((side) => [running[side], unstated[side], upcoming[side]]) };
+  return { ...position, unpaid: sum((side) => [unpaid[side], `-${unstated[side]}`]), running: sum((side) => [running[side], upcoming[side]]) };
 }
 
 /** Return the amounts of some positions in one column, each with who owes it. */
@@ -48,7 +51,7 @@ function amountsIn({ fields }, positions) {
 }
 
 /** Return the columns in which some positions have an amount. */
-export const usedColumns = (positions) => COLUMNS.filter((column) => amountsIn(column, positions).length);
+export const usedColumns = (positions, columns = COLUMNS) => columns.filter((column) => amountsIn(column, positions).length);
 
 /** Return a partner's cell in each column. */
 export const partnerCells = (columns, positions) => columns.map((column) => amountsIn(column, positions)).map((cell) => (cell.length ? cell : emptyCell()));
@@ -65,15 +68,12 @@ export async function readStatementNumbers(partner, signal) {
   return new Map(books?.periods.map((row) => [`${row.partner} ${row.period}`, row.statement]));
 }
 
-/** Return a text of the service, such as "Credit note to beta", with the partner's display name. */
-export const withDisplayName = (text, partner) => text.replace(new RegExp(`(?<= (?:to|by|from|with) )${partner}(?= |$)`), () => displayName(partner));
-
 /** Return the names of periods that are separated by commas. */
 export const periodNames = (periods) => periods.split(",").filter(Boolean).map(periodName).join(", ");
 
 /** Return the totals of each column that has any, with a figure for each currency. */
-export const totalTiles = ({ totals }) => (!usedColumns(totals).length ? null : h("section", { class: "tiles money", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` },
-  usedColumns(totals).map((column) => h("div", { class: "tile" }, h("h2", null, column.title), amountsIn(column, totals)))));
+export const totalTiles = ({ totals }) => (!usedColumns(totals, TILES).length ? null : h("section", { class: "tiles money", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` },
+  usedColumns(totals, TILES).map((column) => h("div", { class: "tile" }, h("h2", null, column.title), amountsIn(column, totals)))));
 
 /** Return a chart for each currency. */
 export function dayCharts({ days, today }) {
@@ -105,7 +105,7 @@ export function moneyTask({ kind, partner, period, periods, currency, chain, due
     return { ...task, kind: "Claim", title: `${partner} ${direction === "payable" ? "claims" : "offers"} ${headlineMoney(amount, currency)}`, action: "Respond",
       detail: deadline ? `Respond by ${utcMinute(deadline)}.` : "No deadline.", isUrgent: !!deadline && deadline - Date.now() < URGENT_MS, href: `chains/${chain}/#/settlement/dispute/${dispute}` };
   }
-  return { ...task, kind: kind === "overdue" ? "Overdue" : "Payment", isUrgent: kind === "overdue", title: owing, action: "Record",
+  return { ...task, kind: kind === "overdue" ? "Overdue" : "Payment", isUrgent: kind === "overdue", title: owing, action: "Record", count: periods,
     detail: `For ${name}, ${periods > 1 ? "the first " : ""}due on ${f.dayName(due)}.`, href: viewUrl("payments", { partner }) };
 }
 

@@ -2,6 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { withDisplayNames } from "../lib/service_menu.js";
 import { tag } from "../settlement/parts.js";
 import { itemList } from "../settlement/todo.js";
 
@@ -20,7 +21,8 @@ export function taskList(tasks) {
   const rows = [...Map.groupBy(tasks, (task) => task.cause ?? `${task.kind} ${task.action}`)].map(([cause, group]) => {
     if (group.length === 1) return itemList(group);
     const [first] = group;
-    const title = CAUSES.has(cause) ? `${f.count(group.length)} ${CAUSES.get(cause)}` : `${first.title}, and ${f.count(group.length - 1)} more`;
+    const count = group.reduce((sum, task) => sum + (task.count ?? 1), 0);
+    const title = CAUSES.has(cause) ? `${f.count(count)} ${CAUSES.get(cause)}` : `${withDisplayNames(first.title)}, and ${f.count(group.length - 1)} more`;
     return folded(tag(first.kind, group.some((task) => task.isUrgent) ? "bad" : ""), title, itemList(group));
   });
   if (rows.length <= ROWS_MAX) return rows;

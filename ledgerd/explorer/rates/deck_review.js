@@ -2,6 +2,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { h, setContent } from "../lib/dom.js";
+import { withDisplayNames } from "../lib/service_menu.js";
 import { runForm, signingForm, statusArea } from "../settlement/forms.js";
 import { capitalised } from "../settlement/parts.js";
 import { previewView } from "./deck_preview.js";
@@ -49,7 +50,7 @@ function questionPanel(deck, revise) {
   const { settings, questions, preview, mode_question: modeQuestion } = deck.review;
   const change = (changes) => runForm(panel, () => revise(changes));
   const button = (text, changes) => h("button", { type: "button", onclick: () => change(changes) }, text);
-  const question = (text, buttons) => h("div", { class: "banner warn", role: "group", "aria-label": "Question" }, h("p", null, text), h("p", { class: "filter-end" }, buttons));
+  const question = (text, buttons) => h("div", { class: "banner warn", role: "group", "aria-label": "Question" }, h("p", null, withDisplayNames(text)), h("p", { class: "filter-end" }, buttons));
   const title = `Preview of ${deck.request.file.name}`;
   const panel = h("section", { class: "panel", "aria-label": title }, h("h2", { tabindex: "-1" }, title),
     h("p", { class: "soft" }, isAnswered(deck) ? "Nothing changes until you confirm below." : "Resolve the following to continue. Your answers are saved for this partner's next deck."),
@@ -72,7 +73,7 @@ function saveForm(decks, label, save) {
     is_confirmed: warnings.length > 0,
   };
   return signingForm("Confirm", (_, form) => runForm(form, () => save(fields)),
-    warnings.map((warning) => h("p", { class: "banner warn", role: "alert" }, `${capitalised(warning)}.`)),
+    warnings.map((warning) => h("p", { class: "banner warn", role: "alert" }, capitalised(withDisplayNames(`${warning}.`)))),
     warnings.length ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }), h("span", null, "I have checked these warnings, and the deck is correct")) : null,
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, label)));
 }

@@ -4,7 +4,7 @@ import { fetchJson } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
 import { ask, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, statusArea, textInput } from "../settlement/forms.js";
 import { listing, longListing, section, tag } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
@@ -27,7 +27,7 @@ export async function mountPartnerRates(page, account, notes = []) {
   };
   const context = { ...account, path, uploads, firstDay, trunks: Object.values(declared), done };
   setContent(page, pageHeading(`Rates with ${displayName(partner)}`),
-    notes.length ? h("div", { class: "banner done", role: "status" }, notes.map((note) => h("p", null, note))) : null,
+    notes.length ? h("div", { class: "banner done", role: "status" }, notes.map((note) => h("p", null, withDisplayNames(note)))) : null,
     rates.length ? portedNumbers({ ...context, path: rateByPath }, rates) : null,
     uploads.length || !mayEdit ? uploadList(context) : null, mayEdit ? uploadForm(context) : readOnlyNote());
 }
@@ -111,7 +111,7 @@ export function productWarning(allTrunks, partner, product) {
   const trunks = allTrunks.filter((trunk) => trunk.partner === partner);
   const products = [...new Set(trunks.map((trunk) => trunk.product).filter(Boolean))];
   return !product || products.includes(product.toLowerCase()) ? null : h("p", { class: "banner warn", role: "alert" },
-    `No trunk of ${partner} has the product “${product}”, so these rates would price no calls.${products.length ? ` Its trunks have ${products.map((name) => `“${name}”`).join(", ")}.` : ""}`);
+    `No trunk of ${displayName(partner)} has the product “${product}”, so these rates would price no calls.${products.length ? ` Its trunks have ${products.map((name) => `“${name}”`).join(", ")}.` : ""}`);
 }
 
 function uploadList({ partner, mayEdit, path, uploads, done }) {

@@ -3,19 +3,33 @@
 import { fetchJson } from "../lib/api.js";
 import { field, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
+import { withDisplayNames } from "../lib/service_menu.js";
 import { reviewDecks } from "../rates/deck_review.js";
 import { readUpload, runForm, select, signingForm, textInput } from "./forms.js";
 
 const CYCLES = [["month", "Monthly"], ["half-month", "Twice a month"], ["week", "Weekly"], ["day", "Daily"]];
+const SHORT_NAME = /^[a-z0-9-]{1,32}$/;
+const SHORT_NAME_LENGTH_MAX = 32;
+/** The letters that are not a plain one with an accent. */
+const PLAIN_LETTERS = { ł: "l", ø: "o", đ: "d", ð: "d", æ: "ae", œ: "oe", þ: "th", ß: "ss" };
 const deckFields = () => [
   field("What you charge the partner (CSV or Excel)", h("input", { type: "file", name: "prices" })),
   field("What the partner charges you (CSV or Excel)", h("input", { type: "file", name: "their_prices" })),
 ];
 
+/** Return the short name for a typed name, as the spreadsheet of partners derives it. @param {string} name */
+export function shortNameOf(name) {
+  if (SHORT_NAME.test(name)) return name;
+  const letters = name.toLowerCase().normalize("NFKD").replace(/\p{M}/gu, "").replace(/./g, (letter) => PLAIN_LETTERS[letter] ?? letter);
+  const shortName = letters.match(/[\p{L}\p{N}]+/gu)?.join("-").slice(0, SHORT_NAME_LENGTH_MAX).replace(/-$/, "") ?? "";
+  if (!SHORT_NAME.test(shortName)) throw new Error("Enter the name in Latin letters. You can change it afterwards under Terms.");
+  return shortName;
+}
+
 /** Show the form for a new partner in `page`. @param {HTMLElement} page */
 export function mountAddPartner(page) {
-  const showResult = (saved) => {
-    setContent(page, pageHeading(`${saved.partner} was added`), h("section", { class: "panel own" }, saved.notes.map((note) => h("p", null, note)),
+  const showResult = (saved, name) => {
+    setContent(page, pageHeading(`${name} was added`), h("section", { class: "panel own" }, saved.notes.map((note) => h("p", null, withDisplayNames(note, new Map([[saved.partner, name]])))),
       h("p", null, h("a", { href: "#/" }, "All partners"), " · ", h("a", { href: "#/trunks" }, "Trunks"))));
     page.querySelector("h1")?.focus();
   };
@@ -29,18 +43,19 @@ function partnerForm(area, done) {
   const submit = (values, form) => runForm(form, async () => {
     const terms = Object.fromEntries(["first_day", "currency", "their_currency", "billing_timezone", "cycle"].map((name) => [name, values[name].trim()]));
     const trunks = values.trunks.split("\n").map((line) => line.trim()).filter(Boolean);
-    const [partner, product] = [values.partner.trim(), values.product.trim()];
+    const [name, product] = [values.partner.trim(), values.product.trim()];
+    const partner = shortNameOf(name);
     const files = [["incoming", values.prices], ["outgoing", values.their_prices]].filter(([, file]) => file.name);
     if (!files.length) throw new Error("At least one rate deck is required.");
     const requests = await Promise.all(files.map(async ([direction, file]) => ({ direction, product, terms, file: await readUpload(file) })));
     const save = async ({ prices, their_prices: theirs, settings }) => done(await fetchJson("v1/partners",
-      { body: { partner, product, trunks, terms, payment_days: Number(values.payment_days), prices, their_prices: theirs, settings } }));
+      { body: { partner, title: name === partner ? "" : name, product, trunks, terms, payment_days: Number(values.payment_days), prices, their_prices: theirs, settings } }), name);
     await reviewDecks(area, { partner, requests, label: "Add partner", save });
   });
   return signingForm("A partner that does not run ledgerd", submit,
     h("p", { class: "soft" }, "The account is based on your records alone. It includes the calls that are already held for the partner's trunks. One rate deck is enough."),
     h("div", { class: "fields-grid wide" },
-      field("Name (lower-case letters, digits and hyphens)", textInput("partner", { required: true, maxlength: 32 })),
+      field("Name", textInput("partner", { required: true, maxlength: 60 })),
       field("Trunks (one per line; may be assigned later)", h("textarea", { name: "trunks", rows: 2, placeholder: "e.g. 203.0.113.0/24" })),
       deckFields(),
       field("Product", textInput("product", { placeholder: "default", maxlength: 32 })),

@@ -4,6 +4,7 @@ import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
+import { displayName } from "../lib/service_menu.js";
 import { reloadPage } from "../lib/sign_in.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, submitStep, textInput, UPLOAD_BYTES_MAX } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -24,7 +25,7 @@ export const showAgreements = settlementPage("Agreements", async (page, { query,
     section("Partners", null, listing("Agreements by partner", [["Partner"], ["Agreement"], ["First day"], ["State", "long"]], partners.map(partnerRow), "This chain has no other members yet.")),
     latest && section(`Terms of agreement ${latest.offer.number}`, link(offerPath(latest.offer), "Rates and history"), termsList(latest)),
     offers.length ? section("Offers", null, listing("Offers", [["Offer"], ["From"], ["To"], ["First day"], ["Expires, UTC"], ["State"]], offers.map((offer) => [
-      link(offerPath(offer), h("code", null, offer.id.slice(0, 16))), offer.sender, offer.sender === offer.partner ? session.member_id : offer.partner,
+      link(offerPath(offer), h("code", null, offer.id.slice(0, 16))), displayName(offer.sender), offer.sender === offer.partner ? session.member_id : displayName(offer.partner),
       f.dayName(offer.first_day), offer.state === "open" ? f.utcHour(offer.expires_ms) : emptyCell(), offerTag(offer),
     ]))) : null,
     session.maySign ? [hasMailbox ? null : mailboxForm(hasKey), reachable.length ? offerForm(reachable, { hasKey, preview, latest }) : null] : readOnlyNote(), preview);
@@ -32,10 +33,10 @@ export const showAgreements = settlementPage("Agreements", async (page, { query,
 });
 
 function partnerRow({ partner, agreement, has_mailbox: hasMailbox }) {
-  if (!agreement) return [partner, emptyCell(), emptyCell(), [tag("no agreement"), hasMailbox ? null : muted(` Ask ${partner} to enable offers on their Agreements page.`)]];
+  if (!agreement) return [displayName(partner), emptyCell(), emptyCell(), [tag("no agreement"), hasMailbox ? null : muted(` Ask ${displayName(partner)} to enable offers on their Agreements page.`)]];
   const upcoming = agreement.number > 1 ? "earlier terms apply until then" : "not started";
   const state = agreement.last_day ? tag(`last day ${f.dayName(agreement.last_day)}`) : tag(agreement.first_day > f.utcDay(Date.now()) ? upcoming : "in effect", "good");
-  return [partner, link(offerPath({ partner, id: agreement.id }), `Agreement ${agreement.number}`), f.dayName(agreement.first_day), state];
+  return [displayName(partner), link(offerPath({ partner, id: agreement.id }), `Agreement ${agreement.number}`), f.dayName(agreement.first_day), state];
 }
 
 function mailboxForm(hasKey) {
@@ -52,7 +53,7 @@ const fileInput = (name) => h("input", { type: "file", name });
 function offerForm(partners, { hasKey, preview, latest }) {
   const heldSince = (name) => partners.find(({ partner }) => partner === name)?.held_since;
   const firstDayOf = (name) => heldSince(name) ?? f.utcDay(Date.now());
-  const partnerChoice = select("partner", partners.map(({ partner }) => [partner, partner]), latest?.offer.partner);
+  const partnerChoice = select("partner", partners.map(({ partner }) => [partner, displayName(partner)]), latest?.offer.partner);
   const firstDay = h("input", { type: "date", name: "first_day", value: firstDayOf(partnerChoice.value), required: true });
   let isDayChosen = false;
   firstDay.addEventListener("input", () => { isDayChosen = true; });
@@ -79,7 +80,7 @@ function offerForm(partners, { hasKey, preview, latest }) {
     // The form shows the day that was previewed, and that day is sent.
     body.terms.first_day = details.offer.first_day;
     firstDay.setAttribute("value", details.offer.first_day);
-    const heading = h("h2", { class: "preview", tabindex: "-1" }, `Preview of your offer to ${body.partner}`);
+    const heading = h("h2", { class: "preview", tabindex: "-1" }, `Preview of your offer to ${displayName(body.partner)}`);
     setContent(preview, heading, offerPanels(details), sendForm(body, hasKey));
     heading.focus();
   });
@@ -153,6 +154,6 @@ function sendForm(body, hasKey) {
     const { offer } = await submitGoverned("/agreements", body, values.key);
     location.hash = `#/${offerPath(offer)}`;
   });
-  return signingForm("Confirm", send, keyField(hasKey), h("p", { class: "filter-end" }, h("button", { class: "primary" }, `Send the offer to ${body.partner}`),
-    muted(`An offer cannot be withdrawn: ${body.partner} can accept it until it expires.`)));
+  return signingForm("Confirm", send, keyField(hasKey), h("p", { class: "filter-end" }, h("button", { class: "primary" }, `Send the offer to ${displayName(body.partner)}`),
+    muted(`An offer cannot be withdrawn: ${displayName(body.partner)} can accept it until it expires.`)));
 }

@@ -24,7 +24,8 @@ const TRUNK_COLUMNS = [["Conditions", "long"], ["Direction"], ["Tech prefix"], [
  */
 export function declaredTrunks({ owners, own, unshared, mayEdit, proposed, readDeclared, readUnnamed, readPolicy, onChanged }) {
   const [open, list] = [h("div"), h("div")];
-  const { form, fill } = declarationForm({ owners, own, unshared, onSaved: (name) => onChanged(`Saved ${name}.`, readDeclared()[name]?.partner) });
+  const isTaken = (name) => Object.hasOwn(readDeclared(), name);
+  const { form, fill } = declarationForm({ owners, own, unshared, isTaken, onSaved: (name) => onChanged(`Saved ${name}.`, readDeclared()[name]?.partner) });
   const action = (/** @type {string} */ text, /** @type {string} */ subject, /** @type {() => unknown} */ run) => (mayEdit
     ? h("button", { type: "button", class: "plain", "aria-label": `${text} ${subject}`, onclick: () => Promise.resolve(run()).catch((error) => notify(errorText(error))) }, text) : null);
 

@@ -4,6 +4,7 @@ import { queryString } from "../lib/api.js";
 import { emptyCell, field, pageHeading } from "../lib/components.js";
 import { h, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { commentField, options, readOnlyNote, select, showProblem, statusArea, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { errorText, headlineMoney, money, periodName, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
@@ -42,7 +43,7 @@ export const showDisputeForm = settlementPage("Disputes", async (main, { query, 
   h("p", null, "You are claiming that these calls should be billed according to your records. Only the partner and " +
     "any arbiter can see the list of calls."),
   h("div", { class: "fields-grid" },
-    field("Partner", select("partner", partners.map((name) => [name, name]), query.partner)),
+    field("Partner", select("partner", partners.map((name) => [name, displayName(name)]), query.partner)),
     field("Period", periodField(accounts, query.period)),
     field("Reason", select("reason", Object.entries(reasons), query.reason ?? "duration"))),
   h("details", { open: Boolean(query.destination || query.direction || query.outcome) }, h("summary", null, "Filter the calls or claim a different amount"),

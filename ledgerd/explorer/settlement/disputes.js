@@ -4,7 +4,7 @@ import { viewUrl } from "../lib/api.js";
 import { downloadButton, emptyCell, field, muted, pageHeading } from "../lib/components.js";
 import { ask, h, link, setContent, table, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { errorText, headlineAmount, headlineMoney, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney } from "./settlement_api.js";
 import { commentField, readOnlyNote, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -32,7 +32,7 @@ export const isRefused = (dispute) => dispute.stage === "rejected" && dispute.co
 
 export function rejectionText(dispute) {
   const what = dispute.opened_by === dispute.partner ? "offer" : "claim";
-  return `${dispute.partner} rejected your ${what} of ${headlineMoney(dispute.standing ?? dispute.claimed ?? "0", dispute.currency)}`;
+  return `${displayName(dispute.partner)} rejected your ${what} of ${headlineMoney(dispute.standing ?? dispute.claimed ?? "0", dispute.currency)}`;
 }
 
 const stageTag = (dispute) => (mustAnswer(dispute) ? tag("response required", "warn-tag") : tag(STAGES[dispute.stage], isRefused(dispute) ? "warn-tag" : dispute.stage === "accepted" ? "good" : ""));
@@ -40,8 +40,8 @@ const stageTag = (dispute) => (mustAnswer(dispute) ? tag("response required", "w
 export function disputesTable(disputes) {
   const amount = (value, dispute) => (value === null ? emptyCell() : money(value, dispute.currency));
   return table("Disputes", [["Opened, UTC"], ["Partner"], ["Claimed by"], ["Reason"], ["Period"], ["Claimed", "n"], ["Result", "n"], ["Deadline, UTC"], ["State"]],
-    disputes.map((dispute) => [link(`settlement/dispute/${dispute.id}`, f.utcHour(dispute.course[0]?.time_ms ?? 0)), dispute.partner,
-      dispute.opened_by === dispute.partner ? dispute.partner : "you", dispute.reason, dispute.first_day ? periodName(periodOf(dispute)) : emptyCell(),
+    disputes.map((dispute) => [link(`settlement/dispute/${dispute.id}`, f.utcHour(dispute.course[0]?.time_ms ?? 0)), displayName(dispute.partner),
+      dispute.opened_by === dispute.partner ? displayName(dispute.partner) : "you", dispute.reason, dispute.first_day ? periodName(periodOf(dispute)) : emptyCell(),
       amount(dispute.claimed, dispute), amount(dispute.result, dispute), dispute.due_ms ? f.utcHour(dispute.due_ms) : emptyCell(), stageTag(dispute)]), { hidden: true });
 }
 
@@ -102,12 +102,12 @@ function summaryView(dispute, reasons) {
     h("p", { class: "value" }, value === null ? "–" : [headlineAmount(value, currency), h("span", { class: "unit" }, ` ${currency}`)]), h("p", { class: "note" }, note));
   const amountOf = (step) => step.amount ?? (step.step === "accept" ? dispute.result : null);
   return [
-    h("p", { class: "lead" }, stageTag(dispute), ` ${isOurs ? "You claim" : `${partner} claims`}: ${reasons[dispute.reason] ?? dispute.reason}`,
+    h("p", { class: "lead" }, stageTag(dispute), ` ${isOurs ? "You claim" : `${displayName(partner)} claims`}: ${reasons[dispute.reason] ?? dispute.reason}`,
       dispute.first_day ? [". Period: ", link(statementPath(partner, periodOf(dispute)), periodName(periodOf(dispute)))] : null),
     h("section", { class: "panel bill", "aria-label": "Amounts" },
       figure("Claimed", dispute.claimed, dispute.calls ? f.plural(dispute.calls, "call") : "no individual calls"),
-      figure("Last offer", dispute.standing, `by ${course.findLast((step) => ["open", "counter"].includes(step.step))?.by ?? "nobody"}`),
-      figure("Result", dispute.result, dispute.result === null ? "still open" : `credited to ${isOurs ? "you" : partner}`)),
+      figure("Last offer", dispute.standing, `by ${displayName(course.findLast((step) => ["open", "counter"].includes(step.step))?.by ?? "nobody")}`),
+      figure("Result", dispute.result, dispute.result === null ? "still open" : `credited to ${isOurs ? "you" : displayName(partner)}`)),
     section("History", muted(`Dispute ${dispute.id.slice(0, 8)}`), h("ol", { class: "course" }, course.map((step) => h("li", null,
       h("p", null, signer(step.by, step.actor), ` ${STEP_VERBS[step.step] ?? step.step}`, amountOf(step) === null ? null : [" ", h("strong", null, money(amountOf(step), currency))],
         muted(` · ${f.utcSecond(step.time_ms)} UTC`)),
@@ -123,7 +123,7 @@ function callsPanel({ calls, total, doubtful }, { partner, opened_by: opener, cu
   return section("Calls in this dispute", calls.length < claimed ? muted(`${f.count(calls.length)} of ${f.count(claimed)} shown`) : null,
     doubtful ? h("p", { class: "banner warn" }, `For ${f.count(doubtful)} of ${f.plural(total, "call")}, the claim ` +
       "does not match your own data. These calls are listed first.") : null,
-    table("Calls in this dispute", [["Start, UTC"], ["Direction"], ["Destination", "long"], ["Yours", "n"], ["Theirs", "n"], [`Claimed by ${opener === partner ? partner : "you"}`, "n"]],
+    table("Calls in this dispute", [["Start, UTC"], ["Direction"], ["Destination", "long"], ["Yours", "n"], ["Theirs", "n"], [`Claimed by ${opener === partner ? displayName(partner) : "you"}`, "n"]],
       calls.map((call) => [call.start ? link(`settlement/call/${call.record_ours ?? call.record_theirs}`, f.utcSecond(Date.parse(call.start))) : emptyCell(), call.direction,
         [call.destination || emptyCell(), call.doubt ? h("span", { class: "second warn" }, capitalised(call.doubt)) : null],
         side(call.seconds_ours, call.price_ours), side(call.seconds_theirs, call.price_theirs), signedMoney(call.gain, currency)]), { hidden: true }),
@@ -133,14 +133,14 @@ function callsPanel({ calls, total, doubtful }, { partner, opened_by: opener, cu
 function answerForm(dispute, session, done) {
   if (ENDED_STAGES.has(dispute.stage)) return null;
   const steps = dispute.turn.filter((step) => ANSWERS[step]);
-  const situation = isRefused(dispute) ? `${rejectionText(dispute)}.` : `Waiting for ${dispute.stage === "referred" ? "the arbiter" : dispute.partner}.`;
+  const situation = isRefused(dispute) ? `${rejectionText(dispute)}.` : withDisplayNames(`Waiting for ${dispute.stage === "referred" ? "the arbiter" : dispute.partner}.`);
   if (!steps.length) return h("p", { class: "panel empty-note" }, situation);
   if (!session.maySign) return readOnlyNote();
   // The request names the amount on the button, so the service refuses it if there is a newer offer.
   const shown = dispute.standing ?? "0";
   const label = (step) => (step === "accept" ? `Accept ${money(shown, dispute.currency)}` : ANSWERS[step]);
   const questions = {
-    accept: `${money(shown, dispute.currency)} will be credited to ${dispute.opened_by === dispute.partner ? dispute.partner : "you"}. This closes the dispute.`,
+    accept: withDisplayNames(`${money(shown, dispute.currency)} will be credited to ${dispute.opened_by === dispute.partner ? dispute.partner : "you"}. This closes the dispute.`),
     withdraw: "Withdrawing your claim closes the dispute.",
   };
   const take = async (step) => {

@@ -4,6 +4,7 @@ import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { ask, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { progressBar } from "../lib/uploads.js";
 import { lastMonths, runForm, select, signingForm, submitStep, textInput } from "./forms.js";
 import { periodName } from "./settlement_api.js";
@@ -47,15 +48,15 @@ async function reroute(parts, body, form) {
   const show = progressBar(form);
   const results = [];
   for (const { request, partner, month, period } of parts) {
-    show({ step: `${body.is_preview ? "Checking" : "Correcting"} ${partner}, ${periodName(month)}`, percent: 100 * results.length / parts.length });
+    show({ step: `${body.is_preview ? "Checking" : "Correcting"} ${displayName(partner)}, ${periodName(month)}`, percent: 100 * results.length / parts.length });
     const result = await submitStep("/corrections/reroute", { ...body, partner, period, may_be_empty: true }, request);
-    results.push({ ...result, partner, stranded: result.stranded.map(({ text }) => ({ text: `${partner}, ${periodName(month)}: ${text}` })) });
+    results.push({ ...result, partner, stranded: result.stranded.map(({ text }) => ({ text: `${displayName(partner)}, ${periodName(month)}: ${text}` })) });
   }
   return results;
 }
 
 const changesByPartner = (results) => [...Map.groupBy(results.filter(changesText), ({ partner }) => partner)]
-  .map(([partner, own]) => `For ${partner}, this ${changesText(sumOf(own))}.`).join(" ");
+  .map(([partner, own]) => `For ${displayName(partner)}, this ${changesText(sumOf(own))}.`).join(" ");
 
 /** @param {string[]} partners */
 export function earlierCallsForm(partners) {
@@ -69,7 +70,7 @@ export function earlierCallsForm(partners) {
     for (const name of partner ? [partner] : partners) parts.push(...await findParts(chains, name, values));
     const previews = await reroute(parts, { reason, is_preview: true }, form);
     const total = sumOf(previews);
-    if (!changesText(total)) report(`The current trunks do not change any call${partner && ` with ${partner}`} on these days. ${strandedText(total)}`);
+    if (!changesText(total)) report(`The current trunks do not change any call${partner && ` with ${displayName(partner)}`} on these days. ${strandedText(total)}`);
     else if (await ask(`Apply your current trunks to earlier calls? ${changesByPartner(previews)} ${strandedText(total)}`, "Apply the trunks")) {
       const results = await reroute(parts.filter((_, index) => changesText(previews[index])), { reason }, form);
       report(`The trunks were applied. ${strandedText(sumOf(results))} ${partner && OTHER_PARTNERS}`);
@@ -88,7 +89,7 @@ export function earlierCallsForm(partners) {
     h("p", { class: "note" }, "After correcting a trunk's partner, direction, number format or product, use this to change the calls that have already arrived. " +
       "You will first see how many calls change. Changes to closed periods appear on the next statement. " +
       "Calls that a change affects stop their partners' statements until you apply the trunks or keep the calls as recorded."),
-    h("div", { class: "fields-grid wide" }, field("Calls now with", select("partner", [["", "All partners"], ...partners.map((name) => [name, name])])),
+    h("div", { class: "fields-grid wide" }, field("Calls now with", select("partner", [["", "All partners"], ...partners.map((name) => [name, displayName(name)])])),
       field("First day", day("first", earliest)), field("Last day (optional)", day("last", "")), field("Reason", textInput("reason", { required: true, maxlength: 500 }))),
     h("p", { class: "filter-end" }, h("button", null, "Review the changes"), " ", h("button", { type: "button", class: "plain", onclick: keep }, "Keep earlier calls as recorded")), outcome);
 }

@@ -4,6 +4,8 @@ import { field } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { problemText } from "../lib/problems.js";
+import { displayName } from "../lib/service_menu.js";
+import { tokenWith } from "../lib/sign_in.js";
 import { errorText, periodName, requestSettlement } from "./settlement_api.js";
 
 /** Duration of a request that waits for a result: proxies may close longer ones after a minute. */
@@ -16,7 +18,7 @@ export const options = (pairs, value) => pairs.map(([key, words]) => h("option",
 export const select = (name, pairs, value) => h("select", { name }, options(pairs, value));
 export const statusArea = () => h("div", { "data-status": true, role: "status" });
 export const showProblem = (form, text) => setContent(form.querySelector("[data-status]"), h("p", { class: "banner warn", role: "alert" }, text));
-export const readOnlyNote = () => h("p", { class: "panel empty-note" }, "Your token is read-only. Making changes requires a token with the settle role.");
+export const readOnlyNote = () => h("p", { class: "panel empty-note" }, `Your token is read-only. Making changes requires ${tokenWith("settle")}.`);
 
 /** Return a form that calls `onSubmit(values, form)`. */
 export function signingForm(label, onSubmit, ...content) {
@@ -36,7 +38,7 @@ export function lastMonths(length = 13) {
 
 /** Return fields for a partner and one of the periods of its account. */
 export function partnerAndPeriodFields(accounts, chosen) {
-  const partner = select("partner", accounts.map((account) => [account.partner, account.partner]), chosen.partner);
+  const partner = select("partner", accounts.map((account) => [account.partner, displayName(account.partner)]), chosen.partner);
   const period = h("select", { name: "period", required: true });
   const fill = () => {
     const known = accounts.find((account) => account.partner === partner.value).periods.map((row) => row.period);
@@ -102,7 +104,7 @@ export async function runForm(form, action) {
   const buttons = [...form.querySelectorAll("button:enabled")];
   for (const button of buttons) button.disabled = true;
   for (const control of form.querySelectorAll("[aria-invalid]")) control.removeAttribute("aria-invalid");
-  setContent(status, h("p", { class: "soft" }, "Submitting… This takes a few seconds."));
+  setContent(status, h("p", { class: "soft" }, "Working… This takes a few seconds."));
   try {
     await action();
     setContent(status);

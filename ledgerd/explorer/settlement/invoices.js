@@ -3,7 +3,8 @@
 import { fetchFile, fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { field, pageHeading, save } from "../lib/components.js";
 import { h, setContent, table } from "../lib/dom.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
+import { tokenWith } from "../lib/sign_in.js";
 import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
 import { periodOf } from "./disputes.js";
 import { controlField, controlValue, runForm, select, signingForm, statusArea } from "./forms.js";
@@ -39,14 +40,14 @@ export const showInvoices = settlementPage(TITLE, async (page, { query, session 
   const mayCheck = session.maySign && session.roles.includes("private");
   setContent(page, pageHeading(TITLE),
     !accounts.length ? note("You have no account with a partner yet.") : mayCheck ? uploadForm(accounts, show)
-      : note("Checking a file requires a token with the settle and private roles, because the findings may contain telephone numbers."),
+      : note(`Checking a file requires ${tokenWith("settle private")}, because the findings may contain telephone numbers.`),
     result, list);
   await (query.check ? show(await fetchJson(`${checksPath()}/${encodeURIComponent(query.check)}`, { signal })) : showList());
   return TITLE;
 });
 
 function uploadForm(accounts, show) {
-  const partner = select("partner", accounts.map((account) => [account.partner, account.partner]));
+  const partner = select("partner", accounts.map((account) => [account.partner, displayName(account.partner)]));
   const check = (file, settings = {}) => runForm(form, async () => {
     form.scrollIntoView({ block: "nearest" });
     const result = await file.run(`invoice-checks/${chainName()}`, { partner: partner.value, ...settings }, progressBar(form));
@@ -66,7 +67,7 @@ function uploadForm(accounts, show) {
 
 const checkList = (checks) => section("Checked files", null, listing("Checked files",
   [["Period"], ["Partner"], ["File"], ["State"], ["Supplier", "n"], ["Your calls", "n"], ["Difference", "n"], ["Checked by"]],
-  checks.map((check) => [h("a", { href: viewUrl("settlement/invoices", { check: check.id }) }, daysOf(check)), check.partner, KINDS[check.kind], stateTag(check),
+  checks.map((check) => [h("a", { href: viewUrl("settlement/invoices", { check: check.id }) }, daysOf(check)), displayName(check.partner), KINDS[check.kind], stateTag(check),
     ...[check.amount_theirs, check.amount_ours, check.difference].map((amount) => amountText(amount, check.currency)), check.checked_by]),
   "No files have been checked yet."));
 
@@ -82,14 +83,14 @@ function resultPanels({ check, outcome }, session, retry, show) {
     h("p", { class: "note" }, `Checked by ${check.checked_by}, ${utcMinute(check.checked_ms)}. `,
       check.resolved_by ? `Resolved by ${check.resolved_by}, ${utcMinute(check.resolved_ms)}. ` : "",
       findings?.package_note ?? (check.is_erased ? "The findings and the dispute package were deleted by an erasure. Check the file again to replace them."
-        : "The findings and the dispute package require a token with the private role.")),
+        : `The findings and the dispute package require ${tokenWith("settle private")}.`)),
     actions(check, session, () => fetchJson(`${checksPath()}/${check.id}`).then(show)));
   if (!findings) return summary;
   const answer = ({ label, choices, id }) => h("button",
     { type: "button", onclick: () => retry.run({ kind: check.kind, choices, answers: id ? [...retry.answers, id] : retry.answers }) }, label);
   return [summary,
     findings.questions.length ? section("Confirm before you rely on this result", null,
-      findings.questions.map(({ text, answers }) => [h("p", null, text), retry && h("p", null, answers.map((each) => [answer(each), " "]))]),
+      findings.questions.map(({ text, answers }) => [h("p", null, withDisplayNames(text)), retry && h("p", null, answers.map((each) => [answer(each), " "]))]),
       retry ? null : h("p", { class: "note" }, "Drop the file again to answer.")) : null,
     section(findings.lines_title, null, listing(findings.lines_title, findings.line_names.map((name, column) => [name, column ? "n" : "long"]),
       findings.lines.map((line) => [[line.name, line.reasons.map((reason) => h("p", { class: "note" }, reason))], ...line.cells]), "No lines."),

@@ -34,12 +34,12 @@ export const showOffer = settlementPage("Agreements", async (page, { partner, id
 });
 
 function stateText({ state, partner, sender, first_day: firstDay, expires_ms: expiresMs }, agreement) {
-  if (state === "open") return `${sender === partner ? "You" : partner} can accept this offer until ${utcMinute(expiresMs)}.`;
+  if (state === "open") return `${sender === partner ? "You" : displayName(partner)} can accept this offer until ${utcMinute(expiresMs)}.`;
   if (state === "declined" || state === "expired") return ["Either party can ", link("settlement/agreements", "make a new offer"), "."];
   if (state !== "agreed") return ["See the ", link(`settlement/offer/${partner}/${agreement.id}`, "latest agreement"), "."];
   if (agreement.last_day) return "This agreement has been ended. It applies to calls from " +
     `${f.dayName(firstDay)} to ${f.dayName(agreement.last_day)}.`;
-  return [`Applies to calls from ${f.dayName(firstDay)}. `, link("settlement/trunks", `Check the trunks assigned to ${partner}`), "."];
+  return [`Applies to calls from ${f.dayName(firstDay)}. `, link("settlement/trunks", `Check the trunks assigned to ${displayName(partner)}`), "."];
 }
 
 const history = (steps) => h("ol", { class: "course" }, steps.map((step) => h("li", null,
@@ -63,8 +63,8 @@ export function ratePanels({ offer, decks }) {
   const ours = decks.filter((deck) => !theirs.includes(deck));
   const deckPanels = (title, listed) => (listed.length ? listed : [null]).map((deck) => deckPanel(deck?.product ? `${title} for ${deck.product}` : title, deck, offer));
   return [
-    deckPanels(`Rates that ${offer.partner} charges you`, theirs),
-    deckPanels(`Rates that you charge ${offer.partner}`, ours),
+    deckPanels(`Rates that ${displayName(offer.partner)} charges you`, theirs),
+    deckPanels(`Rates that you charge ${displayName(offer.partner)}`, ours),
   ];
 }
 
@@ -107,18 +107,18 @@ function governedForm({ offer, hasKey, step, title, action, note, question }) {
 const acceptForm = (offer, hasKey) => governedForm({
   offer, hasKey, step: "accept", title: "Accept", action: "Accept the offer",
   note: `These terms will apply to all calls from ${f.dayName(offer.first_day)}${offer.first_day <= f.utcDay(Date.now()) ? ", including calls that have already been made" : ""}.`,
-  question: `Accept ${offer.partner}'s terms and rates from ${f.dayName(offer.first_day)} on behalf of your company?`,
+  question: `Accept ${displayName(offer.partner)}'s terms and rates from ${f.dayName(offer.first_day)} on behalf of your company?`,
 });
 
 const endForm = (offer, hasKey) => governedForm({
   offer, hasKey, step: "end", title: "End this agreement", action: "End the agreement",
   note: "Today will be the last day of the agreement. To change the terms or rates instead, propose a new agreement.",
-  question: `End the agreement with ${offer.partner}? Calls made after today will not be settled.`,
+  question: `End the agreement with ${displayName(offer.partner)}? Calls made after today will not be settled.`,
 });
 
 function declineForm({ partner, id }) {
   const submit = async ({ words }, form) => {
-    if (await ask(`Decline the offer from ${partner}? You will not be able to accept it later.`, "Decline the offer")) await submitForm(form, `/agreements/${partner}/${id}`, { step: "decline", words }, reloadPage);
+    if (await ask(`Decline the offer from ${displayName(partner)}? You will not be able to accept it later.`, "Decline the offer")) await submitForm(form, `/agreements/${partner}/${id}`, { step: "decline", words }, reloadPage);
   };
   return signingForm("Decline", submit, commentField(), h("p", { class: "filter-end" }, h("button", null, "Decline the offer")));
 }

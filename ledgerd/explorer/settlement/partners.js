@@ -6,7 +6,7 @@ import { muted, pageHeading } from "../lib/components.js";
 import { h, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
-import { isAboutToken } from "../lib/sign_in.js";
+import { isAboutToken, tokenWith } from "../lib/sign_in.js";
 import { accountOrder } from "../money/account_order.js";
 import { COUNTRY_TASK, firstSteps } from "../money/first_steps.js";
 import { ALARMS_PATH, alarmTasks } from "../money/alarms.js";
@@ -98,7 +98,7 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
       isCurrent = found.is_current;
     } catch (error) {
       if (isPrevious) return;
-      money = { error: isAboutToken(error) ? "Your token needs the settle-read or settle role." : errorText(error) };
+      money = { error: isAboutToken(error) ? `Amounts require ${tokenWith("settle-read")}.` : errorText(error) };
       books = new Map(status.chains.map(({ name }) => [name, money]));
       // The reconciliation needs no role.
       reconciled = isAboutToken(error) ? await request("v1/reconciliation").catch((other) => ({ error: errorText(other) })) : money;
@@ -195,7 +195,7 @@ function accountTables(status, books, amounts, { arrange, showAll }) {
     count: shown.length + archived.length,
     active: [listing("Accounts by partner", columns, showAll ? rows.slice(0, FIRST_ROWS) : rows, shown.length ? "No account matches." : "You have no partners yet."),
       showAll && rows.length > FIRST_ROWS ? showAllButton(rows.length, showAll) : null,
-      rows.length ? h("p", { class: "note" }, "Running: not on a statement yet, based on your records. In doubt: open claims, and what the partner's differing records would change.") : null],
+      rows.length ? h("p", { class: "note" }, "Running: not booked or on a statement yet, based on your records. In doubt: open claims, and what the partner's differing records would change.") : null],
     archived: archivedRows.length ? h("div", { class: "accounts" }, section("Archived", null, listing("Archived accounts", columns, archivedRows, ""))) : null,
   };
 }

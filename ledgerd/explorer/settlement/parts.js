@@ -4,7 +4,7 @@ import { muted } from "../lib/components.js";
 import { h, link, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { headlineMoney, isZero, money, periodName } from "./settlement_api.js";
 
 /** Return a panel with a heading, and optionally a link or note beside it. */
@@ -85,7 +85,7 @@ const CLOSING_STATES = { ...PERIOD_STATES, due: ["ready to close", "warn-tag"], 
 export const periodTag = (state) => tag(...(allows("approve") ? PERIOD_STATES : CLOSING_STATES)[state]);
 
 /** Return the name of the person who signed, and of the carrier. */
-export const signer = (member, actor) => (actor ? [h("strong", null, actor), ` for ${member}`] : h("strong", null, member));
+export const signer = (member, actor) => (actor ? [h("strong", null, actor), ` for ${displayName(member)}`] : h("strong", null, displayName(member)));
 
 const STEPS = { close: "closed the period", send: "sent the statement", agree: "approved the statement", propose: "proposed the note", accept: "accepted", reject: "rejected", withdraw: "withdrew" };
 
@@ -96,13 +96,13 @@ export const signatureList = (signatures, amount) => h("ol", { class: "course" }
   signature.overrides.map((override) => h("p", { class: "warn" }, capitalised(override))))));
 
 /** Return a warning for each partner whose account could not be read, so that a short list never looks complete. */
-export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${partner} could not be loaded: ${text}`));
+export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${displayName(partner)} could not be loaded: ${text}`));
 
 /** Return whether a gap puts an amount in doubt. The calls of all other gaps are missing from it. */
 export const isDoubt = (gap) => ["direction", "reversed", "one-sided", "clock", "lrn"].includes(gap.kind);
 
 /** Return a banner for each reason why the amounts of an account or a statement are in doubt. */
-export const doubtBanners = (gaps, prefix = "") => gaps.filter(isDoubt).map((gap) => h("p", { class: "banner warn", role: "alert" }, `${prefix}${gap.text}.`,
+export const doubtBanners = (gaps, prefix = "") => gaps.filter(isDoubt).map((gap) => h("p", { class: "banner warn", role: "alert" }, withDisplayNames(`${prefix}${gap.text}.`),
   gap.kind === "clock" ? [" ", link("settlement/corrections", "Shift your times")] : null));
 
 /** Return a tag for an amount that has not been agreed, if its account is in doubt. */

@@ -5,7 +5,7 @@ import { downloadButton, emptyCell, field, fullId, pageHeading } from "../lib/co
 import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { readStatementNumbers } from "../money/positions.js";
 import { headlineAmount, isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
 import { namesFor, readContacts, storeAddress, storedAddress } from "./addresses.js";
@@ -54,7 +54,7 @@ function reviewView(review, disputes, session, onSigned) {
   const references = new Set(review.lines.map((line) => line.reference));
   const related = disputes.filter((dispute) => dispute.partner === partner && (references.has(dispute.id) || (dispute.first_day <= review.last_day && review.first_day <= dispute.last_day)));
   const isSignable = state === "draft" || state === "received";
-  const origin = review.is_own_records ? "Based on our records alone" : state === "draft" ? "Not sent yet" : review.made_by === own ? "Sent by you" : `Sent by ${partner}`;
+  const origin = review.is_own_records ? "Based on our records alone" : state === "draft" ? "Not sent yet" : review.made_by === own ? "Sent by you" : `Sent by ${displayName(partner)}`;
   const heading = pageHeading(`Statement with ${displayName(partner)}, ${periodName(period)}`);
   // A draft of a period that is partly closed has no meaningful figures.
   const overlap = state === "draft" && review.obstacles.find((obstacle) => obstacle.code === "overlap");
@@ -69,14 +69,14 @@ function reviewView(review, disputes, session, onSigned) {
     related.length ? section("Disputes", null, disputesTable(related)) : null,
     review.notices.map((text) => h("p", { class: "banner" }, h("strong", null, "Notice:"), " ", text)),
     isSignable ? (session.maySign ? approvalForm(review, own, onSigned) : readOnlyNote()) : null,
-    review.signatures.length ? section("Signatures", null, signatureList(review.signatures, review.payments.map(neutralText).join(" and ") || "nothing to pay"),
+    review.signatures.length ? section("Signatures", null, signatureList(review.signatures, (review.payments.map(neutralText).join(" and ") || "nothing to pay") + (review.total.length ? " for the calls alone" : "")),
       h("p", { class: "note" }, "Digest ", fullId(review.digest)),
-      state === "sent" && session.maySign ? h("p", { class: "note" }, `Waiting for ${partner}. `, h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Prepare a new statement")) : null) : null,
+      state === "sent" && session.maySign ? h("p", { class: "note" }, withDisplayNames(`Waiting for ${partner}. `), h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Prepare a new statement")) : null) : null,
     filesPanel(review, session),
   ];
 }
 
-const neutralText = ({ pays, to, amount, currency }) => (isZero(amount) ? `nothing to pay in ${currency}` : `${pays} pays ${to} ${money(amount, currency)}`);
+const neutralText = ({ pays, to, amount, currency }) => (isZero(amount) ? `nothing to pay in ${currency}` : `${displayName(pays)} pays ${displayName(to)} ${money(amount, currency)}`);
 
 /** Return what is owed to a member in a currency; negative if it pays. */
 function owedTo(member, payments, currency) {
@@ -95,10 +95,10 @@ function amountsPanel({ partner, state, total, payments: ofCalls, our_payments: 
     const [stated, expected] = [payments, ours].map((side) => owedTo(own, side, currency));
     const gain = sumAmounts([stated, negated(expected)]);
     return h("section", { class: `panel bill ${isCompared ? "" : "single"}`, "aria-label": `Amount to pay in ${currency}` },
-      figure(state === "received" ? `${partner}'s statement` : "Amount to pay", stated, currency,
+      figure(state === "received" ? `${displayName(partner)}'s statement` : "Amount to pay", stated, currency,
         [payer(stated), total.length ? [". This includes ", h("a", { href: serviceUrl() + viewUrl("account", { partner }) }, "fees and notes"), `. For the calls alone, ${paymentsText(ofCalls, own)}.`] : null]),
       isCompared ? [figure("According to your records", expected, currency, payer(expected)),
-        figure("Difference", gain, currency, isZero(gain) ? "The amounts agree" : gain.startsWith("-") ? `In ${partner}'s favour` : "In your favour", isZero(gain) ? "alike" : "apart")] : null);
+        figure("Difference", gain, currency, isZero(gain) ? "The amounts agree" : gain.startsWith("-") ? `In ${displayName(partner)}'s favour` : "In your favour", isZero(gain) ? "alike" : "apart")] : null);
   });
 }
 
@@ -202,7 +202,7 @@ function approvalForm(review, own, onSigned) {
   const { partner, period, digest, obstacles } = review;
   const isOurs = review.state === "draft";
   const [title, verb, effect] = !allows("approve") ? ["Close this period", "Close", "Closing cannot be undone."]
-    : isOurs ? ["Send this statement", "Send", `Once ${partner} approves this statement, the period is closed.`]
+    : isOurs ? ["Send this statement", "Send", `Once ${displayName(partner)} approves this statement, the period is closed.`]
       : ["Approve this statement", "Approve", "Approval closes the period and cannot be undone."];
   const currency = review.payments.length === 1 ? review.payments[0].currency : "";
   const sign = (_, form) => {

@@ -11,6 +11,7 @@ import { loadChoices } from "../calls/filters.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
 import { displayName } from "../lib/service_menu.js";
+import { tokenWith } from "../lib/sign_in.js";
 import { disputeTag } from "./settlement_calls.js";
 import { describeDifference, errorText, isOver, money, requestSettlement } from "./settlement_api.js";
 import { callCorrectionForm } from "./corrections.js";
@@ -103,8 +104,7 @@ const correctionNotes = (call, records) => records.map((found, side) => {
 async function partiesView(place, session, signal) {
   const note = (text) => h("p", { class: "empty-note" }, text);
   if (!place) return note("Only the partner has a record of this call, so the phone numbers are not available.");
-  if (!session.roles.includes("private")) return note("The phone numbers and Call-ID are hidden. To see them, use a " +
-    "token that also has the private role.");
+  if (!session.roles.includes("private")) return note(`The phone numbers and Call-ID are hidden. To see them, use ${tokenWith("settle private")}.`);
   const text = (value) => (value === null ? muted("erased") : value ? h("code", { class: "id" }, value) : muted("not recorded"));
   return requestSettlement(`/calls/${place}/parties`, { signal }).then(
     ({ caller, callee, call_id: callId }) => factList(["Calling number", text(caller)], ["Called number", text(callee)], ["Call-ID", text(callId)]),

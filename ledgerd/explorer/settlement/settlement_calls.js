@@ -5,6 +5,7 @@ import { Amount, choiceLinks, emptyCell, muted } from "../lib/components.js";
 import { h, link, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
+import { displayName } from "../lib/service_menu.js";
 import { describeDifference, gainOf, periodName, reasonText, requestSettlement, signedMoney } from "./settlement_api.js";
 
 const ORDERS = [["", "Latest"], ["largest", "Largest"]];
@@ -46,7 +47,7 @@ function differencesTable(heading, { differences: rows, differences_before: befo
   return [
     table(heading, COLUMNS.map(([title, kind, name]) => [title, kind, sortLink(name, query)]),
       rows.map((row) => [
-        link(`settlement/call/${recordPosition(row)}`, at(Date.parse(row.start))), row.partner, [row.outcome === "matched" ? reasonText(query.reason) : only("reason", row.why ?? row.outcome, describeDifference(row)), disputeTag(row)],
+        link(`settlement/call/${recordPosition(row)}`, at(Date.parse(row.start))), displayName(row.partner), [row.outcome === "matched" ? reasonText(query.reason) : only("reason", row.why ?? row.outcome, describeDifference(row)), disputeTag(row)],
         row.direction ? only("direction", row.direction) : emptyCell(), row.destination || row.prefix ? only("destination", row.destination || row.prefix) : emptyCell(),
         seconds(row.seconds_ours), seconds(row.seconds_theirs), row.worth === null ? (row.outcome === "duplicate" ? emptyCell() : "unknown") : signedMoney(gainOf(row), row.currency)]), { hidden: true }),
     total > rows.length ? pageLinks(rows, before, total, query) : null,

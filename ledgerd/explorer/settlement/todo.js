@@ -4,7 +4,7 @@ import { fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { emptyCell, muted, pageHeading } from "../lib/components.js";
 import { h, link, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { displayName } from "../lib/service_menu.js";
+import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { moneyTask, totalTiles } from "../money/positions.js";
 import { errorText, headlineMoney, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
@@ -71,7 +71,7 @@ function overview(data, { member_id: own }, amounts) {
 }
 
 export const itemList = (items) => h("ul", { class: "tasks" }, items.map(({ kind, title, detail, href, action, buttons, isUrgent }) => h("li", null,
-  h("span", null, tag(kind, isUrgent ? "bad" : "")), h("div", null, h("p", null, title), h("p", { class: "note" }, detail)),
+  h("span", null, tag(kind, isUrgent ? "bad" : "")), h("div", null, h("p", null, withDisplayNames(title)), h("p", { class: "note" }, withDisplayNames(detail))),
   href ? h("a", { class: "button", href }, action) : buttons)));
 
 /** On a shared chain, most members are not partners: a missing agreement needs action only on a chain of two. */

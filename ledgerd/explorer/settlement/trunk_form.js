@@ -4,6 +4,7 @@ import { fetchJson } from "../lib/api.js";
 import { field, muted } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { runForm, select, signingForm, textInput } from "./forms.js";
 import { listing, tag } from "./parts.js";
 
@@ -62,7 +63,7 @@ async function productWarning({ partner, product, direction }) {
   const products = new Set(uploads.filter((upload) => !upload.undone_ms && [upload.direction, ""].includes(direction)).map((upload) => upload.product));
   if (!products.size || products.has(product)) return null;
   const named = (name) => (name ? `“${name}”` : "the default product");
-  return h("p", { class: "banner warn", role: "alert" }, `${partner} has no rates for ${named(product)}, so these calls would have no price. It has rates for ${[...products].map(named).join(" and for ")}.`);
+  return h("p", { class: "banner warn", role: "alert" }, `${displayName(partner)} has no rates for ${named(product)}, so these calls would have no price. It has rates for ${[...products].map(named).join(" and for ")}.`);
 }
 
 /** @param {string[][]} owners */
@@ -83,9 +84,9 @@ const controls = (owners) => h("div", { class: "fields-grid wide" },
 
 /**
  * Return the form, and a function that fills it with a trunk. One that has a name is replaced.
- * @param {{owners: string[][], own: string, unshared: string[], onSaved: (name: string) => Promise<void>}} options
+ * @param {{owners: string[][], own: string, unshared: string[], isTaken: (name: string) => boolean, onSaved: (name: string) => Promise<void>}} options
  */
-export function declarationForm({ owners, own, unshared, onSaved }) {
+export function declarationForm({ owners, own, unshared, isTaken, onSaved }) {
   const [preview, button] = [h("div"), h("button", null, "Preview")];
   let [editedName, isPreviewed] = ["", false];
   let suggestedName = "";
@@ -100,6 +101,7 @@ export function declarationForm({ owners, own, unshared, onSaved }) {
   /** @param {Record<string, string>} values */
   async function submit(values) {
     const [name, body] = [values.name.trim(), trunkOf(values)];
+    if (name !== editedName && isTaken(name)) throw new Error("A trunk with this name already exists. Choose another name.");
     if (isPreviewed) {
       await fetchJson(trunkPath(name), { method: name === editedName ? "PUT" : "POST", body });
       fill("", {});
@@ -129,7 +131,9 @@ export function declarationForm({ owners, own, unshared, onSaved }) {
   form.elements.partner.addEventListener("change", () => {
     const { partner, name, address, tech_prefix: prefix, fields } = form.elements;
     if (name.value && name.value !== suggestedName) return;
-    suggestedName = [partner.value, address.value || fields.value.split("=")[1], prefix.value].join(" ").trim().replace(/[^\w-]+/g, "-").slice(0, name.maxLength);
+    const stem = [partner.value, address.value || fields.value.split("=")[1], prefix.value].join(" ").trim().replace(/[^\w-]+/g, "-").slice(0, name.maxLength);
+    suggestedName = stem;
+    for (let number = 2; isTaken(suggestedName); number += 1) suggestedName = `${stem.slice(0, name.maxLength - `-${number}`.length)}-${number}`;
     name.value = suggestedName;
   });
   return { form, fill };

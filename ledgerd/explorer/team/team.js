@@ -4,15 +4,10 @@ import { fetchJson } from "../lib/api.js";
 import { emptyCell, field, pageHeading } from "../lib/components.js";
 import { ask, h, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { ADMIN_ROLES, LEVELS } from "../lib/sign_in.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { listing, section, tag } from "../settlement/parts.js";
 import { errorText } from "../settlement/settlement_api.js";
-
-const ADMIN_ROLES = ["settle", "private", "submit"];
-const LEVELS = [
-  ["settle-read", "View accounts"], ["settle", "View and change accounts"], ["settle private", "Change accounts, and see numbers"],
-  [ADMIN_ROLES.join(" "), "Administrator"], ["cdr", "Submit CDRs (for a platform)"],
-];
 
 /** @param {string[]} roles */
 const isAdmin = (roles) => ADMIN_ROLES.every((role) => roles.includes(role));

@@ -4,6 +4,7 @@ import { fetchJson, queryString, serviceUrl } from "../lib/api.js";
 import { emptyCell, field } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
 import { runForm, signingForm, textInput } from "../settlement/forms.js";
 import { listing, section } from "../settlement/parts.js";
 import { DAY_MS, delay, energy, FILTERS, omissionBanner, scaleName, second, selectionOf } from "./parts.js";
@@ -63,7 +64,7 @@ function sideScores(call) {
 }
 
 function callRow(call) {
-  const partner = (side) => (side ? [side.partner, second([side.trunk, side.product].filter(Boolean).join(", ")),
+  const partner = (side) => (side ? [displayName(side.partner), second([side.trunk !== side.partner && side.trunk, side.product].filter(Boolean).join(", ")),
     side.record ? second(h("a", { href: `${serviceUrl()}chains/${side.chain}/#/settlement/call/${side.record}` }, "Details")) : null] : emptyCell());
   const price = (side) => (!side?.record || !call.seconds ? emptyCell() : side.price === null ? h("span", { class: "warn" }, "no price") : `${side.price}\u00a0${side.currency}`);
   const failure = call.sip_code ? f.sip(call.sip_code) : "Not answered";

@@ -16,7 +16,7 @@ export async function lossesView(query, signal) {
   const columns = [["Destination"], ["Margin of all calls", "n"], ["Calls at a loss", "n"], ["They lost", "n"], ["Worst call's route"], ["At a loss since", "long"]];
   const rows = destinations.map((each) => [h("a", { href: changed(query, { view: "", by: "supplier", destination: each.destination || NONE }) }, each.destination || "none"),
     amount(each.margin, currency), [f.count(each.loss_calls), second(`from ${each.first_day}`)], amount(each.loss, currency),
-    `${each.customer} → ${each.supplier}`, causeCell(each.cause)]);
+    `${displayName(each.customer)} → ${displayName(each.supplier)}`, causeCell(each.cause)]);
   return [omissionBanner(omissions.filter(({ kind }) => kind !== "energy")),
     section("Destinations with losses", count > rows.length ? muted(`the worst ${rows.length} of ${f.count(count)}`) : null,
       listing("Losses by destination", columns, rows, "No call with a known margin cost more than it earned."))];

@@ -49,7 +49,7 @@ async def test_tasks_are_grouped_and_accounts_are_searched_and_sorted(alpha, pag
     faults[:] = [fault for fault in faults if "401" not in fault]
     await page.route("**/v1/overview*", with_overdue_partners)
     await page.reload()
-    await analyst.sees("200 payments are overdue")
+    await analyst.sees("20,100 payments are overdue")
     await expect(page.get_by_role("link", name="Record")).to_have_count(0)
     await expect(names).to_have_count(25)
     await page.get_by_label("Find an account").fill("NER-19")
@@ -57,7 +57,7 @@ async def test_tasks_are_grouped_and_accounts_are_searched_and_sorted(alpha, pag
     await expect(names).to_have_text(
         [f"partner-{number}" for number in (199, 197, 195, 193, 191, 19, 198, 196, 194, 192, 190)]
     )
-    await page.get_by_text("200 payments are overdue").click()
+    await page.get_by_text("20,100 payments are overdue").click()
     await expect(page.get_by_role("link", name="Record")).to_have_count(200)
     await analyst.sees("For January 2026, due on 28 February", "and 2 later periods, the first due on 28 February")
     await page.get_by_label("Find an account").fill("")

@@ -61,6 +61,12 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     await expect(page.get_by_role("region", name="Assigned trunks")).to_contain_text("premium")
     assert alpha.request("GET", "/v1/trunks")["declared"]["gamma"] == before | {"product": "premium"}
 
+    await form.get_by_label("Belongs to").select_option("gamma")
+    await expect(form.get_by_label("Name", exact=True)).to_have_value("gamma-2")
+    await form.get_by_label("Name", exact=True).fill("gamma")
+    await form.get_by_role("button", name="Preview").click()
+    await expect(page.get_by_text("already exists")).to_have_count(1)
+
     alpha.call(f"+{FRENCH}", source="")
     until_equal(alpha.tasks, {"no_customer": (1, "1.00")})
     await page.reload()

@@ -26,6 +26,7 @@ from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.partners.own_partners import PartnerSaved, add_partner
 from ledgerd.carrier.partners.own_rates import OwnRates, RateUploads
 from ledgerd.carrier.partners.rate_drafts import Decks, Direction, RateRequest, check_answered
+from ledgerd.carrier.partners.service.partner_settings import TITLE_CHARACTERS_MAX, parse_title
 from ledgerd.carrier.partners.service.rate_review.effects import DeckEffects
 from ledgerd.carrier.partners.service.rate_review.preview import refuse_implausible
 from ledgerd.carrier.partners.service.rate_review.rated_numbers import (
@@ -61,6 +62,8 @@ class PartnerRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How to read the decks. The answers are remembered for later ones."""
     settings: dict[Direction, DeckChoices] = {}
     """The settings of each deck's preview, which take the place of the remembered answers."""
+    title: Annotated[str, msgspec.Meta(max_length=TITLE_CHARACTERS_MAX)] = ""
+    """The display name."""
 
 
 class PartnerRatesRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -128,7 +131,14 @@ async def post_partner(request: web.Request) -> PartnerSaved:
         trunks = [parse_trunk(text) for text in body.trunks]
         rates = RateRequest(body.terms.first_day, decks, body.product, answers=body.answers, settings=body.settings)
         return add_partner(
-            service.carrier, body.partner, body.terms, rates, trunks=trunks, payment_days=body.payment_days, actor=actor
+            service.carrier,
+            body.partner,
+            body.terms,
+            rates,
+            trunks=trunks,
+            payment_days=body.payment_days,
+            actor=actor,
+            title=parse_title(body.title),
         )
 
     saved = await _save(body, add)

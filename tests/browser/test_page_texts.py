@@ -1,0 +1,63 @@
+"""The names, warnings and totals that the pages work out by themselves."""
+
+from tests.browser.kit import BROWSER, serve_modules
+
+pytestmark = BROWSER
+
+
+async def test_only_whole_short_names_are_replaced(page):
+    titles = {"atlas": "Atlas Inc.", "beta": "beta telecom", "3": "Three"}
+    texts = {
+        "atlas has used up its credit": "Atlas Inc. has used up its credit",
+        "3 calls were sent to atlas.": "3 calls were sent to Atlas Inc.",
+        "beta's rates": "beta telecom's rates",
+    }
+    kept = ["You owe beta telecom", "atlas-2, atlas.csv, noc@atlas, “atlas” and the trunk atlas"]
+    await serve_modules(page)
+    script = """async ([texts, titles]) => {
+        const { withDisplayNames } = await import("/lib/service_menu.js");
+        return texts.map((text) => withDisplayNames(text, new Map(Object.entries(titles))));
+    }"""
+    assert await page.evaluate(script, [[*texts, *kept], titles]) == [*texts.values(), *kept]
+
+
+async def test_a_telephone_number_is_pointed_out_while_it_is_typed(page):
+    await serve_modules(page)
+    await page.evaluate("""async () => {
+        const { textField } = await import("/money/book_forms.js");
+        document.querySelector("main").append(...textField("Reason", "reason"));
+    }""")
+    texts = {"Calls to +48 22 123 45 67": True, "#2027000123": False, "020 7946 0123": True, "2027-01-04 09:12": False}
+    for text, is_number in texts.items():
+        await page.get_by_label("Reason").fill(text)
+        assert await page.get_by_text("The books would retain it").is_visible() == is_number, text
+
+
+async def test_a_booked_fee_is_not_also_running(page):
+    amounts = {
+        "running": "125.18",
+        "upcoming_fees": "25.00",
+        "unpaid": "50.00",
+        "unstated": "50.00",
+        "balance": "50.00",
+    }
+    amounts |= dict.fromkeys(("overdue", "awaiting_you", "awaiting_partner", "in_doubt"), "0")
+    position = {name: {"receivable": amount, "payable": "0"} for name, amount in amounts.items()}
+    await serve_modules(page)
+    script = """async (position) => {
+        const { balanceCell, partnerCells, totalTiles, usedColumns } = await import("/money/positions.js");
+        const row = [...partnerCells(usedColumns([position]), [position]).flat(), balanceCell("beta", [position])];
+        const figure = (cell) => cell.querySelector("strong").textContent;
+        return [row.map(figure), [...totalTiles({ totals: [position] }).children].map(figure)];
+    }"""
+    row, totals = await page.evaluate(script, position | {"partner": "beta", "currency": "EUR"})
+    assert row == totals == ["150.18\xa0EUR", "50.00\xa0EUR"]
+
+
+async def test_a_service_names_permissions_as_its_team_page_does(page):
+    await serve_modules(page)
+    script = """async () => {
+        document.body.append(Object.assign(document.createElement("nav"), { className: "service" }));
+        return (await import("/lib/sign_in.js")).tokenWith("settle private");
+    }"""
+    assert await page.evaluate(script) == "a token with the permissions “Change accounts, and see numbers”"
