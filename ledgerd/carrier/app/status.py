@@ -48,12 +48,14 @@ async def service_status(service: CarrierService) -> ServiceStatus:
     limits_ms = _limits_of_unassigned_calls(windows_ms.values())
     counts, waiting, deadline_ms = await service.read_router(
         lambda router: (
-            router.held.counts(),
-            router.held.waiting(),
-            router.held.unassigned_deadline_ms(limits_ms, time_ms),
+            router.store.held.counts(),
+            router.store.held.waiting(),
+            router.store.held.unassigned_deadline_ms(limits_ms, time_ms),
         )
     )
-    in_doubt = await service.read_router(lambda router: router.held.partners_with_numbers_in_doubt()) if waiting else ()
+    in_doubt = (
+        await service.read_router(lambda router: router.store.held.partners_with_numbers_in_doubt()) if waiting else ()
+    )
     carrier, facts = service.carrier, list(service.chain_facts())
     chains = _all_chains(service)
     chosen, problems = chain_of_each_partner(facts), list(service.problems.values())

@@ -173,17 +173,6 @@ class Router(SpoolService):
             now_ms=self._settings.now_ms(),
             on_older_vault=self._note_older_vault,
         )
-        # Shortcuts for those who are given the router.
-        self.copies = self.store.copies
-        self.earlier = self.store.earlier
-        self.erased_cdrs = self.store.erased_cdrs
-        self.held = self.store.held
-        self.manifests = self.store.manifests
-        self.moves = self.store.moves
-        self.past_counts = self.store.past_counts
-        self.single_legs = self.store.single_legs
-        self.sources = self.store.sources
-        self.unheld_sides = self.store.unheld_sides
 
     def _note_older_vault(self) -> None:
         if read_gap(self.directory) is None:

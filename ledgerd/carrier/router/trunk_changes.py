@@ -190,7 +190,7 @@ def _write_state(router: Router, state: _State) -> None:
     with router.vault.transaction() as db:
         db.execute("INSERT OR REPLACE INTO trunk_change (rowid, state) VALUES (1, ?)", (encrypted,))
         db.execute("DELETE FROM routing WHERE name = ?", (_ROW,))
-    router.copies.save()
+    router.store.copies.save()
 
 
 def _advance(state: _State | None, router: Router, table: RoutingTable) -> _State:
@@ -201,12 +201,12 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
     if state is not None and present == state.present:
         return state
     # A vault that replaces a lost one may not have routed any call itself.
-    if not (router.held.has_routed() or router.earlier.vaults.unread or (state and router.trunk_uses())):
+    if not (router.store.held.has_routed() or router.store.earlier.vaults.unread or (state and router.trunk_uses())):
         return _State(present)
     # The platform's clock may be ahead.
     until_ms = time_ms + RECENT_MS
     if state is None:
-        own = router.past_counts.read(0, OWN) if table.owners - {table.carrier} else []
+        own = router.store.past_counts.read(0, OWN) if table.owners - {table.carrier} else []
         unstored = tuple(UnstoredCalls("", count.day, count.calls, count.seconds) for count in own if count.calls > 0)
         return _State(present, changes=[TrunkChange(time_ms=time_ms, from_ms=0, until_ms=until_ms, unstored=unstored)])
     lost, gained = list(subtract(state.present, present, until_ms)), list(subtract(present, state.present, until_ms))
@@ -347,7 +347,7 @@ def _find_unstored(
     pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], uses: Sequence[TrunkUse], router: Router
 ) -> Iterator[UnstoredCalls]:
     """Yield the calls without any partner that may have used an own trunk which is now a partner's."""
-    counts, most = router.past_counts.read(0, OWN) if pairs else [], Counter[tuple[str, CallCount]]()
+    counts, most = router.store.past_counts.read(0, OWN) if pairs else [], Counter[tuple[str, CallCount]]()
     for old, new in pairs if counts else ():
         if (use := find_most_use((old, new), uses)) is not None:
             from_ms, until_ms = _common_span(old, new)

@@ -362,7 +362,7 @@ class CarrierService:
         facts = [each for each in self.chain_facts() if each.is_closed or each.name not in self.closed]
         destinations = destinations_of(facts, self.carrier.name, self.carrier.settings.other_calls)
         agents = {name: take for name, runner in self.chains.items() if (take := runner.take_documents) is not None}
-        self.router.earlier.vaults.by_chain = {
+        self.router.store.earlier.vaults.by_chain = {
             chain.name: vault_of(chain, self.chains.get(chain.name), is_retired=chain.is_closed or chain.has_moved)
             for chain in self.carrier.stored_chains()
         }

@@ -454,7 +454,7 @@ class ChainRunner:
                 settings,
                 vault,
                 price_records=self._new_legs.price,
-                manifested_batch=self._host.router.manifests.last_batch,
+                manifested_batch=self._host.router.store.manifests.last_batch,
                 wake_router=self._wake_router,
             )
         else:

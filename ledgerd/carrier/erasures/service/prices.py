@@ -54,8 +54,8 @@ def keep_prices(carrier: Carrier, service: CarrierService | None, calls: ErasedC
         )
         times = read_recorded_times(tables, [*calls.as_callee, *calls.as_caller])
     if service is not None:
-        service.router.erased_cdrs.keep(times)
-        service.router.copies.save()
+        service.router.store.erased_cdrs.keep(times)
+        service.router.store.copies.save()
     elif times and (carrier.spool / "vault" / "vault.sqlite").exists():
         with shared_vault(carrier.spool / "vault", read_secret(carrier.secret)) as vault:
             erased = ErasedCdrs(vault, DeliveredCalls(vault))

@@ -68,7 +68,7 @@ async def _count_moves(service: CarrierService, partner: str, from_ms: int, unti
     """Return the open moves, after giving the new ones and those of a partner a chance to complete."""
 
     def count(router: Router) -> list[MoveGroup]:
-        return router.moves.count(from_ms, until_ms)
+        return router.store.moves.count(from_ms, until_ms)
 
     groups = await service.read_router(count)
     if not any(group.partner == partner or now_ms() - group.began_ms < PASSING_MS for group in groups):
@@ -91,7 +91,7 @@ def _read_flow(
         dead += calls.open
         closed = (count for count in calls.closed if days[0] <= count.day <= days[1])
         closed_letters += [count._replace(chain=runner.chain.name) for count in closed]
-    counts, held, open_sides = router.held.count_by_day(days, first_held_day)
+    counts, held, open_sides = router.store.held.count_by_day(days, first_held_day)
     return CallFlow(
         table=table,
         router=counts,
@@ -100,7 +100,7 @@ def _read_flow(
         dead=dead,
         chains=(),
         days=days,
-        counted_since_ms=router.held.counted_since_ms,
+        counted_since_ms=router.store.held.counted_since_ms,
         now_ms=now_ms(),
         open_sides=open_sides,
         closed_letters=closed_letters,

@@ -161,7 +161,7 @@ def _find_unrecognised(partner: str, router: Router) -> list[UnrecognisedCalls] 
 
     partner: empty for all.
     """
-    vaults = router.earlier.vaults
+    vaults = router.store.earlier.vaults
     if vaults.unread:
         return None
     return [

@@ -83,8 +83,8 @@ def _find_sightings(delivered: DeliveredCalls, query: _Query, call_id: str) -> S
 
 
 def _find_origins(router: Router, query: _Query, call_id: str) -> list[CallOrigin]:
-    origins, files = set[CallOrigin](), router.sources.files.files()
-    for sighting in _find_sightings(router.earlier.delivered, query, call_id):
+    origins, files = set[CallOrigin](), router.store.sources.files.files()
+    for sighting in _find_sightings(router.store.earlier.delivered, query, call_id):
         cdr = sighting.cdr
         with router.vault.read_connection() as db:
             numbers = [number for (number,) in db.execute(_FILES_OF_ROW, sighting.name) if number]
@@ -93,9 +93,9 @@ def _find_origins(router: Router, query: _Query, call_id: str) -> list[CallOrigi
         origins.update(CallOrigin(name) for (name,) in platforms)
         for number in numbers:
             file = files.get(number)
-            name = (file and file.name) or "".join(each.name for each in router.sources.files.watched(number))
+            name = (file and file.name) or "".join(each.name for each in router.store.sources.files.watched(number))
             origins.add(CallOrigin(file.source if file else source_name(RowSource(0, number)), name))
-    title_of = router.sources.read_titles()
+    title_of = router.store.sources.read_titles()
     return sorted(CallOrigin(title_of(origin.source), origin.file) for origin in origins)
 
 

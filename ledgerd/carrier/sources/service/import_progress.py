@@ -99,9 +99,11 @@ class ImportProgress:
         self.run.digest = digest.digest()[:DIGEST_BYTES]
 
     def _note_beginning(self, router: Router) -> None:
-        if any(file.is_undoing and is_same_file(file, self.run) for file in router.sources.files.files().values()):
+        if any(
+            file.is_undoing and is_same_file(file, self.run) for file in router.store.sources.files.files().values()
+        ):
             raise FieldError("an import of this file is still being undone", hint="Retry when that has finished")
-        router.sources.files.save(self.run)
+        router.store.sources.files.save(self.run)
 
     def read_job(self) -> ImportJob:
         """Return the job as it began. Blocks; also raises OSError."""
@@ -132,18 +134,20 @@ class ImportProgress:
             await service.read_router(lambda router: self._note_unmarked(router, kept))
             await store(kept, run.file)
             run.batches, run.percent = [*run.batches, name], (shown and shown.percent) or 0
-            await service.read_router(lambda router: router.sources.files.save(run))
-        service.router.sources.files.delays.pop(run.id, None)
+            await service.read_router(lambda router: router.store.sources.files.save(run))
+        service.router.store.sources.files.delays.pop(run.id, None)
 
     def _note_file(self, router: Router, batch: Batch) -> None:
         readable = next((document for document in batch.documents if not document.fault), batch.documents[0])
         source = source_in(batch.kind, readable.data)
         run = replace(self.run, file=source.export or _number_by_digest(self.run))
-        router.sources.files.save(run, self._describe_file(router, run.file, source_name(source)))
+        router.store.sources.files.save(run, self._describe_file(router, run.file, source_name(source)))
         self.run.file = run.file
 
     def _describe_file(self, router: Router, number: int, source: str) -> SourceFile:
-        earlier = router.sources.files.files().get(number) or SourceFile(number=number, source=source, changed_ms=0)
+        earlier = router.store.sources.files.files().get(number) or SourceFile(
+            number=number, source=source, changed_ms=0
+        )
         undo = earlier.undo if earlier.is_undoing else None
         return replace(
             earlier, undo=undo, changed_ms=now_ms(), name=self.run.name, size=self.run.size, digest=self.run.digest
@@ -165,7 +169,7 @@ class ImportProgress:
             is_marked = is_export and not document.fault and data == document.data
             if not (is_marked or source_in(batch.kind, data).export):
                 unmarked.append((data, not document.fault))
-        router.sources.unmarked.add(self.run.file, batch.kind, unmarked, now_ms())
+        router.store.sources.unmarked.add(self.run.file, batch.kind, unmarked, now_ms())
 
     async def finish(self, report: ImportReport) -> None:
         """Note how the import has ended, and delete its file."""
@@ -174,11 +178,11 @@ class ImportProgress:
         elif self.run.batches or self._is_resumed:
             await self.give_up(report.refusal or "The file has questions that are not answered.")
         else:
-            await self._service.read_router(lambda router: router.sources.files.save(ended=[self.run.id]))
+            await self._service.read_router(lambda router: router.store.sources.files.save(ended=[self.run.id]))
         self.path.unlink(missing_ok=True)
 
     def _note_end(self, router: Router, report: ImportReport) -> None:
-        log, run = router.sources.files, self.run
+        log, run = router.store.sources.files, self.run
         file = self._describe_file(router, run.file or _number_by_digest(run), report.platform or EXPORT)
         file.is_complete, file.unreadable = True, sum(report.unreadable.values())
         file.skipped = self._skipped_rows + report.too_old + report.too_new + report.excluded
@@ -193,21 +197,21 @@ class ImportProgress:
             log.write(db, file, ended=[run.id, *stopped])
             log.forget_skipped(db, file.number)
             log.add_skipped(db, skipped)
-            router.sources.doubts.forget(db, file.number)
-            router.sources.doubts.add(db, file.number, file.source, report.doubts)
+            router.store.sources.doubts.forget(db, file.number)
+            router.store.sources.doubts.add(db, file.number, file.source, report.doubts)
             if not report.source.is_talk_time_assumed:
-                router.sources.doubts.settle_talk_time(db, file.source, report.doubts, calls=report.calls)
-            router.sources.charges.save(db, file.number, file.source, waiting)
-            router.sources.numbers.save(db, file.number, file.source, self.numbers)
+                router.store.sources.doubts.settle_talk_time(db, file.source, report.doubts, calls=report.calls)
+            router.store.sources.charges.save(db, file.number, file.source, waiting)
+            router.store.sources.numbers.save(db, file.number, file.source, self.numbers)
             notes = list_notes(self.charges, is_talk_time_assumed=report.source.is_talk_time_assumed)
-            router.sources.notes.save(db, file.number, file.source, notes, read_ms=now_ms())
+            router.store.sources.notes.save(db, file.number, file.source, notes, read_ms=now_ms())
         # Only an import that confirms what the preview has shown returns a profile.
         if report.source.is_talk_time_assumed and report.source.profile:
-            router.sources.doubts.accept(file.source, "talk_time")
+            router.store.sources.doubts.accept(file.source, "talk_time")
         report.file_id = format_file_id(file.number)
 
     async def give_up(self, problem: str) -> None:
         """Note why the import cannot be resumed, and delete its file. It stays a task."""
         self.run.problem = problem
-        await self._service.read_router(lambda router: router.sources.files.save(self.run))
+        await self._service.read_router(lambda router: router.store.sources.files.save(self.run))
         self.path.unlink(missing_ok=True)

@@ -139,7 +139,7 @@ def _merge(groups: Iterable[RejectedGroup]) -> Iterator[RejectedGroup]:
 
 
 def _groups_of_copies(router: Router) -> list[RejectedGroup]:
-    read = router.earlier.delivered.copies.read
+    read = router.store.earlier.delivered.copies.read
     by_cause = {cause: read(stops_closing=stops_closing) for cause, stops_closing in _STOPS_CLOSING.items()}
     return [_group_of_copies(cause, copies) for cause, copies in by_cause.items() if copies]
 
@@ -160,7 +160,7 @@ def _group_of_copies(cause: str, copies: Sequence[RecordedCopy]) -> RejectedGrou
 def _discard(router: Router, letters: DeadLetterQueue, ids: Sequence[str], cause: str) -> int:
     """Discard dead letters. Possible duplicates that no recorded call accounts for in full are retried instead."""
     documents = {id_: letters.get(id_).data for id_ in ids} if cause.startswith(DOUBT) else {}
-    again = router.earlier.delivered.doubts.discard(documents.values()) if documents else set()
+    again = router.store.earlier.delivered.doubts.discard(documents.values()) if documents else set()
     retried = {id_ for id_, document in documents.items() if document in again}
     _count_discarded(router, (letters.get(id_) for id_ in ids if id_ not in retried))
     time_ms = now_ms()
@@ -185,7 +185,7 @@ def _count_discarded(router: Router, letters: Iterable[QueueEvent]) -> None:
 def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAction) -> int:
     """Apply an action to a group, and return its size. Blocks; raises StoreError."""
     if asked.action == "dismiss":
-        return router.earlier.delivered.copies.dismiss(asked.last_ms, stops_closing=_STOPS_CLOSING[asked.cause])
+        return router.store.earlier.delivered.copies.dismiss(asked.last_ms, stops_closing=_STOPS_CLOSING[asked.cause])
     count, time_ms = 0, now_ms()
     for spool in spools:
         with closing(DeadLetterQueue(spool)) as letters:
@@ -193,7 +193,7 @@ def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAct
             ids = [letter.id for letter in listed if cause_of(letter.reason) == asked.cause]
             ids = ids if asked.ids is None else [id_ for id_ in ids if id_ in asked.ids]
             if asked.action == "record":
-                router.earlier.delivered.mark_separate((letters.get(id_).data for id_ in ids), time_ms)
+                router.store.earlier.delivered.mark_separate((letters.get(id_).data for id_ in ids), time_ms)
             if asked.action == "discard":
                 count += _discard(router, letters, ids, asked.cause)
             elif not asked.cause.startswith(_UNREADABLE_ROW):

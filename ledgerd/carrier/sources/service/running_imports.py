@@ -85,7 +85,7 @@ class RunningImports:
 
     async def resume(self, _app: web.Application) -> None:
         """Start the imports that were interrupted, and delete the files that belong to none."""
-        runs = await self._service.read_router(lambda router: router.sources.files.runs())
+        runs = await self._service.read_router(lambda router: router.store.sources.files.runs())
         for progress in await asyncio.to_thread(self._find_resumable, runs):
             file = await self._uploads.add(progress.run.name, progress.run.id, 0, _nothing())
             self._uploads.start(file, partial(self._complete, file, progress, None))
@@ -142,7 +142,7 @@ class RunningImports:
                 if failures >= FAILURES_MAX or not progress.path.exists():
                     await progress.give_up(problem)
                     raise
-                self._service.router.sources.files.delays[progress.run.id] = problem
+                self._service.router.store.sources.files.delays[progress.run.id] = problem
                 file.show(Progress(f"{problem} Waiting to continue"))
                 await asyncio.sleep(RETRY_S)
             else:

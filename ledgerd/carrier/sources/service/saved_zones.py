@@ -50,7 +50,7 @@ class SavedZones:
 
     def __init__(self, job: ImportJob, is_doubted: bool, router: Router) -> None:
         """is_doubted: no saved zone is to be used."""
-        files = sorted(router.sources.files.files().values(), key=lambda file: file.changed_ms)
+        files = sorted(router.store.sources.files.files().values(), key=lambda file: file.changed_ms)
         self._series, self._saved = series_of(job.file), job.saved_profiles
         self.trunks = set[str]()
         self._uses = [file.zone for file in files if file.zone and not file.undo]
@@ -99,7 +99,7 @@ class SavedZones:
 
     def finish(self, report: ImportReport, number: int, router: Router) -> None:
         """Remember the zone of a file that was imported, or explain why it is asked for again."""
-        layout, log = report.source.layout, router.sources.files
+        layout, log = report.source.layout, router.store.sources.files
         if report.is_imported and report.choices.timezone and (file := log.files().get(number)):
             use = ZoneUse(
                 layout=layout,
@@ -131,7 +131,7 @@ def _has_other_calls(first: Batch, uses: Sequence[ZoneUse], router: Router) -> b
 
 
 def _hash_trunks(trunks: Iterable[str], router: Router) -> frozenset[bytes]:
-    return frozenset(router.sources.files.short_hash(trunk.encode(errors="replace")) for trunk in trunks)
+    return frozenset(router.store.sources.files.short_hash(trunk.encode(errors="replace")) for trunk in trunks)
 
 
 def _covers(use: ZoneUse, begin_ms: int) -> bool:

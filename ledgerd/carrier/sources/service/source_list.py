@@ -143,9 +143,13 @@ class SourceLister:
 
     def __init__(self, router: Router, refusals: Mapping[int, str]) -> None:
         """refusals: by file, why it could not be undone."""
-        self._router, self._refusals, self._log = router, refusals, router.sources.files
-        self._runs, self._files, self._title_of = self._log.runs(), self._log.files(), router.sources.read_titles()
-        self._spans, self._rows = router.sources.counts.read_spans(), router.sources.counts.read_rows()
+        self._router, self._refusals, self._log = router, refusals, router.store.sources.files
+        self._runs, self._files, self._title_of = (
+            self._log.runs(),
+            self._log.files(),
+            router.store.sources.read_titles(),
+        )
+        self._spans, self._rows = router.store.sources.counts.read_spans(), router.store.sources.counts.read_rows()
         self._watched = self._log.watched()
         self._exports = {file.number: file for file in self._watched if file.number}
         self._rows_by_file = defaultdict[int, list[FileRows]](list)
@@ -157,11 +161,11 @@ class SourceLister:
 
         options: the ``[sources]`` table of the configuration.
         """
-        noted = {key: list(map(self._name_of, files)) for key, files in self._router.sources.notes.read().items()}
-        for source, file in self._router.sources.charges.read_files():
+        noted = {key: list(map(self._name_of, files)) for key, files in self._router.store.sources.notes.read().items()}
+        for source, file in self._router.store.sources.charges.read_files():
             noted.setdefault((source, "waiting_charges"), []).append(self._name_of(file))
         notes = describe_notes(noted, self._rows, options)
-        hours, views = self._router.sources.counts.read_hours(now_ms()), []
+        hours, views = self._router.store.sources.counts.read_hours(now_ms()), []
         names = {rows.source for rows in self._rows} | {file.source for file in self._files.values()}
         for name in names | {file.source for file in self._watched}:
             rows = [each for each in self._rows if each.source == name]

@@ -91,7 +91,7 @@ class Undoer:
             self._due.clear()
             is_delayed = True
             with suppress(StoreError):
-                files = await self._service.read_router(lambda router: router.sources.files.files())
+                files = await self._service.read_router(lambda router: router.store.sources.files.files())
                 is_delayed = not all([await self._attempt(file) for file in files.values() if file.is_undoing])
             await wait_for_event(self._due, RETRY_S if is_delayed else None)
 
@@ -104,15 +104,15 @@ class Undoer:
             self.refusals[file.number] = error
             await service.read_router(partial(_change_undo, file.number, None))
         except Exception as error:  # noqa: BLE001 - one undo that fails must not end the others
-            problem = service.router.sources.files.delays[file.number] = describe_failure(error)
+            problem = service.router.store.sources.files.delays[file.number] = describe_failure(error)
             get_log("service").warning("undo delayed", error=problem, exc_info=not isinstance(error, LedgerError))
             return False
-        service.router.sources.files.delays.pop(file.number, None)
+        service.router.store.sources.files.delays.pop(file.number, None)
         return True
 
 
 def _note_undo(number: int, reason: str, actor: str, router: Router) -> bool:
-    sources = router.sources
+    sources = router.store.sources
     file, rows = sources.files.files().get(number), sources.counts.read_rows(number)
     if file is None and not rows:
         raise NotFound("no such import", where="file_id", actual=format_file_id(number))
@@ -129,7 +129,7 @@ def _note_undo(number: int, reason: str, actor: str, router: Router) -> bool:
 
 
 def _change_undo(number: int, undo: Undo | None, router: Router) -> None:
-    router.sources.files.save(replace(router.sources.files.files()[number], changed_ms=now_ms(), undo=undo))
+    router.store.sources.files.save(replace(router.store.sources.files.files()[number], changed_ms=now_ms(), undo=undo))
 
 
 class _UndoSteps:
@@ -141,7 +141,7 @@ class _UndoSteps:
         self._withdrawn_copies = list[Sighting]()
 
     def _release_in(self, router: Router) -> FileRelease:
-        return FileRelease(router.vault, router.earlier.delivered, router.sources, self._file.number)
+        return FileRelease(router.vault, router.store.earlier.delivered, router.store.sources, self._file.number)
 
     async def complete(self) -> None:
         """Take the remaining steps."""
@@ -167,7 +167,7 @@ class _UndoSteps:
         await asyncio.to_thread(release.begin)
         accounts, span_ms = await asyncio.to_thread(release.describe)
         for chain, partner in sorted(accounts):
-            if self._service.router.earlier.vaults.is_retired(chain):
+            if self._service.router.store.earlier.vaults.is_retired(chain):
                 raise _RefusedError(f"some of its calls are on the closed chain {chain}", hint=_BY_NOTE)
             await asyncio.to_thread(_check_account, dict(self._service.chains), chain, partner, span_ms)
         return {chain for chain, _ in accounts}
@@ -181,7 +181,7 @@ class _UndoSteps:
             await asyncio.to_thread(self._release_in(router).drop_parts, router.parts)
         while True:
             async with service.paused_router() as router:
-                after = await asyncio.to_thread(self._release_in(router).drop_held, router.held, after, now_ms())
+                after = await asyncio.to_thread(self._release_in(router).drop_held, router.store.held, after, now_ms())
             if not after:
                 return
 
@@ -207,7 +207,7 @@ class _UndoSteps:
 
     def _list_records(self, router: Router, runners: Mapping[str, ChainRunner]) -> None:
         """List the records to withdraw, and end the moves of their calls."""
-        release, keys = self._release_in(router), router.earlier.delivered.keys
+        release, keys = self._release_in(router), router.store.earlier.delivered.keys
         undo = self._undo = replace(self._undo, withdrawn=0, unfound=0)
 
         def add(sides: list[FoundSide]) -> None:
@@ -227,12 +227,14 @@ class _UndoSteps:
 
     def _release(self, router: Router) -> None:
         """Take the step from ``asked`` to ``released``, while the router is paused."""
-        release, log, number = self._release_in(router), router.sources.files, self._file.number
+        release, log, number = self._release_in(router), router.store.sources.files, self._file.number
         if release.collect():
             raise StoreError("rows of the file are still arriving")
         runners = list(self._service.chains.values())
         self._drop_letters([router.directory, *(runner.chain.spool for runner in runners)], router)
-        if parts := [rows.read_ms for rows in router.sources.counts.read_rows(number) if rows.fate == "incomplete"]:
+        if parts := [
+            rows.read_ms for rows in router.store.sources.counts.read_rows(number) if rows.fate == "incomplete"
+        ]:
             for vault in (router.vault, *(agent.vault for runner in runners if (agent := runner.agent))):
                 forget_joined_parts(vault, max(parts) + ARRIVAL_MS_MAX)
         undo = replace(self._undo, step="released")
@@ -242,7 +244,7 @@ class _UndoSteps:
             release.release(db, self._withdrawn_copies)
             log.write(db, file, ended=runs)
         self._undo = undo
-        router.copies.save()
+        router.store.copies.save()
 
     def _withdraw(self, router: Router, runners: Mapping[str, ChainRunner]) -> None:
         release = self._release_in(router)
@@ -265,10 +267,10 @@ def _check_account(runners: Mapping[str, ChainRunner], chain: str, partner: str,
 def _end_moves(router: Router, sides: Collection[FoundSide]) -> None:
     """Forget that calls are, or were, on their way from one account to another."""
     records = {side.record for side in sides if side.record}
-    moves = router.moves.find({record.setup_ms for record in records}).values()
+    moves = router.store.moves.find({record.setup_ms for record in records}).values()
     if ended := [m.key for m in moves if UndoneRecord(m.chain, m.partner, m.call.place, m.call.setup_ms) in records]:
-        router.moves.save([], ended)
-    router.earlier.delivered.restore(
+        router.store.moves.save([], ended)
+    router.store.earlier.delivered.restore(
         [
             WithdrawnSide(record.setup_ms, -(-side.sighting.cdr.talk_ms // 1000), record.partner)
             for side in sides
@@ -295,7 +297,7 @@ def _retry_voided(router: Router) -> None:
     with closing(DeadLetterQueue(router.directory)) as letters:
         doubtful = (letter for letter in letters if letter.reason.startswith(DOUBT))
         ids = {letter.data: letter.id for letter in doubtful if not letters.is_retry_wanted(letter.id)}
-        voided = router.earlier.delivered.doubts.voided(ids)
+        voided = router.store.earlier.delivered.doubts.voided(ids)
         letters.add([QueueEvent("retry", letter_id, now_ms()) for data, letter_id in ids.items() if data in voided])
 
 

@@ -45,7 +45,7 @@ async def search_number(
     if not (party := normalize_party(number.strip(), region)):
         raise FieldError("a number is required", where=Setting("number"))
     parties = {party, *possible_numbers(number.strip(), region, service.trunks.declared.values())}
-    vaults = {name: vault for name, vault in service.router.earlier.vaults.by_chain.items() if vault.exists}
+    vaults = {name: vault for name, vault in service.router.store.earlier.vaults.by_chain.items() if vault.exists}
     records, omissions = await asyncio.to_thread(_find_records, vaults, parties, region, selection)
     calls = await service.traffic.read(partial(find_calls, selection=selection, records=records, offset=offset))
     return await asyncio.to_thread(_with_parties, calls, records, vaults), omissions

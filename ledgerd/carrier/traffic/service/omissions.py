@@ -36,7 +36,7 @@ def _count_unrecorded(service: CarrierService, days: Days, router: Router) -> in
     found = (service.dead_calls.find(spool, router.adapters.by_kind, router.table) for spool in spools)
     dead = (call for calls in found for call in calls.open)
     rejected = sum(call.size.calls for call in dead if days[0] <= call.time_ms // DAY_MS <= days[1])
-    return rejected + router.held.count_undelivered(days)
+    return rejected + router.store.held.count_undelivered(days)
 
 
 def _find_dropped(service: CarrierService, days: Days) -> list[Omission]:

@@ -71,8 +71,8 @@ def _count_one_sided(router: Router, calls: Sequence[TriedCall]) -> list[OneSide
     table = router.table
     routes = (table.route_new(each.call, trunks_of_call(each.call), each.matched, now_ms()) for each in calls)
     counts = Counter((route.routes[0].partner, route.directions[0]) for route in routes if route.is_one_sided)
-    unheld = router.unheld_sides.count_one_sided() if table.holds_one_sided else []
-    lone = [(" or ".join(legs.partners), legs.problem, legs.calls) for legs in router.single_legs.read(table)]
+    unheld = router.store.unheld_sides.count_one_sided() if table.holds_one_sided else []
+    lone = [(" or ".join(legs.partners), legs.problem, legs.calls) for legs in router.store.single_legs.read(table)]
     for partner, problem, total in (*unheld, *lone):
         counts[partner, INCOMING if problem == PROBLEM_AT[OUTGOING] else OUTGOING] += total
     return [OneSidedCalls(partner=name, direction=side, calls=total) for (name, side), total in counts.most_common()]

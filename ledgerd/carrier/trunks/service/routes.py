@@ -72,7 +72,7 @@ async def get_trunks(request: web.Request) -> Trunks:
     service = request.app[SERVICE]
     service.tokens.require(request, "settle-read")
     seen, counts, waiting = await service.read_router(
-        lambda router: (router.seen_trunks(), router.held.counts(), router.held.waiting())
+        lambda router: (router.seen_trunks(), router.store.held.counts(), router.store.held.waiting())
     )
     public, private = (without_numbers(seen, may_see_numbers=is_allowed) for is_allowed in (False, True))
     # Only a response that has numbers is logged as such.

@@ -50,7 +50,7 @@ def trial_reader(router: Router) -> NumberReader:
 
 def read_held(router: Router) -> Iterator[tuple[SourceCall, frozenset[str]]]:
     """Yield a sample of the held calls, each with the partners that it waits for. Raises StoreError."""
-    for routed in router.held.read_sample():
+    for routed in router.store.held.read_sample():
         if isinstance(call := router.sorter.join(routed.documents), SourceCall) and not call.is_sensitive:
             yield call, routed.waits_for
 

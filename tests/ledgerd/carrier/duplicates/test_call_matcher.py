@@ -118,7 +118,7 @@ async def test_a_doubtful_row_is_recorded_only_after_a_decision(tmp_path, row, w
             await alpha.load(row, without=without)
             assert (alpha.sides(), alpha.doubts()) == (sides_of([CALL]), [doubt])
         documents = alpha.read_export([row], without=without)
-        alpha.router.earlier.delivered.mark_separate([documents[0].document], NOON_MS)
+        alpha.router.store.earlier.delivered.mark_separate([documents[0].document], NOON_MS)
         for _ in range(2):
             await alpha.load(row, without=without)
             assert alpha.sides() == sides_of([CALL, row])
@@ -262,7 +262,7 @@ async def test_a_copy_is_not_recorded_if_the_short_hashes_of_two_record_keys_col
 
 async def test_a_copy_is_not_recorded_if_three_bytes_of_the_hashes_of_two_from_tags_collide(tmp_path):
     async with Carrier(tmp_path) as alpha:
-        keys, by_hash = alpha.router.earlier.delivered.keys, {}
+        keys, by_hash = alpha.router.store.earlier.delivered.keys, {}
         call = alpha.router.sorter.parse(DocumentKind.KAMAILIO, json.dumps(CALL.cdr()).encode())
         for tag in map(str, count()):
             (cdr,) = make_fingerprints(keys, [replace(call, from_tag=tag)], [[]])
@@ -283,9 +283,9 @@ async def test_a_cdr_with_another_number_is_no_repeat_if_the_hashes_of_the_outco
     async with Carrier(tmp_path) as alpha:
         await alpha.send(CALL)
         await alpha.send(CALL._replace(**change))
-        assert alpha.router.held.counts()["repeated"] == 0
+        assert alpha.router.store.held.counts()["repeated"] == 0
         await alpha.send(CALL)
-        assert alpha.router.held.counts()["repeated"] == 1
+        assert alpha.router.store.held.counts()["repeated"] == 1
 
 
 async def test_a_switchs_own_identifier_is_not_taken_for_a_call_id(tmp_path):
@@ -335,4 +335,4 @@ async def test_a_copy_that_names_a_further_trunk_is_held_until_that_is_assigned(
         alpha.tables["ash"] = {"address": "203.0.113.9"}
         alpha.apply()
         await alpha.settle()
-        assert (alpha.sides(), list(alpha.router.held)) == (sides_of([CALL]), [])
+        assert (alpha.sides(), list(alpha.router.store.held)) == (sides_of([CALL]), [])

@@ -118,5 +118,5 @@ async def test_a_slot_around_midnight_counts_for_both_days(tmp_path):
     day = midnight_ms // DAY_MS
     async with Carrier(tmp_path) as alpha:
         await alpha.send(*calls, *changed(calls, other_leg))
-        found = alpha.router.earlier.delivered.pairs.find([day - 1, day])
+        found = alpha.router.store.earlier.delivered.pairs.find([day - 1, day])
         assert {(paired.day, paired.pairs) for paired in found} == {(day - 1, 10), (day, 12)}

@@ -73,7 +73,7 @@ async def test_a_call_keeps_its_partner_if_its_trunk_moves_after_a_crash(
         if was_held:
             await alpha.settle()
         alpha.assign("beta")
-        monkeypatch.setattr(alpha.router.held, "save", fail)
+        monkeypatch.setattr(alpha.router.store.held, "save", fail)
         with pytest.raises(StoreError):
             await alpha.router.step()
     alpha.tables = {"gamma": alpha.tables["beta"]}
@@ -140,7 +140,7 @@ async def test_a_call_is_remembered_for_a_year_unless_it_is_withdrawn(tmp_path):
         await alpha.post(*cdrs)
         await alpha.settle()
         alpha.spools.clear()
-        alpha.router.earlier.delivered.withdraw([WithdrawnSide(START_MS + 1, 60, "beta")])
+        alpha.router.store.earlier.delivered.withdraw([WithdrawnSide(START_MS + 1, 60, "beta")])
         move_trunks(alpha, {"beta": "gamma", "gamma": "beta"})
         alpha.ahead_ms = 366 * DAY_MS
         await alpha.router.delete_expired()
@@ -173,8 +173,8 @@ async def test_a_held_call_keeps_its_unknown_side_if_its_repeat_is_delivered_fir
         await alpha.settle()
         with monkeypatch.context() as patch:
             # Many other held calls may be ahead of it.
-            patch.setattr(alpha.router.held, "read_ready", lambda *_: ([], None))
-            patch.setattr(alpha.router.held, "read", lambda _: [])
+            patch.setattr(alpha.router.store.held, "read_ready", lambda *_: ([], None))
+            patch.setattr(alpha.router.store.held, "read", lambda _: [])
             alpha.connect("beta")
             await alpha.post(transit)
             await alpha.settle()

@@ -162,7 +162,7 @@ async def test_held_rows_are_recorded_after_a_decision(tmp_path):
         rows = alpha.read_export(calls, without=NO_ID, zone="Asia/Kolkata")
         await alpha.store_rows(rows)
         await alpha.settle()
-        alpha.router.earlier.delivered.mark_separate([row.document for row in rows], NOON_MS)
+        alpha.router.store.earlier.delivered.mark_separate([row.document for row in rows], NOON_MS)
         await alpha.store_rows(rows)
         await alpha.settle()
         assert alpha.sides() == sides_of(calls + calls)
@@ -266,7 +266,7 @@ async def test_scheduled_calls_in_successive_sources_ask_nothing(tmp_path, inter
 
 async def test_a_single_source_starts_no_search(tmp_path):
     async with Carrier(tmp_path) as alpha:
-        delivered, calls = alpha.router.earlier.delivered, draw_calls(20)
+        delivered, calls = alpha.router.store.earlier.delivered, draw_calls(20)
         delivered.keys_with_called_number = None
         await alpha.send(*calls[:10])
         await alpha.send(*calls[10:])
@@ -281,7 +281,7 @@ async def test_a_cleared_source_is_compared_only_within_the_budget_and_a_new_fil
     first, second = (draw_calls(300, span_ms=10 * MINUTE_MS, seed=seed, talk_ms=30_000 + seed) for seed in (1, 2))
     second = changed(second, later(2 * HOUR_MS))
     async with Carrier(tmp_path) as alpha:
-        delivered = alpha.router.earlier.delivered
+        delivered = alpha.router.store.earlier.delivered
         searches, find = [], delivered.keys_with_called_number
         delivered.keys_with_called_number = find_and_note
         await alpha.send(*first)

@@ -154,7 +154,7 @@ class Carrier(Installation):
 
     def paired_days(self):
         days = range(NOON_MS // DAY_MS - 1, NOW_MS // DAY_MS)
-        return list(self.router.earlier.delivered.pairs.find(days))
+        return list(self.router.store.earlier.delivered.pairs.find(days))
 
     def sides(self):
         return Counter(self.records.values())

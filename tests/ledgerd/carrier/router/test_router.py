@@ -87,7 +87,7 @@ class Installation:
         return {chain: [call_id_of(each) for each in spool] for chain, spool in self.spools.items()}
 
     def counts(self):
-        return {state: count for state, count in self.router.held.counts().items() if count}
+        return {state: count for state, count in self.router.store.held.counts().items() if count}
 
 
 @pytest.mark.slow
@@ -126,7 +126,7 @@ async def test_every_call_reaches_exactly_its_partners_in_any_order_of_events(tm
             for ends in calls.values()
         )
         assert alpha.counts() == expected
-        assert len(list(alpha.router.held)) == sum("" in ends for ends in calls.values())
+        assert len(list(alpha.router.store.held)) == sum("" in ends for ends in calls.values())
 
 
 async def test_a_crash_before_the_commit_repeats_the_step_and_counts_once(tmp_path, monkeypatch):
@@ -138,7 +138,7 @@ async def test_a_crash_before_the_commit_repeats_the_step_and_counts_once(tmp_pa
         def fail(*_):
             raise StoreError("power cut")
 
-        monkeypatch.setattr(alpha.router.held, "save", fail)
+        monkeypatch.setattr(alpha.router.store.held, "save", fail)
         with pytest.raises(StoreError):
             await alpha.router.step()
     async with alpha:
@@ -153,7 +153,7 @@ async def test_calls_wait_for_an_agreement_until_a_day_before_the_chain_would_re
         alpha.connect("beta", has_agreement=False)
         await alpha.post(cdr("new", "", "beta"), cdr("old", "", "beta", end_ms=now_ms() - 33 * DAY_MS))
         assert await alpha.settle() == {}
-        assert alpha.router.held.waiting()["beta"].calls == 2
+        assert alpha.router.store.held.waiting()["beta"].calls == 2
         alpha.ahead_ms = DAY_MS
         alpha.apply()
         assert await alpha.settle() == {"beta": ["old"]}
@@ -367,7 +367,7 @@ async def test_unreadable_rates_stop_no_call(tmp_path):
         alpha.connect("beta")
         await alpha.post(cdr("call", "", "beta"))
         assert await alpha.settle() == {"beta": ["call"]}
-        (side,) = alpha.router.held.count_by_day((0, 10**6), 0).open_sides
+        (side,) = alpha.router.store.held.count_by_day((0, 10**6), 0).open_sides
         assert (side.problem, side.currency) == ("no_customer", "")
 
 

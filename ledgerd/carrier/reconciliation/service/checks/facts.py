@@ -100,12 +100,12 @@ class Facts:
     @cached_property
     def files(self) -> Mapping[int, SourceFile]:
         """The imported and the undone files, by number."""
-        return self.router.sources.files.files()
+        return self.router.store.sources.files.files()
 
     @cached_property
     def hours(self) -> Mapping[str, Hours]:
         """The hours of each source."""
-        return self.router.sources.counts.read_hours(self.now_ms)
+        return self.router.store.sources.counts.read_hours(self.now_ms)
 
     @cached_property
     def calls_by_day(self) -> Mapping[int, int]:
@@ -115,14 +115,14 @@ class Facts:
             for hour, count in hours.items():
                 calls[hour // DAY_HOURS] += count.calls
         # Before hours were counted, only the sum of each day was.
-        since_ms = self.router.sources.counts.hours_since_ms
+        since_ms = self.router.store.sources.counts.hours_since_ms
         received = read_received_by_day(self.router.vault) if since_ms else {}
         return {**calls, **{day: count for day, count in received.items() if day * DAY_MS < since_ms}}
 
     @cached_property
     def quiet_hours(self) -> Mapping[str, list[range]]:
         """By source, the hours for which a person has confirmed that no calls are missing."""
-        return self.router.sources.files.quiet_hours()
+        return self.router.store.sources.files.quiet_hours()
 
     @cached_property
     def totals(self) -> HourCount:
@@ -132,17 +132,19 @@ class Facts:
     @cached_property
     def unrelated_sources(self) -> set[str]:
         """The sources that have only other partners' calls."""
-        return self.router.sources.counts.read_unrelated(self.partner, self.router.table) if self.partner else set()
+        return (
+            self.router.store.sources.counts.read_unrelated(self.partner, self.router.table) if self.partner else set()
+        )
 
     @cached_property
     def title_of(self) -> Callable[[str], str]:
         """Names a source for a person."""
-        return self.router.sources.read_titles()
+        return self.router.store.sources.read_titles()
 
     def name_of(self, file: int) -> str:
         """Return a file's name for a person."""
         known = self.files.get(file)
-        name = (known and known.name) or "".join(each.name for each in self.router.sources.files.watched(file))
+        name = (known and known.name) or "".join(each.name for each in self.router.store.sources.files.watched(file))
         return name or f"the file {format_file_id(file)}"
 
     def size_of_calls(self, calls: int) -> Size:

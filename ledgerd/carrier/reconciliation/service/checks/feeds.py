@@ -83,7 +83,7 @@ def _main_feed(facts: Facts, hours: range) -> str:
 
 
 def _about_days(facts: Facts, text: str, usual_calls: Mapping[int, int], *, stops_closing: bool) -> Iterator[Finding]:
-    confirm = partial(facts.router.sources.files.accept_quiet_hours, ALL_SOURCES, *map(_hours_of, usual_calls))
+    confirm = partial(facts.router.store.sources.files.accept_quiet_hours, ALL_SOURCES, *map(_hours_of, usual_calls))
     summary = _EMPTY_DAYS if stops_closing else _THIN_DAYS
     question = Question(question_id("days", sorted(usual_calls), stops_closing), "", text, confirm, summary=summary)
     for day, usual in usual_calls.items():
@@ -117,7 +117,7 @@ def find_ended_feeds(facts: Facts) -> Iterator[Finding]:
 
 
 def _about_end(facts: Facts, source: str, pace: Pace, silent: range, *, stops_closing: bool) -> Finding:
-    accept = partial(facts.router.sources.files.accept_quiet_hours, source)
+    accept = partial(facts.router.store.sources.files.accept_quiet_hours, source)
     title = facts.title_of(source)
     end = format_minute(pace.hours.stop * HOUR_MS)
     size = _size_at(pace, silent.stop - max(silent.start, facts.span_hours.start))
@@ -151,7 +151,7 @@ def _about_end(facts: Facts, source: str, pace: Pace, silent: range, *, stops_cl
 def find_late_start(facts: Facts) -> Iterator[Finding]:
     """Point out a period that begins before the first call, by a day more than the longest pause."""
     feeds = {source: hours for source, hours in facts.hours.items() if source not in facts.unrelated_sources}
-    if not feeds or facts.from_ms < facts.router.sources.counts.hours_since_ms:
+    if not feeds or facts.from_ms < facts.router.store.sources.counts.hours_since_ms:
         return
     source = min(feeds, key=lambda name: min(feeds[name]))
     first_hour = min(feeds[source])

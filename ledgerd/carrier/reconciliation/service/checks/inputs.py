@@ -72,7 +72,7 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
 
 def find_unfinished_imports(facts: Facts) -> Iterator[Finding]:
     """Find the imports that are still running, or have stopped."""
-    log = facts.router.sources.files
+    log = facts.router.store.sources.files
     for run in log.runs():
         is_running = is_resumable(facts.router, run)
         delay = log.delays.get(run.id, "")
@@ -91,7 +91,7 @@ def find_unfinished_imports(facts: Facts) -> Iterator[Finding]:
 
 
 def _size_of_rest(facts: Facts, run: ImportRun) -> Size:
-    stored = facts.router.sources.counts.count_calls(run.file) if run.file else HourCount(0, 0, 0)
+    stored = facts.router.store.sources.counts.count_calls(run.file) if run.file else HourCount(0, 0, 0)
     if stored.calls and 0 < run.percent < 100:
         left = (100 - run.percent) / run.percent
         return Size(max(round(stored.calls * left), 1), round(stored.seconds * left))
@@ -102,7 +102,7 @@ def find_unfinished_undos(facts: Facts) -> Iterator[Finding]:
     """Find the imports that are still being undone."""
     for number, file in facts.files.items():
         if file.undo is not None and file.is_undoing:
-            delay = facts.router.sources.files.delays.get(number, "")
+            delay = facts.router.store.sources.files.delays.get(number, "")
             text = f"Undoing the import of {facts.name_of(number)} is delayed, and continues by itself. {delay}"
             question = Question(question_id("undo", number), file.source, text)
             size = Size(max(file.undo.calls, 1), file.undo.seconds)
@@ -125,7 +125,7 @@ def _about_watches(
     facts: Facts, watches: Sequence[FolderSettings | FollowedFileSettings], errors: Mapping[str, str]
 ) -> Iterator[Finding]:
     """errors: by watch, why it fails."""
-    log = facts.router.sources.files
+    log = facts.router.store.sources.files
     groups = defaultdict[tuple[str, Problem], list[UnreadFile]](list)
     imported = {(file.size, file.digest) for file in facts.files.values() if file.is_complete}
     sizes = {size for size, _ in imported}
@@ -160,7 +160,7 @@ def _about_removed(facts: Facts, files: Sequence[FailedFile]) -> Iterator[Findin
         source="",
         text=f"A watch could not read {list_names(file.name for file in files)}. Each file has since been removed "
         "from failed/. Send it again, or import it.",
-        confirm=partial(facts.router.sources.files.save_failed_files, forgotten=keys),
+        confirm=partial(facts.router.store.sources.files.save_failed_files, forgotten=keys),
     )
     for file in files:
         yield Finding("unread_files", "", 0, file.modified_ms + 1, facts.size_of_rows(file.rows), question=question)
@@ -175,7 +175,7 @@ def _describe_files(watch: str, problem: Problem, files: Sequence[UnreadFile]) -
 
 def find_skipped_rows(facts: Facts) -> Iterator[Finding]:
     """Find the rows that were too old. Those that an earlier import has recorded are only pointed out."""
-    log = facts.router.sources.files
+    log = facts.router.store.sources.files
     for skipped in log.skipped():
         source = facts.files[skipped.file].source if skipped.file in facts.files else skipped.source
         if source in facts.unrelated_sources:
@@ -206,7 +206,7 @@ def find_misread_calls(facts: Facts) -> Iterator[Finding]:
     """Find the calls whose files may have been read wrongly. That a duration may include ringing is only a notice."""
     if facts.has_start:
         compare_waiting_charges(facts.service, (facts.from_ms, facts.until_ms), facts.router)
-    log = facts.router.sources.doubts
+    log = facts.router.store.sources.doubts
     for (source, subject), by_file in log.read().items():
         if source in facts.unrelated_sources:
             continue
@@ -236,7 +236,7 @@ def find_misread_calls(facts: Facts) -> Iterator[Finding]:
 
 def find_dropped_copies(facts: Facts) -> Iterator[Finding]:
     """Find the calls whose CDRs were dropped as duplicates of an import that has been undone."""
-    dropped = facts.router.sources.dropped
+    dropped = facts.router.store.sources.dropped
     by_file = defaultdict[int, list[DroppedGroup]](list)
     for group in dropped.read():
         by_file[group.file].append(group)

@@ -29,8 +29,8 @@ from ledgerd.carrier.sources.source_counts import DAY_HOURS, HourCount, Hours, l
 
 def find_paired_calls(facts: Facts) -> Iterator[Finding]:
     """Find the days on which a source has reported a partner's calls twice."""
-    pairs = facts.router.earlier.delivered.pairs
-    log = facts.router.sources.files
+    pairs = facts.router.store.earlier.delivered.pairs
+    log = facts.router.store.sources.files
     days = [day for day in sorted(facts.calls_by_day) if facts.days[0] <= day <= facts.days[1]]
     if not facts.is_period:
         # Judging a day reads all its calls, so an old one is listed only once a period has asked about it.
@@ -62,7 +62,7 @@ def _decision_name(paired: PairedDay) -> bytes:
 
 def find_listed_copies(facts: Facts) -> Iterator[Finding]:
     """Find the recorded calls that release 1.4 listed as possible duplicates."""
-    for copy in facts.router.earlier.delivered.copies.read():
+    for copy in facts.router.store.earlier.delivered.copies.read():
         yield Finding("recorded_twice", copy.partner, copy.setup_ms, copy.setup_ms + 1, Size(1, copy.seconds))
 
 
@@ -70,9 +70,9 @@ def find_uncompared_feeds(facts: Facts) -> Iterator[Finding]:
     """Point out two feeds that have calls of the same partner and days, but no call in common, even through others."""
     if len(facts.hours) < 2:
         return
-    partners = facts.router.sources.counts.read_partners()
-    compared = facts.router.earlier.delivered.compared_layouts()
-    log = facts.router.sources.files
+    partners = facts.router.store.sources.counts.read_partners()
+    compared = facts.router.store.earlier.delivered.compared_layouts()
+    log = facts.router.store.sources.files
     for source, other in combinations(sorted(facts.hours), 2):
         common_partners = partners[source] & partners[other]
         decision = f"uncompared/{source}/{other}".encode()
@@ -122,7 +122,7 @@ def _sum_by_day(hours: Hours, span: range) -> dict[int, HourCount]:
 
 def find_timed_out_calls(facts: Facts) -> Iterator[Finding]:
     """Point out the calls that a proxy's timer ended."""
-    if calls := facts.router.sources.timed_out.read(facts.partner, facts.from_ms, facts.until_ms):
+    if calls := facts.router.store.sources.timed_out.read(facts.partner, facts.from_ms, facts.until_ms):
         starts = list_names(f"{format_minute(call.setup_ms)} UTC" for call in calls)
         text = (
             f"A timer ended {format_count(len(calls), 'call')} with {facts.partner} (cause 102), as it does after "

@@ -27,7 +27,7 @@ REACH_MS: Final = 100 * DAY_MS
 
 def find_missing_numbers(facts: Facts) -> Iterator[Finding]:
     """Find the rows that are missing from a source's record numbers."""
-    sources = facts.router.sources
+    sources = facts.router.store.sources
     for source, files in sources.numbers.read(facts.from_ms - REACH_MS, facts.until_ms + REACH_MS).items():
         column = Counter(file.column for file in files).most_common(1)[0][0]
         gaps = find_number_gaps([file for file in files if file.column == column])
@@ -53,7 +53,7 @@ def find_missing_numbers(facts: Facts) -> Iterator[Finding]:
 
 def find_missing_files(facts: Facts) -> Iterator[Finding]:
     """Find the files that are missing from a sequence of numbered or dated names."""
-    log = facts.router.sources.files
+    log = facts.router.store.sources.files
     span = facts.span_hours
     by_source = defaultdict[str, list[NameGap]](list)
     for gap in find_name_gaps(_read_files(facts)):
@@ -86,7 +86,7 @@ def _is_asked_as_days(facts: Facts, gap: NameGap) -> bool:
 
 
 def _read_files(facts: Facts) -> Iterator[NamedFile]:
-    counts, log = facts.router.sources.counts, facts.router.sources.files
+    counts, log = facts.router.store.sources.counts, facts.router.store.sources.files
     yield from (NamedFile(name, is_empty=is_empty) for name, is_empty in log.without_calls().items())
     named = {(file.number, file.source, file.name) for file in log.watched() if file.name}
     named |= {(file.number, file.source, file.name) for file in facts.files.values() if file.name}

@@ -72,7 +72,7 @@ async def find_moving_calls(facts: Facts) -> AsyncIterator[Finding]:
 async def find_uncorrected_calls(facts: Facts) -> AsyncIterator[Finding]:
     """Find the calls that have reached an account before their corrected times, and have those sent now."""
     service = facts.service
-    moves = await service.read_router(lambda router: router.moves.read_corrected(facts.from_ms, facts.until_ms))
+    moves = await service.read_router(lambda router: router.store.moves.read_corrected(facts.from_ms, facts.until_ms))
     for move in await asyncio.to_thread(find_unexpected, dict(service.chains), moves, facts.partner):
         service.moves_due.set()
         yield Finding(
@@ -85,14 +85,14 @@ def find_unheld_calls(facts: Facts) -> Iterator[Finding]:
     router = facts.router
     # Calls that are too old to be recorded are no task, but still stop their own periods.
     from_ms = facts.from_ms if facts.has_start else facts.now_ms - KEEP_MS
-    lone = [legs for legs in router.single_legs.read(router.table) if legs.until_ms > from_ms]
-    yield from find_missing_sides(router.unheld_sides.read(router.table, from_ms, facts.until_ms), lone)
-    yield from find_expired(router.unheld_sides.expired.read(from_ms, facts.until_ms))
+    lone = [legs for legs in router.store.single_legs.read(router.table) if legs.until_ms > from_ms]
+    yield from find_missing_sides(router.store.unheld_sides.read(router.table, from_ms, facts.until_ms), lone)
+    yield from find_expired(router.store.unheld_sides.expired.read(from_ms, facts.until_ms))
 
 
 def find_unpaired_legs(facts: Facts) -> Iterator[Finding]:
     """Point out the single legs whose counterparts seem to be missing, although the counts of their days agree."""
-    unpaired = facts.router.single_legs.read_unpaired(facts.router.table, facts.from_ms, facts.until_ms)
+    unpaired = facts.router.store.single_legs.read_unpaired(facts.router.table, facts.from_ms, facts.until_ms)
     for finding in find_missing_sides((), unpaired):
         yield finding._replace(stops_closing=False)
 

@@ -42,7 +42,7 @@ _Sides = Mapping[tuple[int, int], Sequence[tuple[int | None, QuotedCall]]]
 
 def compare_waiting_charges(service: ChainHost, span_ms: tuple[int, int], router: Router) -> None:
     """Compare the calls of a span of time that can now be priced, and store the doubts. Blocks; raises StoreError."""
-    sources = router.sources
+    sources = router.store.sources
     if not (by_file := sources.charges.read(*span_ms)):
         return
     waiting = {charge_id: charge for charges in by_file.values() for charge_id, charge in charges.items()}

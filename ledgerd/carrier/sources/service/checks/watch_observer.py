@@ -31,7 +31,7 @@ class WatchObserver:
 
     def note_read(self, adapter: Adapter, name: str, summary: FileSummary) -> None:
         """Account for a file whose documents are stored."""
-        sources, number, doubts = self._router.sources, summary.export, summary.doubts
+        sources, number, doubts = self._router.store.sources, summary.export, summary.doubts
         mapping = adapter.name.partition("@")[0] if adapter.kind is DocumentKind.MAPPED else ""
         source = source_name(RowSource(int(adapter.kind), number, mapping))
         check = None
@@ -57,11 +57,11 @@ class WatchObserver:
 
     def note_empty(self, name: str) -> None:
         """Account for an export that has column names, but no calls."""
-        self._router.sources.files.note_without_calls([name], now_ms(), is_empty=True)
+        self._router.store.sources.files.note_without_calls([name], now_ms(), is_empty=True)
 
     def note_moved(self, watch: str, directory: Path, files: Sequence[MovedFile]) -> None:
         """Account for files that have left a watched directory."""
-        log = self._router.sources.files
+        log = self._router.store.sources.files
         note_moved_files(log, watch, directory, files)
         # These have questions of their own, and are not missing from a sequence.
         unread = (file.name for file in files if file.failed_path or not file.size)

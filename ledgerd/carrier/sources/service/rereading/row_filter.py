@@ -66,4 +66,6 @@ class RereadRowFilter:
                 counts.add(outcome, call.setup_ms, talk_seconds(call))
         with self._router.vault.transaction() as db:
             counts.save(db, time_ms)
-            self._router.sources.files.add_skipped(db, skipped_as_reread(source.export, source_name(source), calls))
+            self._router.store.sources.files.add_skipped(
+                db, skipped_as_reread(source.export, source_name(source), calls)
+            )

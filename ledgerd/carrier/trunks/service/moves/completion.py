@@ -107,7 +107,7 @@ async def _complete_all(service: CarrierService) -> list[_Progress]:
     """Take a step of each move."""
 
     def read(after: MoveKey, router: Router) -> list[OpenMove]:
-        return router.moves.read_watched(after)
+        return router.store.moves.read_watched(after)
 
     last, rounds = (0, b""), list[_Progress]()
     while True:
@@ -137,10 +137,10 @@ class _Progress:
 
     def save(self, router: Router) -> None:
         if self.arrived:
-            router.earlier.delivered.restore(self.arrived)
+            router.store.earlier.delivered.restore(self.arrived)
         if self.changed or self.finished:
-            router.moves.save(self.changed, self.finished)
-            router.copies.save()
+            router.store.moves.save(self.changed, self.finished)
+            router.store.copies.save()
 
     def is_imminent(self, move: OpenMove, covers: Mapping[str, Cover] | None) -> bool:
         """Return whether a move from an own account will change an account without a person's doing.

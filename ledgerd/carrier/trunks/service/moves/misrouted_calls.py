@@ -189,7 +189,7 @@ class SlotComparison:
 
     def _has_moved_out(self, side: RecordedSide) -> bool:
         """Return whether a record was withdrawn because of its trunk, and not by a user."""
-        withdrawn_from = self._router.earlier.delivered.withdrawn_from
+        withdrawn_from = self._router.store.earlier.delivered.withdrawn_from
         return not side.seconds and side.partner in withdrawn_from(side.setup_ms, (side.talk_ms + 999) // 1000)
 
     def _compare_erased(self, side: RecordedSide, changes: Sequence[TrunkChange]) -> None:

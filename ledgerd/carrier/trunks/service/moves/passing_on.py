@@ -62,7 +62,7 @@ class NewPartners:
     def __post_init__(self) -> None:
         """Read the held calls."""
         self._held_by_setup = defaultdict[int, list[RoutedCall]](list)
-        for routed in self.router.held.read_delivered({call.setup_ms for call in self.release.calls}):
+        for routed in self.router.store.held.read_delivered({call.setup_ms for call in self.release.calls}):
             self._held_by_setup[routed.setup_ms].append(routed)
         self._recovery = CdrRecovery(self.router.adapters, self.router.sorter)
 

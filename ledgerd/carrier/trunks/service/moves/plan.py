@@ -47,7 +47,7 @@ class MovePlan:
 
     def __init__(self, finder: NewPartners, sides: AccountSides) -> None:
         self._finder, self._sides, self._release, self._router = finder, sides, finder.release, finder.router
-        self._open = self._router.moves.find({call.setup_ms for call in self._release.calls})
+        self._open = self._router.store.moves.find({call.setup_ms for call in self._release.calls})
         self.moves: list[OpenMove] = []
         self.cancelled: list[MoveKey] = []
         self.withdrawn: list[WithdrawnSide] = []
@@ -113,7 +113,7 @@ class MovePlan:
         amendment, side = self._sides.amendment(chain, partner, place), WithdrawnSide.of(call, partner)
         if amendment.talk_ms != 0 or chain == self._router.table.own_chain:
             return bool(amendment.moved_talk_ms)
-        return partner in self._router.earlier.delivered.withdrawn_from(side.setup_ms, side.seconds)
+        return partner in self._router.store.earlier.delivered.withdrawn_from(side.setup_ms, side.seconds)
 
     def _open_move(self, move: OpenMove, passage: Passage) -> Fate:
         direction = passage.direction or move.call.direction

@@ -55,10 +55,10 @@ async def release_calls(
             if plan.moves and runner.chain.is_carriers_own:
                 service.move_gate.close()
             # First, so that a crash at any later point stops the signatures until the move is complete.
-            await asyncio.to_thread(router.moves.save, plan.moves, plan.cancelled)
-            await asyncio.to_thread(router.earlier.delivered.withdraw, plan.withdrawn)
+            await asyncio.to_thread(router.store.moves.save, plan.moves, plan.cancelled)
+            await asyncio.to_thread(router.store.earlier.delivered.withdraw, plan.withdrawn)
             # At once: while a call counts as withdrawn from all its partners, its CDR would go to a further one.
-            await asyncio.to_thread(router.earlier.delivered.restore, plan.restored)
+            await asyncio.to_thread(router.store.earlier.delivered.restore, plan.restored)
             await router.reroute(finder.held, finder.recovered)
         service.moves_due.set()
         await asyncio.to_thread(
@@ -72,7 +72,7 @@ async def _search_accounts(service: CarrierService, release: Release) -> Account
     setups_ms, clock = {call.setup_ms for call in release.calls}, asyncio.get_running_loop().time
     has_moved = any(call.standing in {"returns", "elsewhere"} for call in release.calls)
     # Even if a move names no new partner, its call may have followed its trunk since.
-    is_under_way = has_moved and bool(await service.read_router(lambda router: router.moves.find(setups_ms)))
+    is_under_way = has_moved and bool(await service.read_router(lambda router: router.store.moves.find(setups_ms)))
     deadline_s = clock() + (SEARCH_S if has_moved else 0)
     while True:
         has_arrived = not is_under_way or await _have_deliveries_arrived(service, setups_ms)

@@ -394,7 +394,7 @@ def _find_old(
 ) -> list[TrunkChange]:
     """Return the changes after which no further call can reach an account with the former trunks."""
     old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS and not retried.may_follow(change)]
-    waiting = router.held.waiting() if any(change.lost for change in old) else {}
+    waiting = router.store.held.waiting() if any(change.lost for change in old) else {}
 
     def is_old(change: TrunkChange) -> bool:
         last_ms = max(change.time_ms, retried.last_within_ms(change))

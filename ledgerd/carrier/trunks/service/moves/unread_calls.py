@@ -39,7 +39,7 @@ def find_unread(
     unread = [count for runner in runners.values() for count in read_dropped(runner, first_day)]
     if not (unread or stopped or closed):
         return
-    delivered, carrier = router.past_counts.read(first_day, DELIVERED), router.table.carrier
+    delivered, carrier = router.store.past_counts.read(first_day, DELIVERED), router.table.carrier
     busy_days = {(count.partner, count.day) for count in (*delivered, *unread)}
     unread += [count for count in delivered if count.chain in stopped or count.chain in closed]
     # A removal is only a notice, so it must not take the place of an earlier change that stops the closing.
@@ -58,7 +58,7 @@ def find_unread(
 
 def find_uncounted(service: CarrierService, changes: Sequence[TrunkChange]) -> Iterator[tuple[TrunkChange, Finding]]:
     """Yield one call for all that a partner may have or lack, among those that have neither a record nor a count."""
-    lost_ms, carrier = service.router.past_counts.complete_since_ms, service.router.table.carrier
+    lost_ms, carrier = service.router.store.past_counts.complete_since_ms, service.router.table.carrier
     closed = {partner for chain in dict(service.closed).values() for partner in chain.partners}
     for change in changes if lost_ms else ():
         spans: list[tuple[ItemKind, str, int]] = [

@@ -25,15 +25,15 @@ MOVE = OpenMove(
 
 async def test_a_move_is_open_for_each_account_that_has_yet_to_change(tmp_path):
     def open_sides(day=1, now_ms=HOUR_MS):
-        groups = alpha.router.moves.count(day * DAY_MS, (day + 1) * DAY_MS)
+        groups = alpha.router.store.moves.count(day * DAY_MS, (day + 1) * DAY_MS)
         return [(calls.kind, calls.partner, calls.size.seconds) for calls in find_moving(groups, [], now_ms)]
 
     async with Installation(tmp_path) as alpha:
-        alpha.router.moves.save([MOVE])
+        alpha.router.store.moves.save([MOVE])
     async with alpha:
         assert open_sides() == [("moving", "beta", 30), ("moving", "gamma", 30)]
         assert open_sides(day=0) == []
-        alpha.router.moves.save([replace(MOVE, leaves=None)])
+        alpha.router.store.moves.save([replace(MOVE, leaves=None)])
         assert open_sides(now_ms=1) == [("waiting", "gamma", 30)]
-        alpha.router.moves.save([], [MOVE.key])
+        alpha.router.store.moves.save([], [MOVE.key])
         assert open_sides() == []
