@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.codec import decode
-from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError, StoreLocked
+from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts, ReferenceSecret
 from ledger.texts import Setting
@@ -32,6 +32,7 @@ from ledgerd.carrier.accounts.metrics import ServiceStatus
 from ledgerd.carrier.accounts.restored_calls import RestoredCalls
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries, FindDestinations
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, CallDatabase, ReadPosition
+from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.billing.legs.new_legs import BlockLegs
 from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.carrier.billing.legs.rereading import (
@@ -150,12 +151,8 @@ class AccountFollower(ABC):
 
     def count_own_calls(self, days: Days) -> list[OwnCalls]:
         """Return our answered calls of some days in UTC, by day and partner. Raises LedgerError."""
-        import duckdb
-
-        try:
+        with reading_errors():
             return self._counter.count(self._agreed.terms, days)
-        except duckdb.Error as error:
-            raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
 
     @property
     def change_count(self) -> int:

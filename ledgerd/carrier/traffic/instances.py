@@ -10,6 +10,7 @@ from threading import Lock
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import StoreError
+from ledgerd.carrier.billing.legs.damaged_database import first_line
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -65,8 +66,3 @@ class Workspace:
         if self._db is not None:
             self._db.close()
         self._db = None
-
-
-def first_line(error: Exception) -> str:
-    """Return an error of DuckDB without the query that it quotes."""
-    return str(error).partition("\n")[0]

@@ -19,8 +19,9 @@ from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.carrier.billing.legs.bulk_insert import create_table
 from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, DatabaseReader
+from ledgerd.carrier.billing.legs.damaged_database import first_line
 from ledgerd.carrier.billing.sums.account_calls import text_sql
-from ledgerd.carrier.traffic.instances import Workspace, first_line
+from ledgerd.carrier.traffic.instances import Workspace
 from ledgerd.carrier.traffic.legs import ATTEMPTS, LEG_COLUMNS, NO_CALLS
 from ledgerd.carrier.traffic.spellings import Spellings
 from ledgerd.rating.periods import Days

@@ -24,9 +24,9 @@ from ledger.storage.durable_files import disk_errors
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.alarms.history_sums import HISTORY_SUMS, history_sql
 from ledgerd.carrier.billing.legs.call_database import BLOCK_BYTES
-from ledgerd.carrier.billing.legs.damaged_database import is_damage
+from ledgerd.carrier.billing.legs.damaged_database import first_line, is_damage
 from ledgerd.carrier.billing.sums.account_calls import text_sql
-from ledgerd.carrier.traffic.instances import MEMORY_MIB, Workspace, connect, first_line
+from ledgerd.carrier.traffic.instances import MEMORY_MIB, Workspace, connect
 from ledgerd.carrier.traffic.leg_reader import LegReader, Sources
 from ledgerd.carrier.traffic.legs import ATTEMPTS, NO_CALLS
 from ledgerd.carrier.traffic.spellings import Spellings

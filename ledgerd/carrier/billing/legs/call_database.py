@@ -22,7 +22,7 @@ from ledger.storage.durable_files import sync_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.legs import leg_table
-from ledgerd.carrier.billing.legs.damaged_database import DAMAGED_SUFFIX, is_damage, is_locked
+from ledgerd.carrier.billing.legs.damaged_database import DAMAGED_SUFFIX, first_line, is_damage, is_locked
 from ledgerd.carrier.billing.legs.database_schema import (
     ACCOUNTS_SINCE_FORMAT,
     COMPRESSION,
@@ -268,7 +268,7 @@ class LocalReader(DatabaseReader):
                 # DETACH leaves the rows in the write-ahead log while any transaction has listed the copy's tables.
                 cursor.execute("COPY FROM DATABASE book TO copied (DATA); CHECKPOINT copied")
             except duckdb.Error as error:
-                raise StoreError(f"cannot write the database copy: {_first_line(error)}", where=str(path)) from None
+                raise StoreError(f"cannot write the database copy: {first_line(error)}", where=str(path)) from None
             finally:
                 with suppress(duckdb.Error):
                     cursor.execute("DETACH copied")
@@ -329,7 +329,7 @@ def open_read_only(path: Path) -> Iterator[LocalReader]:
         except duckdb.Error as error:
             if is_locked(error):
                 raise StoreLocked("another process has the database open", where=str(path)) from None
-            raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=str(path)) from None
+            raise StoreError(f"cannot open the settlement database: {first_line(error)}", where=str(path)) from None
         yield LocalReader(db)
 
 
@@ -353,7 +353,7 @@ def open_to_erase(path: Path) -> Iterator[DuckDBPyConnection]:
         sync_directory(path.parent)
     except (duckdb.Error, OSError) as error:
         changed.unlink(missing_ok=True)
-        raise StoreError(f"cannot write to the settlement database: {_first_line(error)}", where=str(path)) from None
+        raise StoreError(f"cannot write to the settlement database: {first_line(error)}", where=str(path)) from None
 
 
 class CallDatabase(LocalReader):
@@ -404,12 +404,12 @@ class CallDatabase(LocalReader):
             if is_locked(error):
                 hint = "Stop the other settlement service, or close the program that has the file open"
                 raise StoreLocked("another process has the database open", where=where, hint=hint) from None
-            raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=where) from None
+            raise StoreError(f"cannot open the settlement database: {first_line(error)}", where=where) from None
         except duckdb.Error as error:
             self.db.close()
             hint = "Move the file elsewhere; the service then rebuilds it from the chain"
             raise StoreError(
-                f"cannot read the settlement database: {_first_line(error)}", where=where, hint=hint
+                f"cannot read the settlement database: {first_line(error)}", where=where, hint=hint
             ) from None
         except BaseException:
             self.db.close()
@@ -630,7 +630,7 @@ class CallDatabase(LocalReader):
         try:
             self.db.execute(f"UPDATE book.about SET height = {height}, synced_height = {height}, time_ms = {time_ms}")
         except duckdb.Error as error:
-            raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
+            raise StoreError(f"cannot write to the settlement database: {first_line(error)}") from None
         self._cached = {}
 
     @contextmanager
@@ -658,7 +658,7 @@ class CallDatabase(LocalReader):
                 self.db.execute("ROLLBACK")
             if isinstance(error, duckdb.Error):
                 self.damage = error if is_damage(error) else self.damage
-                raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
+                raise StoreError(f"cannot write to the settlement database: {first_line(error)}") from None
             raise
         finally:
             self._writer = None
@@ -708,7 +708,3 @@ def _with_zone(value: Any) -> Any:
 
 def _quote(text: str) -> str:
     return text.replace("'", "''")
-
-
-def _first_line(error: Exception) -> str:
-    return str(error).partition("\n")[0]

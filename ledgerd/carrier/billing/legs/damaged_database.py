@@ -6,10 +6,13 @@ Source: docs/operate/runbook.md, "A file is damaged".
 from __future__ import annotations
 
 import re
+import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, StoreError
 from ledger.storage.durable_files import store_error_of, sync_directory
 from ledgerd.base.runtime.logs import get_log
 
@@ -35,10 +38,37 @@ def is_locked(error: BaseException) -> bool:
     return str(error).startswith("IO Error: Could not set lock on file")
 
 
+def first_line(error: BaseException) -> str:
+    """Return DuckDB's message without the query that it quotes."""
+    return str(error).partition("\n")[0]
+
+
+@contextmanager
+def reading_errors() -> Iterator[None]:
+    """Raise StoreError in place of DuckDB's errors."""
+    import duckdb
+
+    try:
+        yield
+    except duckdb.Error as error:
+        raise StoreError(f"cannot read the settlement database: {first_line(error)}") from None
+
+
+@contextmanager
+def writing_errors() -> Iterator[None]:
+    """Raise StoreError in place of the errors of DuckDB, the index of duplicates and the disk."""
+    import duckdb
+
+    try:
+        yield
+    except (duckdb.Error, sqlite3.Error, OSError) as error:
+        raise StoreError(f"cannot write to the settlement database: {first_line(error)}") from None
+
+
 def set_aside(path: Path, error: BaseException) -> None:
     """Rename a closed database. It is kept, because days whose link keys were deleted cannot be rebuilt."""
     kept = path.with_name(path.name + DAMAGED_SUFFIX)
-    reason = str(error).partition("\n")[0]
+    reason = first_line(error)
     get_log("ledger-settle").warning("settlement database is unreadable, rebuilding it", error=reason, kept=str(kept))
     try:
         for suffix in (".wal", ".deleted"):

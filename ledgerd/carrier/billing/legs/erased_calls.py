@@ -21,6 +21,7 @@ from ledgerd.carrier.billing.journal.own_accounts import OwnAccount, OwnAccounts
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.billing.legs.leg import PortedNumber
 from ledgerd.carrier.billing.legs.rereading import KnownNumber
 
@@ -60,15 +61,11 @@ def keep_numbers(
         correct: is given a place and what the database has of it, and returns that as the vault has it.
         partners: limits the accounts.
     """
-    import duckdb
-
-    try:
+    with reading_errors():
         has_ported = tables.fetch_rows("SELECT 1 FROM duckdb_tables() WHERE table_name = 'ported'")
         rows = tables.fetch_rows(_PORTED, [" ".join([*as_callee, *as_caller])]) if has_ported else []
         ported = {(partner, place): PortedNumber(*number) for partner, place, *number in rows}
         rows = tables.fetch_rows(_CALLS, [" ".join([*as_callee, *(place for _, place in ported)])])
-    except duckdb.Error as error:
-        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
     by_partner = defaultdict[str, dict[str, KeptNumber]](dict)
     for partner, place, *known in rows:
         by_partner[partner][place] = KeptNumber(KnownNumber(*known), ported.get((partner, place)))
@@ -83,14 +80,10 @@ def keep_numbers(
 
 def read_recorded_times(tables: DatabaseReader, places: Collection[str]) -> set[tuple[int, int]]:
     """Return the setup time and duration of the answered ones of some records, as on the chain. Raises StoreError."""
-    import duckdb
-
     query = """SELECT start_ms - coalesce(shift_ms, 0), talk_ms FROM book.seen
         WHERE talk_ms > 0 AND place IN (SELECT unnest(string_split(?, ' ')))"""
-    try:
+    with reading_errors():
         return {(setup_ms, talk_ms) for setup_ms, talk_ms in tables.fetch_rows(query, [" ".join(places)])}
-    except duckdb.Error as error:
-        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
 
 
 def read_kept_numbers(journal: OwnJournal | None) -> dict[str, KeptNumber]:

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ledger.errors import StoreError
 from ledgerd.carrier.billing.legs.bulk_insert import create_table, json_rows
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, DatabaseReader
+from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.billing.legs.database_schema import PORTED_COLUMNS
 from ledgerd.carrier.billing.legs.leg import Leg, PortedNumber
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
@@ -70,16 +70,12 @@ def _row_of(leg: Leg, number: PortedNumber) -> dict[str, str | int | None]:
 
 def read_calls_in_doubt(tables: DatabaseReader, partner: str, from_ms: int, until_ms: int) -> list[CallsInDoubt]:
     """Return those that were set up in a span of time. partner: empty for all. Raises StoreError."""
-    import duckdb
-
     query = """SELECT partner, direction, product, count(*), sum(seconds)::BIGINT, min(start_ms),
             sum(units_in_doubt)::BIGINT, coalesce(max(currency), '')
         FROM book.ported WHERE units_in_doubt IS NOT NULL AND ? IN ('', partner) AND start_ms >= ? AND start_ms < ?
         GROUP BY ALL ORDER BY ALL"""
-    try:
+    with reading_errors():
         rows = tables.fetch_rows(query, [partner, from_ms, until_ms])
-    except duckdb.Error as error:
-        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
     return [CallsInDoubt(Tariff(*row[:3]), *row[3:]) for row in rows]
 
 

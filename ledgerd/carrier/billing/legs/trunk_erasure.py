@@ -9,10 +9,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from ledger.errors import StoreError
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, DatabaseReader, open_read_only, open_to_erase
 from ledgerd.carrier.billing.legs.call_quality import merge_quality_sql
 from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
+from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.intake.cdr.mentions import MentionFinder
 
 # The database of a closed chain keeps the format of the release that wrote it.
@@ -24,17 +24,13 @@ _MERGE_QUALITY: Final = merge_quality_sql("SELECT * REPLACE ($new AS trunk) FROM
 
 def find_trunks(tables: DatabaseReader, finder: MentionFinder) -> list[tuple[str, str]]:
     """Return each trunk that contains a person, after the table that has it. Raises StoreError."""
-    import duckdb
-
-    try:
+    with reading_errors():
         return [
             (table, trunk)
             for (table,) in tables.fetch_rows(_TABLES)
             for (trunk,) in tables.fetch_rows(f"SELECT DISTINCT trunk FROM book.{table} WHERE trunk <> ''")
             if finder.find(trunk.encode())
         ]
-    except duckdb.Error as error:
-        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
 
 
 def erase_trunks(folder: Path, finder: MentionFinder, is_dry_run: bool, *, delete_copies: Callable[[], None]) -> int:

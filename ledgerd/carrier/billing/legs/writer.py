@@ -5,7 +5,6 @@ Source: docs/adr/0061.
 
 from __future__ import annotations
 
-import sqlite3
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
@@ -23,6 +22,7 @@ from ledgerd.carrier.billing.legs.called_numbers import (
     settle_known_direction,
     with_known_number,
 )
+from ledgerd.carrier.billing.legs.damaged_database import writing_errors
 from ledgerd.carrier.billing.legs.erased_calls import KeptNumber
 from ledgerd.carrier.billing.legs.left_out import count_left_out, left_out_of
 from ledgerd.carrier.billing.legs.leg import Leg, PortedNumber
@@ -94,11 +94,9 @@ class LegWriter:
 
     def _store(self, batch: Batch, events: Sequence[ChainEvent], time_ms: int, progress: str) -> None:
         """Write a batch. progress: SQL that updates the table ``about``."""
-        import duckdb
-
         tables, legs = self._tables, batch.legs
         last_id, is_rereading = tables.read_position().last_id, reread_height(tables) is not None
-        try:
+        with writing_errors():
             duplicates = self._repeated.find(legs, is_rereading=is_rereading)
             billed = [leg for index, leg in enumerate(legs) if index not in duplicates]
             with tables.transaction():
@@ -113,25 +111,16 @@ class LegWriter:
                 for event in events:
                     tables.db.execute("INSERT OR IGNORE INTO book.event VALUES (?, ?, ?, ?, ?, ?)", list(event))
                 tables.db.execute(f"UPDATE book.about SET {progress}, last_id = {last_id + len(legs)}")
-        except (duckdb.Error, sqlite3.Error, OSError) as error:
-            reason = str(error).partition("\n")[0]
-            raise StoreError(f"cannot write to the settlement database: {reason}") from None
 
     def _rebuild(self, records: Sequence[RecordToMatch], moved: Mapping[_Place, KnownNumber]) -> Batch:
         """Return the batch of some records, from the vault and from what is known of erased numbers."""
-        import duckdb
-
         linked = [record for record in records if record.partner]
-        try:
-            with batch_turn(len(linked)):
-                numbers = self._find_numbers(linked, moved)
-                made = self.maker.make(linked, numbers)
-                self.unreadable |= made.unreadable
-                pairs = zip(made.legs, numbers, strict=True)
-                self._restore_billed([leg for leg, called in pairs if lacks_number(leg, called, moved)])
-        except (duckdb.Error, OSError) as error:
-            reason = str(error).partition("\n")[0]
-            raise StoreError(f"cannot write to the settlement database: {reason}") from None
+        with writing_errors(), batch_turn(len(linked)):
+            numbers = self._find_numbers(linked, moved)
+            made = self.maker.make(linked, numbers)
+            self.unreadable |= made.unreadable
+            pairs = zip(made.legs, numbers, strict=True)
+            self._restore_billed([leg for leg, called in pairs if lacks_number(leg, called, moved)])
         return Batch(made.legs, left_out_of(records))
 
     def _find_numbers(

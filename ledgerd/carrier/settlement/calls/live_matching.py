@@ -7,7 +7,6 @@ records of the same calls. Waiting times are measured by the time of the blocks,
 
 from __future__ import annotations
 
-import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -15,7 +14,6 @@ from typing import Any, Final
 
 import msgspec
 
-from ledger.errors import StoreError
 from ledger.partner_references import UNKNOWN_ORIGIN
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.batch_turns import batch_turn
@@ -28,6 +26,7 @@ from ledgerd.carrier.billing.legs.called_numbers import (
     settle_known_direction,
     with_known_number,
 )
+from ledgerd.carrier.billing.legs.damaged_database import writing_errors
 from ledgerd.carrier.billing.legs.duplicates import Repeats, is_other_number
 from ledgerd.carrier.billing.legs.left_out import count_left_out, left_out_of
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent, RecordToMatch
@@ -130,12 +129,10 @@ class LiveMatcher:
 
         progress: SQL that updates the table ``about``.
         """
-        import duckdb
-
         last_id = self._tables.read_position().last_id
         linked = [record for record in records if record.partner]
         self._is_rereading = bool(linked) and reread_height(self._tables) is not None
-        try:
+        with writing_errors():
             with batch_turn(len(linked)):
                 legs = self._make_legs(linked, last_id, height, time_ms)
             results = self._match(linked, legs, last_id, time_ms) if linked else None
@@ -147,9 +144,6 @@ class LiveMatcher:
                 for event in events:
                     self._db.execute("INSERT OR IGNORE INTO book.event VALUES (?, ?, ?, ?, ?, ?)", list(event))
                 self._db.execute(f"UPDATE book.about SET {progress}, last_id = {last_id + len(linked)}")
-        except (duckdb.Error, sqlite3.Error, OSError) as error:
-            reason = str(error).partition("\n")[0]
-            raise StoreError(f"cannot write to the settlement database: {reason}") from None
         for (partner, agreement), why in self._price_errors.items():
             get_log("ledger-settle").warning("calls without prices", member_id=partner, agreement=agreement, why=why)
         self._price_errors.clear()

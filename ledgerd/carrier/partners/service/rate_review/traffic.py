@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.rating.schedule.rates import Tariff
 
 TRAFFIC_DAYS: Final = 30
@@ -31,17 +31,13 @@ class RecentTraffic(Struct, frozen=True):
 
 def read_traffic(tables: DatabaseReader, tariff: Tariff) -> RecentTraffic:
     """Return the recent calls of a tariff. Raises StoreError."""
-    import duckdb
-
     calls = """FROM book.call_row WHERE partner = ? AND direction = ? AND coalesce(product, '') = ? AND start_ms >= ?
         AND outcome <> 'duplicate' AND (seconds_ours > 0 OR price_ours > 0)"""
     parameters = [*tariff, now_ms() - TRAFFIC_DAYS * DAY_MS]
-    try:
+    with reading_errors():
         ((count,),) = tables.fetch_rows(f"SELECT count(*) {calls}", parameters)
         weight = count // (CALLS_MAX + 1) + 1
         query = f"""SELECT list(coalesce(prefix, '')), list(seconds_ours), list(start_ms) {calls}
             AND hash(start_ms, seconds_ours) % {weight} = 0"""
         ((prefixes, seconds, starts_ms),) = tables.fetch_rows(query, parameters)
-    except duckdb.Error as error:
-        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
     return RecentTraffic(prefixes or [], seconds or [], starts_ms or [], weight)

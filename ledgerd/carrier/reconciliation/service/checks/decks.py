@@ -13,6 +13,7 @@ from typing import NamedTuple
 from ledger.errors import ConfigError, StoreError
 from ledger.partner_references import NO_CALLER_NUMBER
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.billing.legs.leg_table import LEGS
 from ledgerd.carrier.billing.sums.account_calls import units_sql
 from ledgerd.carrier.installation.directory import Carrier
@@ -122,7 +123,6 @@ def _about_partner(
 def _read_calls(
     tables: DatabaseReader, tariff: Tariff, rates: TariffRates, span_ms: tuple[int, int], *, subject: str
 ) -> list[_Calls]:
-    import duckdb
 
     stage = " + ".join(f"(start_ms >= {upload.from_ms})::INTEGER" for upload in rates.uploads.values())
     callers = f"AND origin = {NO_CALLER_NUMBER}" if subject == INVALID_CALLER_RATE else ""
@@ -131,10 +131,8 @@ def _read_calls(
         FROM {LEGS} WHERE partner = ? AND direction = ? AND coalesce(product, '') = ? AND start_ms >= ?
             AND start_ms < ? AND outcome <> 'duplicate' AND talk_ms > 0 AND price IS NOT NULL {callers}
         GROUP BY prefix, {stage}"""  # noqa: S608 - only constants and integers are inserted
-    try:
+    with reading_errors():
         return list(map(_Calls._make, tables.fetch_rows(query, [*tariff, *span_ms])))
-    except duckdb.Error as error:
-        raise StoreError(f"cannot read the settlement database: {str(error).splitlines()[0]}") from None
 
 
 def _group_by_upload(groups: Sequence[_Calls], rates: TariffRates, uploads: Collection[int]) -> dict[int, list[_Calls]]:
