@@ -274,7 +274,7 @@ def _find_full_decks(readers: Sequence[PriceListReader]) -> dict[int, int]:
     return {
         part: reader.validity.effective_ms
         for part, reader in enumerate(readers)
-        if part and _read_scope(reader)[0] not in {"", AMENDMENT}
+        if part and _read_scope(reader) not in {"", AMENDMENT}
     }
 
 
