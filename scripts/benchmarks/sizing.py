@@ -75,7 +75,8 @@ def _live_through(service: MonthsService, partners: Sequence[Partner]) -> Iterat
     """Record the calls. Decks arrive a day before they apply, and each month is closed once it has ended."""
     decks = defaultdict[int, list[tuple[Tariff, Deck]]](list)
     for tariff in (Tariff(SHAPE, partner, trunk) for partner in partners for trunk in partner.trunks):
-        for deck in list(tariff.decks())[1:]:
+        # A small tariff may have a week without changes.
+        for deck in (deck for deck in list(tariff.decks())[1:] if deck.text.count("\n") > 1):
             decks[scaled(midnight_ms(deck.first_day) - DAY_MS, FIRST_CALL_MS + DAY_MS)].append((tariff, deck))
     closings = {midnight_ms(first) + CLOSING_DELAY_MS: first - timedelta(1) for first in MONTH_STARTS[1:]}
     for from_ms, until_ms in pairwise(sorted({FIRST_CALL_MS, *decks, *closings})):
