@@ -30,6 +30,8 @@ def upload_deck(request: Request, tariff: Tariff, deck: Deck) -> None:
         "first_day": str(deck.first_day),
         "product": tariff.trunk.product,
         "mode": "replace" if deck.is_full else "amend",
+        # A full deck drops some long prefixes, even those with calls.
+        "is_confirmed": True,
     }
     request("POST", f"/v1/partners/{tariff.partner.name}/rates", change | _upload(tariff, deck))
 
