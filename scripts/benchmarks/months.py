@@ -112,6 +112,9 @@ class MonthsService(WholesaleService):
         self._clock = _shared_clock()
         self._clock.set(FIRST_CALL_MS)
         super().__init__(folder, FIRST_WEEK, partners)
+        # Under a clock that jumps, the monthly scrub would always be late, and take a tenth of a core to catch up.
+        with self.carrier.settings_file.open("a") as settings:
+            settings.write('\n[node]\nscrub_interval = "3650d"\n')
         self.partners = partners
         self.model = Model(self.calls)
         self.time_ms = FIRST_CALL_MS
