@@ -23,7 +23,6 @@ from benchmarks.months import (
     installed,
     midnight_ms,
 )
-from benchmarks.processes import peak_bytes
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from ledger.util.time_units import HOUR_MS
@@ -38,8 +37,7 @@ LIVE_S: Final = scaled(40, 1)
 LIVE_CALLS_PER_S: Final = 12
 RATIO_MAX: Final = 2
 TASKS: Final = {
-    "restart": "a restart",
-    "pages": "the main pages",
+    "restart": "a restart and the main pages",
     "alarms": f"{LIVE_S} s of calls, with the alarms",
     "deck": "a backdated deck for the smallest partner",
     "dated_trunk": "a trunk from the open month on, until its partner's statement is ready",
@@ -105,8 +103,9 @@ def measure_tasks(service: MonthsService) -> dict[str, Cost]:
     with service.started():
         start_s = time.monotonic() - began_s
         service.settle()
-        costs = {"restart": Cost(service.cpu_s(), peak_bytes(service.pid) / 1e6, start_s)}
-        costs["pages"] = service.measure(lambda: _view_pages(service))
+        # The alarms learn some seconds after the start, which may be before or during the pages.
+        pages = service.measure(lambda: _view_pages(service))
+        costs = {"restart": Cost(service.cpu_s(), pages.peak_mb, start_s + pages.wall_s)}
         costs["alarms"] = service.measure(lambda: _send_live_calls(service))
         costs["deck"] = service.measure(lambda: _backdate_deck(service, smallest))
 
