@@ -37,7 +37,7 @@ NUMBERS: Final = ("+442071", "+33142")
 DECK: Final = "prefix,destination,rate,currency,increment\n44,United Kingdom,0.60,EUR,1/1\n33,France,1.20,EUR,1/1\n"
 CENTS_PER_S: Final = (1, 2)
 """What each carrier charges by that deck."""
-WAIT_S: Final = 600.0
+WAIT_S: Final = 1800.0
 POLL_S: Final = 0.5
 METRICS_BYTES_MAX: Final = 1 << 22
 
