@@ -33,6 +33,7 @@ from ledgerd.carrier.settlement.agreements.views import (
 )
 from ledgerd.carrier.settlement.messages.held_calls import oldest_held_ms
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from ledgerd.carrier.settlement.statements.shared_accounts import Accounts, SharedAccounts, require_shared
 from ledgerd.remote.governance import TransactionSubmitter
 
 
@@ -53,7 +54,7 @@ class AgreementPages:
         readers, signers: the function that answers each view.
     """
 
-    def __init__(self, settlement: SettlementClient, govern_key: Path | None) -> None:
+    def __init__(self, settlement: Accounts, govern_key: Path | None) -> None:
         """govern_key: read only when something is signed, so it may be offline at other times."""
         self._settlement, self._govern_key = settlement, govern_key
         self._relay = SignatureRelay()
@@ -81,7 +82,9 @@ class AgreementPages:
     def _list(self, partner: str = "") -> Agreements:
         settlement = self._settlement
         agreements = list_agreements(settlement, [partner] if partner else None)
-        return Agreements(agreements, settlement.has_mailbox(settlement.member_id), self._has_key())
+        # Own accounts need none.
+        has_mailbox = not isinstance(settlement, SharedAccounts) or settlement.has_mailbox(settlement.member_id)
+        return Agreements(agreements, has_mailbox, self._has_key())
 
     def _describe(self, partner: str, offer_id: str) -> OfferDetails:
         details = describe_offer(self._settlement, partner, offer_id)
@@ -96,7 +99,8 @@ class AgreementPages:
     def _propose(self, request: WebPageRequest) -> OfferDetails:
         offer = request.offer
         assert offer is not None
-        self._settlement.check_member(offer.partner)
+        settlement = require_shared(self._settlement, offer.partner)
+        settlement.check_member(offer.partner)
         with ExitStack() as files:
             ours, theirs = (
                 None if upload is None else files.enter_context(uploaded_file(upload))
@@ -106,10 +110,9 @@ class AgreementPages:
                 {product: files.enter_context(uploaded_file(upload)) for product, upload in uploads.items()}
                 for uploads in (offer.product_prices, offer.their_product_prices)
             )
-            own = self._settlement.member_id
-            held_since_ms = oldest_held_ms(self._settlement, offer.partner)
+            held_since_ms = oldest_held_ms(settlement, offer.partner)
             draft = draft_offer(
-                own,
+                settlement.member_id,
                 offer.partner,
                 offer.terms,
                 prices=ours,
@@ -119,28 +122,29 @@ class AgreementPages:
                 their_product_prices=their_products,
             )
         if offer.is_preview:
-            return describe_draft(self._settlement, draft)
+            return describe_draft(settlement, draft)
         terms = send_offer(self._governing(offer.browser_key), draft).terms
         _log_step("propose", offer.partner, request.actor)
         # The offer is final. Failing now would make the user send it twice.
         with suppress(LedgerError):
-            record_step(self._settlement, offer.partner, terms, "propose", actor=request.actor)
+            record_step(settlement, offer.partner, terms, "propose", actor=request.actor)
         return self._describe(offer.partner, terms.hex())
 
     def _answer(self, request: WebPageRequest) -> OfferDetails:
         answer, partner, offer_id = request.offer_step, request.partner, request.subject
         assert answer is not None
+        settlement = require_shared(self._settlement, partner)
         state = self._describe(partner, offer_id).offer.state
         if state != ("agreed" if answer.step == "end" else "open"):
             raise ConfigError("the state of this offer has changed", actual=state, hint="Reload the page")
         if answer.step == "decline":
-            decline_offer(self._settlement, partner, offer_id, comment=answer.words, actor=request.actor)
+            decline_offer(settlement, partner, offer_id, comment=answer.words, actor=request.actor)
         elif answer.step == "end":
             self._governing(answer.browser_key).end_agreement(partner)
         else:
             entry = self._governing(answer.browser_key).accept_offer(partner, offer_id)
             with suppress(LedgerError):
-                record_step(self._settlement, partner, entry.terms, "accept", actor=request.actor)
+                record_step(settlement, partner, entry.terms, "accept", actor=request.actor)
         _log_step(answer.step, partner, request.actor)
         return self._describe(partner, offer_id)
 
@@ -151,7 +155,8 @@ class AgreementPages:
 
     def _governing(self, browser_key: BrowserKey | None) -> SettlementClient:
         """Return a client that signs with the governance key. Raises ConfigError if it is missing or not ours."""
-        base = self._settlement.submit_signer
+        settlement = require_shared(self._settlement)
+        base = settlement.submit_signer
         signer: TransactionSubmitter
         if browser_key is not None:
             key_id = key_id_of(browser_key.public_key)
@@ -167,7 +172,7 @@ class AgreementPages:
             for known in base.get("/v1/keys")["keys"]
         ):
             raise ConfigError(f"this is not an active governance key of {base.member_id}")
-        return self._settlement.with_signer(signer)
+        return settlement.with_signer(signer)
 
 
 def _log_step(step: str, partner: str, actor: str) -> None:

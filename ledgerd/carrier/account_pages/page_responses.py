@@ -26,7 +26,6 @@ from ledgerd.carrier.billing.sums.overview import MonthBalance, PartnerDifferenc
 from ledgerd.carrier.settlement.agreements.rates import NoticeSummary
 from ledgerd.carrier.settlement.disputes.claim_check import ComparedCall
 from ledgerd.carrier.settlement.disputes.disputes import Dispute
-from ledgerd.carrier.settlement.messages.steps import Step, step_names
 from ledgerd.carrier.statements.closed_periods import ClosedPeriod
 
 
@@ -129,7 +128,7 @@ class ServiceMember(Struct):
 
     member_id: MemberName
     own_records: str = ""
-    steps: list[str] = msgspec.field(default_factory=lambda: step_names(Step))
+    steps: list[str] = msgspec.field(default_factory=lambda: ["approve", "dispute", "offer", "propose"])
 
 
 class Session(Struct):

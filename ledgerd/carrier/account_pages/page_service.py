@@ -80,8 +80,7 @@ from ledgerd.carrier.settlement.disputes.disputes import REASONS, Dispute, reaso
 from ledgerd.carrier.settlement.disputes.evidence import encode_evidence, make_evidence
 from ledgerd.carrier.settlement.disputes.signed_steps import read_signatures
 from ledgerd.carrier.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
-from ledgerd.carrier.settlement.messages.steps import Step, step_names
-from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.carrier.settlement.statements.shared_accounts import Accounts, require_shared
 from ledgerd.carrier.statements.accepted_invoices import AcceptedInvoices
 from ledgerd.carrier.statements.account_views import (
     find_agreed,
@@ -162,7 +161,7 @@ class ResponseCache:
 class DisputeCache:
     """Caches the disputes with all partners for REFRESH_INTERVAL_S, or until one of them changes on the chain."""
 
-    def __init__(self, settlement: SharedAccounts) -> None:
+    def __init__(self, settlement: Accounts) -> None:
         self._settlement = settlement
         self._states: dict[str, list[DisputeState]] = {}
         self._read_s = float("-inf")
@@ -177,8 +176,9 @@ class DisputeCache:
         if states != self._states or time.monotonic() > self._read_s + REFRESH_INTERVAL_S:
             found, calls = list[Dispute](), dict[str, responses.DisputeReference]()
             for name in (name for name, known in states.items() if known):
-                mail = self._settlement.correspondence(name)
-                for case in read_disputes(self._settlement, name, mail):
+                shared = require_shared(self._settlement)
+                mail = shared.correspondence(name)
+                for case in read_disputes(shared, name, mail):
                     found.append(summarize_dispute(self._settlement.member_id, case))
                     if case.state.stage is not DisputeStage.WITHDRAWN:
                         about = responses.DisputeReference(found[-1].id, found[-1].stage)
@@ -195,7 +195,7 @@ class PageService:
     def __init__(
         self,
         tables: DatabaseReader,
-        settlement: SharedAccounts,
+        settlement: Accounts,
         folder: Path,
         agents: AgentQueries | None = None,
         govern_key: Path | None = None,
@@ -220,9 +220,7 @@ class PageService:
             **self._agreements.signers,
         }
         self._readers: dict[str, Callable[[WebPageRequest], object]] = {
-            "session": lambda _: responses.ServiceMember(
-                settlement.member_id, read_own_partner(folder), step_names(filter(settlement.allows, Step))
-            ),
+            "session": lambda _: self._describe_member(),
             "accounts": lambda request: self._read_accounts(request.partner),
             "review": self._read_review,
             "statements": lambda request: responses.FoundStatements(find_digests(settlement, request.subject)),
@@ -288,9 +286,11 @@ class PageService:
     def _partners(self, partner: str) -> list[str]:
         """Return the given partner, or all members with which there has been an agreement."""
         names = [partner] if partner else sorted(self._settlement.partners())
-        if not self._settlement.allows(Step.OFFER):
-            return names
-        return [name for name in names if self._settlement.agreement_with(name) is not None]
+        return list(filter(self._settlement.has_agreed_terms, names))
+
+    def _describe_member(self) -> responses.ServiceMember:
+        member = responses.ServiceMember(self._settlement.member_id, read_own_partner(self._folder))
+        return member if self._settlement.form.needs_approval else msgspec.structs.replace(member, steps=[])
 
     def _read_accounts(self, partner: str) -> responses.Accounts:
         accounts, problems, names = [], [], self._partners(partner)
@@ -353,7 +353,7 @@ class PageService:
         return parties
 
     def _read_dispute_calls(self, request: WebPageRequest) -> responses.DisputeCalls:
-        calls = compare_claimed_calls(self._settlement, self._tables, request.dispute_id)
+        calls = compare_claimed_calls(require_shared(self._settlement), self._tables, request.dispute_id)
         listed = sorted(calls, key=lambda call: not call.doubt)[:PREVIEW_CALLS]
         return responses.DisputeCalls(calls=listed, total=len(calls), doubtful=sum(bool(call.doubt) for call in calls))
 
@@ -416,15 +416,17 @@ class PageService:
         claim = request.claim
         assert claim is not None
         days, choice = parse_period_days(claim.period), CallFilter(claim.outcome, claim.destination, claim.direction)
-        return preview_claim(self._settlement, self._tables, claim.partner, days, claim.reason, choice)
+        shared = require_shared(self._settlement, claim.partner)
+        return preview_claim(shared, self._tables, claim.partner, days, claim.reason, choice)
 
     def _make_file(self, request: WebPageRequest) -> WebPageResponse:
         """Return the evidence of a dispute, a workbook, a rate deck, or a statement as PDF or CSV."""
         if request.file == "deck":
             return WebPageResponse(file=self._agreements.export_deck(request))
         if request.file == "evidence":
-            case = find_dispute(self._settlement, request.dispute_id)
-            return WebPageResponse(file=encode_evidence(make_evidence(self._settlement, self._tables, case)))
+            shared = require_shared(self._settlement)
+            case = find_dispute(shared, request.dispute_id)
+            return WebPageResponse(file=encode_evidence(make_evidence(shared, self._tables, case)))
         if request.file == "workbook":
             partners = self._partners(request.partner)
             reviews = [self._review(msgspec.structs.replace(request, partner=name)) for name in partners]

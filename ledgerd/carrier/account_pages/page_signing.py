@@ -32,7 +32,8 @@ from ledgerd.carrier.settlement.agreements.rates import NoticeDetails, describe_
 from ledgerd.carrier.settlement.calls.disputed_calls import CallFilter
 from ledgerd.carrier.settlement.disputes.disputes import Dispute, answer_dispute, open_dispute
 from ledgerd.carrier.settlement.disputes.notes import answer_note, propose_note
-from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.carrier.settlement.statements.shared_accounts import require_shared
+from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.rating.periods import parse_period_days
 
 FINISHED_TASKS_MAX: Final = 64
@@ -41,7 +42,7 @@ RATE_CHANGES_MAX: Final = 1_000
 """Number of changes of a rate notice that a page lists."""
 
 
-def _change_statement(settlement: SharedAccounts, tables: DatabaseReader, request: WebPageRequest) -> StatedBalance:
+def _change_statement(settlement: AccountLog, tables: DatabaseReader, request: WebPageRequest) -> StatedBalance:
     assert request.balance is not None
     balance = send_or_agree_to_statement(settlement, tables, request.balance, request.actor)
     step, partner, period = request.balance.step, request.balance.partner, request.balance.period
@@ -51,11 +52,11 @@ def _change_statement(settlement: SharedAccounts, tables: DatabaseReader, reques
     return balance
 
 
-def _change_dispute(settlement: SharedAccounts, tables: DatabaseReader, request: WebPageRequest) -> Dispute:
+def _change_dispute(settlement: AccountLog, tables: DatabaseReader, request: WebPageRequest) -> Dispute:
     claim, step, actor = request.claim, request.step, request.actor
     if claim is not None:
         dispute = open_dispute(
-            settlement,
+            require_shared(settlement, claim.partner),
             tables,
             claim.partner,
             parse_period_days(claim.period),
@@ -69,7 +70,12 @@ def _change_dispute(settlement: SharedAccounts, tables: DatabaseReader, request:
     else:
         assert step is not None
         dispute = answer_dispute(
-            settlement, request.dispute_id, step.step, amount=step.amount, comment=step.words, actor=actor
+            require_shared(settlement),
+            request.dispute_id,
+            step.step,
+            amount=step.amount,
+            comment=step.words,
+            actor=actor,
         )
     get_log("ledger-settle").info(
         "dispute step submitted from explorer", dispute=dispute.id, stage=dispute.stage, actor=actor
@@ -77,7 +83,7 @@ def _change_dispute(settlement: SharedAccounts, tables: DatabaseReader, request:
     return dispute
 
 
-def _correct(settlement: SharedAccounts, tables: DatabaseReader, request: WebPageRequest) -> list[CorrectionView]:
+def _correct(settlement: AccountLog, tables: DatabaseReader, request: WebPageRequest) -> list[CorrectionView]:
     """Send the corrections of a request, and return them once they are final."""
     correction = request.correction
     assert correction is not None
@@ -102,7 +108,7 @@ def _correct(settlement: SharedAccounts, tables: DatabaseReader, request: WebPag
 
 
 def reroute(
-    settlement: SharedAccounts, tables: DatabaseReader, agents: AgentQueries, request: WebPageRequest
+    settlement: AccountLog, tables: DatabaseReader, agents: AgentQueries, request: WebPageRequest
 ) -> ReroutingView:
     """Apply the current trunks to the calls of a period, or only count them."""
     assert request.reroute is not None
@@ -119,13 +125,20 @@ def reroute(
     return send_rerouting(settlement, found, reason=request.reroute.reason, actor=request.actor)
 
 
-def _change_note(settlement: SharedAccounts, _tables: DatabaseReader, request: WebPageRequest) -> NoteView:
+def _change_note(settlement: AccountLog, _tables: DatabaseReader, request: WebPageRequest) -> NoteView:
     note, step, actor = request.note, request.note_step, request.actor
     if step is not None:
-        return answer_note(settlement, request.partner, request.subject, step.step, amount=step.amount, actor=actor)
+        return answer_note(
+            require_shared(settlement, request.partner),
+            request.partner,
+            request.subject,
+            step.step,
+            amount=step.amount,
+            actor=actor,
+        )
     assert note is not None
     return propose_note(
-        settlement,
+        require_shared(settlement, note.partner),
         note.partner,
         request.days,
         kind=note.kind,
@@ -136,9 +149,10 @@ def _change_note(settlement: SharedAccounts, _tables: DatabaseReader, request: W
     )
 
 
-def _send_rates(settlement: SharedAccounts, tables: DatabaseReader, request: WebPageRequest) -> NoticeDetails:
+def _send_rates(log: AccountLog, tables: DatabaseReader, request: WebPageRequest) -> NoticeDetails:
     rates = request.rates
     assert rates is not None
+    settlement = require_shared(log, rates.partner)
     with uploaded_file(rates.file) as path:
         draft = draft_notice(
             settlement,
@@ -168,7 +182,7 @@ def uploaded_file(upload: Upload) -> Iterator[Path]:
             raise
 
 
-SIGNERS: Final[dict[str, Callable[[SharedAccounts, DatabaseReader, WebPageRequest], object]]] = {
+SIGNERS: Final[dict[str, Callable[[AccountLog, DatabaseReader, WebPageRequest], object]]] = {
     "state": _change_statement,
     "open": _change_dispute,
     "answer": _change_dispute,

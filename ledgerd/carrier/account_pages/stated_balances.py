@@ -13,7 +13,8 @@ from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.postings.entries import member_index
 from ledgerd.carrier.billing.postings.views import Approval, Payment
 from ledgerd.carrier.settlement.statements.approval import agree_to_statement
-from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.carrier.settlement.statements.shared_accounts import require_shared
+from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.carrier.statements.account_views import read_history
 from ledgerd.carrier.statements.statement_history import SentStatement
 from ledgerd.carrier.statements.statements import send_statement
@@ -62,13 +63,13 @@ class FoundStatement(msgspec.Struct, frozen=True):
     period: str
 
 
-def read_stated_balances(settlement: SharedAccounts, partner: str = "") -> list[StatedBalance]:
+def read_stated_balances(settlement: AccountLog, partner: str = "") -> list[StatedBalance]:
     """Return the balances with a partner, or with all partners, the latest period first."""
     balances = []
     for name in [partner] if partner else sorted(settlement.partners()):
-        periods, own = settlement.statements_with(name), member_index(settlement.member_id, name)
+        own = member_index(settlement.member_id, name)
         history = read_history(settlement, name, None)
-        for recorded in periods:
+        for recorded in history.periods:
             digests = (recorded.digests[own], recorded.digests[1 - own], recorded.agreed)
             sent = [history.find(digest) for digest in digests]
             # The chain records a week or a half month under its last day, so one entry may have several periods.
@@ -82,7 +83,7 @@ def read_stated_balances(settlement: SharedAccounts, partner: str = "") -> list[
 
 
 def send_or_agree_to_statement(
-    settlement: SharedAccounts, tables: DatabaseReader, request: BalanceRequest, actor: str
+    settlement: AccountLog, tables: DatabaseReader, request: BalanceRequest, actor: str
 ) -> StatedBalance:
     """Send our statement of a period, or agree to the partner's; return the balance after that. Raises LedgerError."""
     days = parse_period_days(request.period)
@@ -95,14 +96,16 @@ def send_or_agree_to_statement(
         force=request.force,
         missing=request.missing,
     )
-    sign = send_statement if request.step == "send" else agree_to_statement
-    sign(settlement, tables, request.partner, days, approval)
+    if request.step == "send":
+        send_statement(settlement, tables, request.partner, days, approval)
+    else:
+        agree_to_statement(require_shared(settlement, request.partner), tables, request.partner, days, approval)
     return next(
         each for each in read_stated_balances(settlement, request.partner) if each.period == format_period(days)
     )
 
 
-def find_digests(settlement: SharedAccounts, digits: str) -> list[FoundStatement]:
+def find_digests(settlement: AccountLog, digits: str) -> list[FoundStatement]:
     """Return the statements with all partners whose digest begins with these hexadecimal digits."""
     return [
         FoundStatement(sent.digest.hex(), partner, format_period(sent.days))

@@ -27,19 +27,19 @@ from ledgerd.base.runtime.keyfile import Token, read_tokens
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks, wait_for_event
 from ledgerd.base.runtime.ticks import until_tick_s
+from ledgerd.carrier.billing.journal.own_journal import JournalEntry
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
 from ledgerd.carrier.installation.mail_server import read_mail_server
-from ledgerd.carrier.installation.own_chains import (
-    OWN_SUFFIX,
-)
+from ledgerd.carrier.installation.own_chains import OWN_SUFFIX
 from ledgerd.carrier.installation.service_status import ServiceTask
 from ledgerd.carrier.partners.own_partners import found_own_chain
 from ledgerd.carrier.reconciliation.dead_calls import DeadCallFinder
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.router.trunk_changes import TrunkChange, TrunkChanges
+from ledgerd.carrier.service.account import RunningAccount
 from ledgerd.carrier.service.account_lag import AccountLag
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.chain_settings import read_platform, read_routing
@@ -141,9 +141,30 @@ class CarrierService:
         async with self._intake_lock, self.router.stepping:
             yield self.router
 
+    @property
+    def own_runner(self) -> ChainRunner | None:
+        """The carrier's chain; None until it has a partner without ledgerd."""
+        return self.chains.get(self.carrier.own_chain.name)
+
+    def accounts_with(self, partner: str) -> list[RunningAccount]:
+        """Return a partner's accounts. It has two if it joined a chain after being added by name."""
+        return [RunningAccount(partner, runner) for runner in self.chains.copy().values() if partner in runner.partners]
+
+    def own_account(self, partner: str) -> RunningAccount | None:
+        """Return a partner's account that is based on our records alone; None if it has none."""
+        return next((account for account in self.accounts_with(partner) if account.runner.accounts), None)
+
+    async def apply_step(self, account: RunningAccount, step: JournalEntry | None) -> None:
+        """Add any step to an own account's journal, and route all further calls accordingly. Raises StoreError."""
+        if step is not None:
+            await asyncio.to_thread(account.files.journal.append, step)
+        async with self.paused_router():
+            account.runner.read_accounts()
+            self.update_routes()
+
     def find_chain(self, name: str) -> tuple[ChainRunner | None, str]:
         """Return the open chain with a name, or the carrier's chain and the partner whose view has that name."""
-        own, partner = self.chains.get(self.carrier.own_chain.name), name.removesuffix(OWN_SUFFIX)
+        own, partner = self.own_runner, name.removesuffix(OWN_SUFFIX)
         if own is None or name in self.chains:
             return self.chains.get(name), ""
         if partner != name and partner in own.partners:

@@ -21,14 +21,13 @@ from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.spelling import suggest_name
-from ledgerd.carrier.account_pages.own_accounts_view import open_accounts
 from ledgerd.carrier.accounts.alert_texts import AlertDelivery
 from ledgerd.carrier.accounts.alerts import Webhook, read_webhook
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.service.settlement_settings import SettleSettings
-from ledgerd.carrier.settlement.messages.steps import Step
+from ledgerd.carrier.settlement.statements.shared_accounts import open_accounts
 from ledgerd.carrier.statements.files.timestamping import TimestampAuthority
 from ledgerd.carrier.trunks.trunks_file import read_declared_trunks, read_one_sided_calls, read_trunks
 from ledgerd.intake.agent.building.record_builder import genesis_rules
@@ -226,17 +225,15 @@ def settlement_settings(chain: Chain, node: Client, *, outbox: MailOutbox | None
         [node], keys.submit, chain_id=chain_id_of(chain.read_genesis()), member_id=carrier.name
     )
     limit = options.alert_over and format_amount(parse_amount(options.alert_over, f"{where}.alert_over"))
-    settlement = open_accounts(signer, signer, chain.settlement, keys.secret)
     return SettleSettings(
-        settlement=settlement,
+        settlement=open_accounts(signer, signer, chain.settlement, keys.secret),
         folder=chain.settlement,
         agents=[node.for_agent()],
         wait_ms=1000 * options.wait,
         alert_over=Decimal(limit) if limit else None,
         webhook=read_carrier_webhook(carrier),
         delivery=AlertDelivery(f"{carrier.page_url}chains/{chain.name}/", outbox),
-        # Only a person closes a period that no partner approves.
-        balances=options.balances if options.balances and settlement.allows(Step.APPROVE) else None,
+        balances=options.balances or None,
         tolerance=parse_amount(options.tolerance, f"{where}.tolerance"),
         govern_key=carrier.govern_key,
         keep_days=options.keep_days,

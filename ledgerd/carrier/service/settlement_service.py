@@ -37,7 +37,7 @@ from ledgerd.carrier.settlement.jobs.automatic_balances import AutomaticBalances
 from ledgerd.carrier.settlement.jobs.call_price_sender import CallPriceSender
 from ledgerd.carrier.settlement.jobs.dispute_alerts import send_dispute_alerts
 from ledgerd.carrier.settlement.jobs.matching_follower import MatchingFollower
-from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.carrier.settlement.statements.shared_accounts import Accounts, SharedAccounts
 from ledgerd.carrier.statements.files.timestamping import Timestamper
 from ledgerd.carrier.statements.issuer_keys import IssuerKeys
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
@@ -53,7 +53,7 @@ TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
 
 
-def retry_until_answered(open_: Callable[[], SharedAccounts]) -> SharedAccounts:
+def retry_until_answered(open_: Callable[[], Accounts]) -> Accounts:
     """Call ``open_`` until a node answers, and return the result. Raises LedgerError if the node refuses."""
     while True:
         try:
@@ -163,17 +163,18 @@ def _periodic_tasks(
     """Yield everything that the service does at intervals, besides following the chain."""
     following.progress.disk = disk = DiskMonitor(settings.folder)
     yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
-    if isinstance(following, MatchingFollower):
-        yield from _partner_tasks(settings, following, alerts)
+    if isinstance(settings.settlement, OwnAccountLog):
+        yield from _statement_tasks(settings, settings.settlement, following)
     else:
-        yield from _statement_tasks(settings, following)
+        assert isinstance(following, MatchingFollower)
+        yield from _partner_tasks(settings, settings.settlement, following, alerts)
 
 
 def _partner_tasks(
-    settings: SettleSettings, following: MatchingFollower, alerts: AlertSender
+    settings: SettleSettings, settlement: SharedAccounts, following: MatchingFollower, alerts: AlertSender
 ) -> Iterator[PeriodicTask]:
     """Yield the tasks that answer partners, and report their disputes and differences."""
-    settlement, tables, limit = settings.settlement, following.tables, settings.alert_over
+    tables, limit = following.tables, settings.alert_over
     undisputed_since: int | None = None
 
     def alert_disputes() -> None:
@@ -207,19 +208,20 @@ def _partner_tasks(
         yield PeriodicTask(balances.process_due_periods, 60.0, "balances: checking failed")
 
 
-def _statement_tasks(settings: SettleSettings, following: AccountFollower) -> Iterator[PeriodicTask]:
+def _statement_tasks(
+    settings: SettleSettings, settlement: OwnAccountLog, following: AccountFollower
+) -> Iterator[PeriodicTask]:
     """Yield the tasks that prepare the proofs of the accounts that are based on our records alone."""
-    settlement, keys = settings.settlement, IssuerKeys(settings.settlement, settings.govern_key)
+    keys = IssuerKeys(settlement, settings.govern_key)
 
     def journals() -> dict[str, OwnJournal]:
         partners = following.billing_zones() if following.caught_up.is_set() else ()
-        return {partner: journal for partner in partners if (journal := settlement.journal_of(partner)) is not None}
+        return {partner: settlement.journal_of(partner) for partner in partners}
 
     yield PeriodicTask(
         lambda: keys.endorse_active_keys(list(journals().values())), KEYS_INTERVAL_S, "settlement: reading calls failed"
     )
-    if isinstance(settlement, OwnAccountLog):
-        yield PeriodicTask(settlement.final_records.release_if_unused, 60.0, "settlement: reading calls failed")
+    yield PeriodicTask(settlement.final_records.release_if_unused, 60.0, "settlement: reading calls failed")
     if settings.timestamps is not None:
         following.stamper = stamper = Timestamper(settings.timestamps, following.tables, settlement)
         yield PeriodicTask(lambda: stamper.stamp_due(journals()), 2.0, "time stamps: request failed")

@@ -16,7 +16,7 @@ from ledgerd.carrier.billing.legs.agent_queries import FindDestinations
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
 from ledgerd.carrier.settlement.jobs.automatic_balances import BalancePeriod
 from ledgerd.carrier.settlement.jobs.matching_follower import MatchingFollower
-from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.carrier.settlement.statements.shared_accounts import Accounts
 from ledgerd.carrier.statements.files.timestamping import TimestampAuthority
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.intake.config.options import Address
@@ -30,7 +30,7 @@ POLL_INTERVAL_S: Final = 1.0
 class SettleSettings:
     """Settings of the settlement service."""
 
-    settlement: SharedAccounts
+    settlement: Accounts
     folder: Path
     agents: Sequence[Client]
     wait_ms: int

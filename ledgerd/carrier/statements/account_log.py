@@ -8,17 +8,17 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import Final
+from typing import ClassVar, Final
 
 from ledger.partner_references import ReferenceSecret
+from ledger.state_entries import DisputeState
 from ledgerd.carrier.billing.formats.account_parts import Correction, TimeShift
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent
 from ledgerd.carrier.billing.member_client import MemberClient
-from ledgerd.carrier.billing.postings.obstacles import (
-    find_overlap,
-)
+from ledgerd.carrier.billing.postings.obstacles import find_overlap
+from ledgerd.carrier.billing.postings.statement_form import StatementForm
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.carrier.billing.terms.correction_history import CorrectionHistory
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
@@ -32,6 +32,10 @@ SYNC_WAIT_S: Final = 20.0
 
 class AccountLog(MemberClient, ABC):
     """Reads the terms, corrections and statements of accounts, and adds corrections. Methods raise LedgerError."""
+
+    form: ClassVar[StatementForm]
+    is_private: ClassVar[bool] = False
+    """Whether the partners cannot read the steps, such as the reason for a correction."""
 
     @abstractmethod
     def partners(self) -> set[str]:
@@ -80,6 +84,14 @@ class AccountLog(MemberClient, ABC):
     @abstractmethod
     def journal_of(self, partner: str) -> OwnJournal | None:
         """Return the journal of an account; None if the chain has its steps."""
+
+    def has_agreed_terms(self, partner: str) -> bool:  # noqa: ARG002
+        """Return whether there is anything to bill by. An own account begins with its terms."""
+        return True
+
+    def disputes_with(self, partner: str) -> list[DisputeState]:  # noqa: ARG002
+        """Return the disputes that the chain has about an account."""
+        return []
 
     def list_terms(self, partner: str = "") -> list[PartnerTerms]:
         """Return each version of the terms with a partner, or with all partners, the earliest first."""

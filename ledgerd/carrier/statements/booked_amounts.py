@@ -124,7 +124,7 @@ def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[Clo
     books = books_at(present, closings, index, last_day)
 
     entries = []
-    if review.is_own_records:
+    if review.form.has_fees_and_notes:
         entries = _with_title(find_stated_entries(books, closings, index, partner, days), title)
     lines = [*review.lines, *(_line_of(entry, review) for entry in entries)]
     payments = {payment.currency: payment for payment in review.payments}
@@ -161,7 +161,7 @@ def _close_earlier_drafts(
     for draft in review.earlier_drafts:
         days = parse_period_days(draft.period)
         digest = draft.digest or draft.period
-        entries = find_billed_entries(books, review.partner, days, closings) if review.is_own_records else []
+        entries = find_billed_entries(books, review.partner, days, closings) if review.form.has_fees_and_notes else []
         entry_ids = tuple(entry.id for entry in list_fees_and_notes(books, entries))
         draft_periods = _make_periods(draft.lines, days, review.partner, digest)
         periods += (replace(period, entry_ids=entry_ids) for period in draft_periods)
@@ -255,7 +255,7 @@ def after_drafts(review: StatementReview, earlier: Sequence[StatementReview], bo
 
     Those bill the adjustments, the late fees, and the offsets for accepted invoices, which are not in the books yet.
     """
-    if not (earlier and review.is_own_records):
+    if not (earlier and review.form.has_fees_and_notes):
         return review
     billed = {line.reference for draft in earlier for line in draft.entry_lines}
     _, last_day = parse_period_days(review.period)

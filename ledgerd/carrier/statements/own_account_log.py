@@ -19,6 +19,7 @@ from ledgerd.carrier.billing.journal.own_journal import JournalEntry, OwnJournal
 from ledgerd.carrier.billing.journal.own_steps import ID_BYTES, RecordedCorrection, RecordedShift
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent
+from ledgerd.carrier.billing.postings.statement_form import OWN_FORM
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.carrier.billing.terms.correction_history import CorrectionHistory
 from ledgerd.carrier.billing.terms.own_account_terms import read_own_corrections, read_own_terms
@@ -33,6 +34,9 @@ from ledgerd.remote.governance import TransactionSubmitter
 
 class OwnAccountLog(AccountLog):
     """The own accounts in a settlement folder. The chain has only the records of their calls."""
+
+    form = OWN_FORM
+    is_private = True
 
     def __init__(
         self, signer: TransactionSubmitter, submit_signer: TransactionSubmitter, folder: Path, member_secret: bytes

@@ -6,8 +6,10 @@ Source: docs/settle/balances.md, "How calls are billed".
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from typing import ClassVar, NamedTuple
 
+from ledger.state_entries import PeriodStatementDigests
 from ledgerd.carrier.billing.formats.account_parts import StatementDetails
 from ledgerd.carrier.billing.formats.balance import statement_entries
 from ledgerd.carrier.billing.formats.comments import comment_text
@@ -64,9 +66,11 @@ class StatementHistory(ABC):
 
     Attributes:
         agreed: those that have closed their periods, in that order.
+        periods: the digests that each party has signed.
     """
 
     agreed: list[BilledStatement]
+    periods: Sequence[PeriodStatementDigests]
     is_own_records: ClassVar[bool] = False
 
     @abstractmethod
@@ -112,6 +116,7 @@ class ClosingHistory(StatementHistory):
                 )
                 self._signatures[digest] = Signature(own, "close", closing.actor, closing.time_ms, overrides)
         self.agreed = [sent.billed for sent in self._statements.values()]
+        self.periods = [PeriodStatementDigests(*each.days, [each.digest] * 2, each.digest) for each in self.agreed]
 
     def find(self, digest: bytes | None) -> SentStatement | None:
         """Return the statement with a digest; None if there is none."""

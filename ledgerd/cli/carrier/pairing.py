@@ -150,4 +150,4 @@ def _open_mailbox(chain: Chain, key: Path) -> None:
     options = SettlementOptions(
         chain.submit_key, chain.member_secret, key=key, folder=chain.settlement, node=[chain.api_url], token=token
     )
-    options.open(signs=True).publish_mailbox_key()
+    options.open_shared(signs=True).publish_mailbox_key()

@@ -12,7 +12,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.rating.periods import EPOCH, Calendar, format_day
 
 if TYPE_CHECKING:
-    from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+    from ledgerd.carrier.statements.account_log import AccountLog
 
 DAYS_AGO: Final = {"today": 0, "yesterday": 1}
 
@@ -36,11 +36,9 @@ def resolve_days(text: str, find_today: Callable[[], int] = today_in) -> str:
     return "..".join(format_day(today - DAYS_AGO[end.lower()]) if end.lower() in DAYS_AGO else end for end in ends)
 
 
-def billing_today(settlement: SettlementClient, partner: str) -> int:
+def billing_today(settlement: AccountLog, partner: str) -> int:
     """Return the present billing day with a partner, in the time zone of the agreement. Raises LedgerError."""
-    from ledgerd.carrier.settlement.agreements.rates import read_agreements
-
-    agreements = read_agreements(settlement, partner)
+    agreements = settlement.list_terms(partner)
     zones = tuple((each.first_day, "UTC" if each.billing is None else each.billing.zone) for each in agreements)
     return Calendar(zones).day_of(now_ms())
 

@@ -229,7 +229,7 @@ def carry_over(
         first_day = parse_period_days(first)[0] if first else None
         successor = SettlementOptions(
             chain.submit_key, chain.member_secret, folder=chain.settlement, node=[chain.api_url], token=token
-        ).open()
+        ).open_shared(partner)
         with (
             open_final_accounts(closed, [partner]) as (account,),
             ledgerd.Client(chain.api_url, token, retry_s=RETRY_S) as intake,

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from ledgerd.carrier.settlement.agreements.proposal import DraftOffer
     from ledgerd.carrier.settlement.messages.correspondence import Correspondence, ReceivedOffer
     from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
-    from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+    from ledgerd.carrier.settlement.statements.shared_accounts import Accounts, SharedAccounts
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on rates and terms.")
 
@@ -69,11 +69,11 @@ class SettlementOptions:
     token: Token = ""
     token_file: TokenFile = ""
 
-    def open(self, *, signs: bool = False) -> SharedAccounts:
+    def open(self, *, signs: bool = False) -> Accounts:
         """Return a client for this member. signs: whether it needs the govern key. Raises ConfigError."""
         from ledger.errors import ConfigError
         from ledgerd.base.runtime.keyfile import read_key, read_secret
-        from ledgerd.carrier.account_pages.own_accounts_view import open_accounts
+        from ledgerd.carrier.settlement.statements.shared_accounts import open_accounts
         from ledgerd.cli.common.options import make_clients
         from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
 
@@ -93,6 +93,12 @@ class SettlementOptions:
         submit_signer = TransactionSubmitter(clients, submit, member_id=member_id)
         govern_signer = TransactionSubmitter(clients, govern, member_id=member_id)
         return open_accounts(govern_signer, submit_signer, self.folder, read_secret(self.member_secret))
+
+    def open_shared(self, partner: str = "", *, signs: bool = False) -> SharedAccounts:
+        """Like ``open``, for a step that needs the partner. Raises ConfigError for an own account."""
+        from ledgerd.carrier.settlement.statements.shared_accounts import require_shared
+
+        return require_shared(self.open(signs=signs), partner)
 
     def find_home(self) -> Path:
         """Return the carrier's directory, in which the folder is ``chains/NAME/settlement``. Raises ConfigError."""
@@ -142,7 +148,7 @@ def mailbox(at: SettlementOptionsWithJson) -> None:
 
     Example: ledgerctl agreement mailbox
     """
-    settlement = at.open(signs=True)
+    settlement = at.open_shared(signs=True)
     is_new = settlement.publish_mailbox_key()
     _print_result(
         at,
@@ -209,7 +215,7 @@ def propose(
         holidays=tuple(holiday or ()),
         **asdict(billing),
     )
-    settlement = at.open(signs=True)
+    settlement = at.open_shared(member, signs=True)
     _send_offer(at, settlement, _draft_offer(settlement, member, terms, decks))
 
 
@@ -261,7 +267,7 @@ def accept(
     """
     from ledgerd.carrier.settlement.agreements.views import describe_charges, describe_offer
 
-    settlement = at.open(signs=True)
+    settlement = at.open_shared(member, signs=True)
     entry = settlement.accept_offer(member, terms)
     details = describe_offer(settlement, member, entry.terms.hex())
     _print_result(
@@ -286,7 +292,7 @@ def decline(
     """
     from ledgerd.carrier.settlement.agreements.offers import decline_offer
 
-    settlement = at.open()
+    settlement = at.open_shared(member)
     digest = decline_offer(settlement, member, terms, comment=words, actor="").hex()
     facts = {"member_id": settlement.member_id, "with": member, "declined": digest}
     _print_result(at, facts, f"Declined the offer from {member}, terms {digest[:16]}.")
@@ -298,7 +304,7 @@ def end(member: Partner, at: SettlementOptionsWithJson) -> None:
 
     Example: ledgerctl agreement end beta
     """
-    settlement = at.open(signs=True)
+    settlement = at.open_shared(member, signs=True)
     entry = settlement.end_agreement(member)
     _print_result(
         at,
@@ -320,13 +326,16 @@ def show(
     Example: ledgerctl agreement show beta
     """
     from ledgerd.base.runtime.count_format import format_count
+    from ledgerd.carrier.settlement.agreements.offer_history import read_offers
+    from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
     from ledgerd.cli.common.output import print_json
 
     settlement = at.open()
-    entry = settlement.update_reference_keys_with(member)
+    if isinstance(settlement, SharedAccounts):
+        settlement.update_reference_keys_with(member)
+    entry, mail = read_offers(settlement, member)
     if entry is None:
         settlement.check_member(member)
-    mail = settlement.correspondence(member)
     if save is not None:
         _save_prices(save, settlement.member_id, member, mail)
     if at.as_json:
@@ -413,7 +422,7 @@ def export_keys(
     from ledgerd.base.runtime.keyfile import write_private
     from ledgerd.carrier.settlement.agreements.key_transfer import export_link_keys
 
-    data, numbers = export_link_keys(at.open(), member)
+    data, numbers = export_link_keys(at.open_shared(member), member)
     write_private(file, data)
     typer.echo(f"Wrote the link keys of agreement {', '.join(map(str, numbers))} to {file}.")
     typer.echo(f"Send the file to {member}, then delete it.")
@@ -431,7 +440,7 @@ def import_keys(
     from ledgerd.base.runtime.keyfile import read_small_file
     from ledgerd.carrier.settlement.agreements.key_transfer import import_link_keys
 
-    numbers = import_link_keys(at.open(), member, read_small_file(file, "link key file"), where=str(file))
+    numbers = import_link_keys(at.open_shared(member), member, read_small_file(file, "link key file"), where=str(file))
     recovered = f"Recovered the link keys of agreement {', '.join(map(str, numbers))}."
     typer.echo(f"{recovered if numbers else 'You already have these link keys.'} You can now delete {file}.")
 
@@ -490,13 +499,13 @@ def _request_reference_key_deletion(
     """
     from ledger.errors import LedgerError
     from ledgerd.carrier.settlement.agreements.reference_key_deletion import request_reference_key_deletion
-    from ledgerd.carrier.settlement.messages.steps import Step
+    from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 
     asked, problems = list[str](), dict[str, str]()
     for partner in partners:
         try:
             # The partner of an own account has no keys.
-            if (settlement := at.open()).allows(Step.PROPOSE):
+            if isinstance(settlement := at.open(), SharedAccounts):
                 request_reference_key_deletion(settlement, partner, day)
                 asked.append(partner)
         except LedgerError as error:
@@ -531,7 +540,7 @@ def _print_result(at: SettlementOptionsWithJson, facts: dict[str, Any], *sentenc
         typer.echo(sentence)
 
 
-def _describe_link_file(settlement: SettlementClient) -> list[str]:
+def _describe_link_file(settlement: Accounts) -> list[str]:
     """Return what to do with the file of partner-reference keys; nothing in a carrier's directory."""
     links = settlement.key_store.links
     if (links.parent.parent / "chain.toml").exists():

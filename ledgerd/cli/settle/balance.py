@@ -20,7 +20,7 @@ from ledgerd.rating.periods import parse_period_days
 if TYPE_CHECKING:
     from ledgerd.carrier.billing.legs.call_database import DatabaseReader
     from ledgerd.carrier.billing.postings.views import Line, Obstacle, StatementReview
-    from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+    from ledgerd.carrier.settlement.statements.shared_accounts import Accounts
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Review, send and agree to the statement for a period.")
 
@@ -104,13 +104,12 @@ def _print_account(partner: str, at: SettlementOptionsWithJson) -> None:
     _warn_if_stalled(settlement)
 
 
-def _state_name(settlement: SharedAccounts, state: str) -> str:
-    from ledgerd.carrier.settlement.messages.steps import Step
+def _state_name(settlement: Accounts, state: str) -> str:
 
-    return "closed" if state == "agreed" and not settlement.allows(Step.APPROVE) else state
+    return settlement.form.final_state if state == "agreed" else state
 
 
-def _warn_if_stalled(settlement: SharedAccounts) -> None:
+def _warn_if_stalled(settlement: Accounts) -> None:
     from ledgerd.cli.common.formatting import format_time
 
     if settlement.signer.get("/v1/status")["sync"]["state"] in {"alone", "stalled"}:
@@ -180,7 +179,6 @@ def send(
     from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps, statement_lines
     from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Approval
     from ledgerd.carrier.billing.sums.account_calls import read_left_out
-    from ledgerd.carrier.settlement.messages.steps import Step
     from ledgerd.carrier.statements.account_log import read_notices
     from ledgerd.carrier.statements.account_views import review_statement
     from ledgerd.carrier.statements.statements import send_statement
@@ -196,7 +194,7 @@ def send(
         found = review_statement(settlement, tables, partner, days, ours=True)
         doubts = [gap for gap in found.gaps if gap.kind in {*DOUBT_KINDS, "unknown"}]
         gaps = [*doubts, *statement_gaps(sent.details), *read_left_out(tables, days)]
-    if settlement.allows(Step.APPROVE):
+    if settlement.form.needs_approval:
         done = "Sent to"
         next_step = f"{partner} can agree to it with:\n  ledgerctl statement agree {settlement.member_id} {period}"
     else:
@@ -237,7 +235,7 @@ def agree(
     approval = Approval(
         current_user(), digest, accept_difference, accept_unpriced, accept_unexplained, force, missing=accept_missing
     )
-    days, settlement = parse_period_days(period), at.open()
+    days, settlement = parse_period_days(period), at.open_shared(partner)
     with open_tables(at.folder, settlement) as tables, _naming_options():
         agreed = agree_to_statement(settlement, tables, partner, days, approval)
         gaps = [*agreed.remarks, *statement_gaps(agreed.details), *read_left_out(tables, days)]
@@ -395,7 +393,7 @@ def current_user() -> str:
 
 
 @contextmanager
-def open_tables(folder: Path, settlement: SharedAccounts | None = None) -> Iterator[DatabaseReader]:
+def open_tables(folder: Path, settlement: Accounts | None = None) -> Iterator[DatabaseReader]:
     """Open the database of ``ledger-settle run``, which may be running.
 
     settlement: wait until the service has read the blocks that are final now.

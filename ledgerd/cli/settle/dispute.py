@@ -72,7 +72,8 @@ def open_(
     from ledgerd.carrier.settlement.disputes.disputes import UNKNOWN_PRICES_HINT, open_dispute, select_claimable_calls
     from ledgerd.rating.periods import parse_period_days
 
-    days, choice, settlement = parse_period_days(period), CallFilter(outcome, destination, direction), at.open()
+    days, choice = parse_period_days(period), CallFilter(outcome, destination, direction)
+    settlement = at.open_shared(partner)
     with open_tables(at.folder, settlement) as tables:
         found = open_dispute(
             settlement, tables, partner, days, reason, choice, amount=amount, comment=comment, actor=current_user()
@@ -124,7 +125,7 @@ def show(
     from ledgerd.carrier.settlement.history.dispute_history import find_dispute
     from ledgerd.cli.common.output import print_json, print_rows
 
-    settlement = at.open()
+    settlement = at.open_shared()
     found = summarize_dispute(settlement.member_id, find_dispute(settlement, dispute_id))
     if not calls:
         _print_dispute(found, at)
@@ -209,7 +210,7 @@ def evidence(
     from ledgerd.carrier.settlement.history.dispute_history import find_dispute
     from ledgerd.cli.common.output import print_json, write_new_file
 
-    settlement = at.open()
+    settlement = at.open_shared()
     with open_tables(at.folder) as tables:
         found = make_evidence(settlement, tables, find_dispute(settlement, dispute_id), calls_max=most)
     write_new_file(str(file), encode_evidence(found), force=False, is_private=True)
@@ -236,20 +237,15 @@ def submit_award(
     from ledgerd.carrier.settlement.disputes.disputes import submit_award as submit
     from ledgerd.cli.common.output import read_file
 
-    _print_dispute(
-        submit(
-            at.open(), dispute_id, decode_award(read_file(str(award), bytes_max=AWARD_BYTES_MAX)), actor=current_user()
-        ),
-        at,
-    )
+    signed = decode_award(read_file(str(award), bytes_max=AWARD_BYTES_MAX))
+    _print_dispute(submit(at.open_shared(), dispute_id, signed, actor=current_user()), at)
 
 
 def _answer(dispute_id: str, at: SettlementOptionsWithJson, step: str, comment: str, amount: str = "") -> None:
     from ledgerd.carrier.settlement.disputes.disputes import answer_dispute
 
-    _print_dispute(
-        answer_dispute(at.open(), dispute_id, step, amount=amount, comment=comment, actor=current_user()), at
-    )
+    answered = answer_dispute(at.open_shared(), dispute_id, step, amount=amount, comment=comment, actor=current_user())
+    _print_dispute(answered, at)
 
 
 # -- what is shown -------------------------------------------------------------------------------------------------

@@ -110,15 +110,15 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     import msgspec
 
     from ledgerd.carrier.settlement.history.note_history import read_notes
-    from ledgerd.carrier.settlement.messages.steps import Step
+    from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
     from ledgerd.cli.common.output import print_json
 
     settlement = at.open()
     settlement.check_member(partner)
-    notes = read_notes(settlement, partner)
+    notes = read_notes(settlement, partner) if isinstance(settlement, SharedAccounts) else []
     if at.as_json:
         print_json(msgspec.to_builtins(notes))
-    elif not settlement.allows(Step.PROPOSE):
+    elif settlement.form.has_fees_and_notes:
         typer.echo(f"The notes with {partner} are in your books:\n  ledgerctl books show {partner}")
     else:
         _print_notes(notes)
@@ -134,7 +134,7 @@ def _issue(
     amount: str,
 ) -> None:
     from ledgerd.carrier.settlement.disputes.notes import propose_note
-    from ledgerd.carrier.settlement.messages.steps import Step
+    from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 
     days = None if period == NO_PERIOD else parse_period_days(period)
     entry = {"kind": f"{kind}_note", "partner": partner, "period": "" if days is None else period, "amount": amount}
@@ -142,7 +142,7 @@ def _issue(
         _enter_in_books(at, note, entry)
         return
     settlement = at.open()
-    if not settlement.allows(Step.PROPOSE):
+    if not isinstance(settlement, SharedAccounts):
         settlement.check_member(partner)
         _enter_in_books(at, note, entry)
         return
@@ -189,7 +189,7 @@ def _answer(
 ) -> None:
     from ledgerd.carrier.settlement.disputes.notes import answer_note
 
-    _print_note(answer_note(at.open(), partner, note_id, step, actor=current_user()), at)
+    _print_note(answer_note(at.open_shared(partner), partner, note_id, step, actor=current_user()), at)
 
 
 def _print_note(note: NoteView, at: SettlementOptionsWithJson) -> None:

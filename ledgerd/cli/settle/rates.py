@@ -47,7 +47,7 @@ def send(
     """
     from ledgerd.carrier.settlement.agreements.rates import describe_notice, draft_notice, send_notice
 
-    settlement = at.open()
+    settlement = at.open_shared(partner)
     draft = draft_notice(
         settlement,
         partner,

@@ -12,7 +12,7 @@ import fcntl
 import os
 import secrets
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +21,8 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import disk_errors, replace_file, sync_directory
 from ledgerd.carrier.accounts.corrections.corrections import ChangedRecord
+from ledgerd.carrier.statements.account_log import AccountLog
+from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.rating.periods import Days
 
 DIRECTORY: Final = "open-reroutings"
@@ -100,3 +102,10 @@ class OpenReroutings:
             yield
         finally:
             os.close(descriptor)
+
+
+def resumable(log: AccountLog, decision: OpenRerouting) -> AbstractContextManager[None]:
+    """Return a context for a decision's steps. The service completes interrupted ones of an own account."""
+    if isinstance(log, OwnAccountLog) and decision.calls:
+        return OpenReroutings(log.folder).carrying_out(decision)
+    return nullcontext()

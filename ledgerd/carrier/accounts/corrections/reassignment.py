@@ -8,7 +8,6 @@ Source: docs/settle/balances.md, "Correct your records".
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import nullcontext
 from itertools import islice
 from typing import NamedTuple
 
@@ -25,7 +24,7 @@ from ledgerd.carrier.accounts.corrections.corrections import (
     normalize_reason,
     send_changed_records,
 )
-from ledgerd.carrier.accounts.corrections.open_reroutings import OpenRerouting, OpenReroutings
+from ledgerd.carrier.accounts.corrections.open_reroutings import OpenRerouting, resumable
 from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
 from ledgerd.carrier.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
 from ledgerd.carrier.billing.legs.moved_calls import read_moved_records
@@ -34,7 +33,6 @@ from ledgerd.carrier.billing.legs.rereading import EARLY_MS
 from ledgerd.carrier.billing.postings.views import CorrectionView
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.statements.account_log import AccountLog
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.intake.vault.call_destinations import CALLS_MAX
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote.exported_chain import height_since, open_export
@@ -158,7 +156,7 @@ def send_reassignment(
         previous=previous,
         reassigned=list(records),
     )
-    with OpenReroutings(log.folder).carrying_out(decision) if isinstance(log, OwnAccountLog) else nullcontext():
+    with resumable(log, decision):
         return reassign_records(log, decision)
 
 

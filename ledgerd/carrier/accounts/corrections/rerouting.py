@@ -20,7 +20,7 @@ from ledger.partner_references import secret_at
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.accounts.corrections.corrections import ChangedRecord, check_size, normalize_reason, send_changes
-from ledgerd.carrier.accounts.corrections.open_reroutings import OpenRerouting, OpenReroutings
+from ledgerd.carrier.accounts.corrections.open_reroutings import OpenRerouting, resumable
 from ledgerd.carrier.accounts.corrections.reassignment import number_key_of, read_own_records
 from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
@@ -222,18 +222,13 @@ def preview_rerouting(log: AccountLog, found: Rerouting) -> ReroutingView:
 
 
 def send_rerouting(log: AccountLog, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
-    """Pass the withdrawn calls on to their new partners, and send the corrections. Raises LedgerError.
-
-    If this is interrupted for an own account, the carrier's service completes it.
-    """
+    """Pass the withdrawn calls on to their new partners, and send the corrections. Raises LedgerError."""
     normalize_reason(reason)
     calls = sum(map(len, found.changes.values())) + len(found.earlier)
-    if not (calls and isinstance(log, OwnAccountLog)):
-        return _take_steps(log, found, reason=reason, actor=actor)
     decision = OpenRerouting(
         partner=found.partner, days=found.days, reason=reason, actor=actor, began_ms=now_ms(), calls=calls
     )
-    with OpenReroutings(log.folder).carrying_out(decision):
+    with resumable(log, decision):
         return _take_steps(log, found, reason=reason, actor=actor)
 
 

@@ -11,6 +11,8 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from ledgerd.carrier.billing.postings.statement_form import StatementForm, form_of
+
 GapKind = Literal[
     "unpriced", "waiting", "unread", "no-partner", "streaming", "frozen", "direction", "reversed", "one-sided",
     "clock", "lrn", "unknown",
@@ -212,6 +214,11 @@ class StatementReview(msgspec.Struct, frozen=True):
     notices: list[str] = []
     """What to check about the sources of an open period's calls. This does not stop a signature."""
 
+    @property
+    def form(self) -> StatementForm:
+        """How its kind of account is billed."""
+        return form_of(is_own_records=self.is_own_records)
+
 
 class AccountPeriod(msgspec.Struct, frozen=True):
     """A period that has calls, a fee or a statement."""
@@ -326,6 +333,11 @@ class Account(msgspec.Struct, frozen=True):
     """Whether it is based on your records alone. Its closed periods have the state ``agreed``."""
     payment_days: int | None = None
     """For such an account, the number of days within which a statement is to be paid."""
+
+    @property
+    def form(self) -> StatementForm:
+        """How its kind of account is billed."""
+        return form_of(is_own_records=self.is_own_records)
 
 
 class PostedCall(NamedTuple):

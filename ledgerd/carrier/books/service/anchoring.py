@@ -91,7 +91,7 @@ class _CheckpointWriter:
         return steady_ms() >= self._round_ms
 
     async def _take_round(self) -> None:
-        runner = self._service.chains.get(self._service.carrier.own_chain.name)
+        runner = self._service.own_runner
         follower = None if runner is None or runner.running is None else runner.settlement.follower
         if follower is None or not follower.caught_up.is_set() or not isinstance(follower.settlement, OwnAccountLog):
             self._accounts = None

@@ -80,7 +80,7 @@ class MoneyKeeper:
 
     def _list_own_accounts(self) -> list[AccountFacts]:
         """Return the accounts whose statements list fees and notes. Those that have not been read yet are empty."""
-        own = self._service.chains.get(self._service.carrier.own_chain.name)
+        own = self._service.own_runner
         if own is None:
             return []
         reading = self._readings.get(own.chain.name)

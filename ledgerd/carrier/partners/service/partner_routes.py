@@ -36,7 +36,7 @@ from ledgerd.carrier.partners.service.rate_review.rated_numbers import (
 )
 from ledgerd.carrier.partners.service.rate_review.routes import EXAMPLE_DECK, PARTNER, NoticeDays, traffic_of
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.handover import cancel_handover, hand_over, own_runner_of
+from ledgerd.carrier.service.handover import cancel_handover, hand_over
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier.trunks.trunks_file import parse_trunk
 from ledgerd.rating.decks.deck_choices import DeckChoices, RateBy
@@ -220,22 +220,22 @@ async def post_resume(request: web.Request) -> HandoverState:
     """Cancel the handover of an account, after the offer was declined or has expired."""
     service, partner = request.app[SERVICE], request.match_info["partner"]
     service.tokens.require(request, "settle")
-    if (runner := own_runner_of(service, partner)) is None:
+    if (account := service.own_account(partner)) is None:
         raise NotFound("no partner with this name has an account based on your records alone", actual=partner)
     with as_invalid_input((ConfigError,)):
-        await asyncio.shield(cancel_handover(service, runner, partner))
+        await asyncio.shield(cancel_handover(service, account))
     return HandoverState(partner, None)
 
 
 async def post_handover(request: web.Request) -> web.Response:
     """End any account based on our records alone where an agreement begins. A chain's settlement asks for this."""
     service, body = request.app[SERVICE], await read_json(request, HandoverState)
-    if (runner := own_runner_of(service, body.partner)) is not None and body.from_ms is not None:
+    if (account := service.own_account(body.partner)) is not None and body.from_ms is not None:
         service.tokens.require(request, "settle")
         with as_invalid_input((ConfigError,)):
-            await asyncio.shield(hand_over(service, runner, body.partner, body.from_ms))
-    from_ms = None if runner is None else runner.handovers.get(body.partner)
-    return json_response(HandoverState(body.partner, from_ms, has_own_account=runner is not None))
+            await asyncio.shield(hand_over(service, account, body.from_ms))
+    from_ms = None if account is None else account.handover_ms
+    return json_response(HandoverState(body.partner, from_ms, has_own_account=account is not None))
 
 
 PARTNER_ROUTES: Final = (

@@ -43,7 +43,6 @@ from ledgerd.carrier.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.partners.rate_drafts import DIRECTIONS
 from ledgerd.carrier.partners.service.rate_review.routes import PARTNER
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.handover import own_runner_of, read_last_call
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
 from ledgerd.carrier.statements.booked_amounts import read_payment_days
 from ledgerd.carrier.trunks.trunks_file import delete_trunks, read_declared_trunks, write_trunks
@@ -103,11 +102,10 @@ class _Partner:
     """One partner's account in a running service. Methods raise LedgerError."""
 
     def __init__(self, service: CarrierService, name: str) -> None:
-        runner = own_runner_of(service, name)
-        if runner is None or runner.accounts is None:
+        if (running := service.own_account(name)) is None:
             raise NotFound("no partner with this name has an account based on your records alone", actual=name)
-        self._service, self._runner, self._name = service, runner, name
-        self._account = runner.accounts.of(name)
+        self._service, self._running, self._name = service, running, name
+        self._account = running.files
 
     def read(self) -> PartnerSettings:
         journal, (ours, theirs) = self._account.journal, self._read_currencies()
@@ -185,13 +183,13 @@ class _Partner:
         if self._account.journal.has_closed_period or has_entries or has_fee:
             what = "cannot remove a partner that has closed periods, payments, notes or fees"
             raise ConfigError(what, hint="Archive the partner instead")
-        if any(each is not self._runner and self._name in each.partners for each in self._service.chains.values()):
+        if len(self._service.accounts_with(self._name)) > 1:
             raise ConfigError(
                 "cannot remove a partner that shares a chain with you", hint="Archive this account instead"
             )
 
     async def _check_no_calls(self) -> None:
-        if await read_last_call(self._runner, self._name, is_answered=True) is not None:
+        if await self._running.read_last_call(is_answered=True) is not None:
             hint = (
                 "Give its trunks to the right partner and apply them to earlier calls, or archive the partner instead"
             )
@@ -207,11 +205,8 @@ class _Partner:
         (carrier.profiles_path / f"{self._name}.toml").unlink(missing_ok=True)
 
     async def _set_listing(self, listing: Listing) -> None:
-        if listing != self._account.journal.listing:
-            await asyncio.to_thread(self._account.journal.append, JournalEntry(now_ms(), listing=listing))
-        async with self._service.paused_router():
-            self._runner.read_accounts()
-            self._service.update_routes()
+        step = JournalEntry(now_ms(), listing=listing)
+        await self._service.apply_step(self._running, step if listing != self._account.journal.listing else None)
 
     def _find_start(self, change: PartnerChange) -> int:
         """Return the day from which a change of the terms applies."""
@@ -223,7 +218,7 @@ class _Partner:
         return find_next_period(journal, now_ms()) if is_next else find_first_open_day(journal)
 
     def _set_rounding(self, rounding: CallRounding, day: int, actor: str) -> None:
-        journal, schedule, chain = self._account.journal, self._account.schedule, self._runner.chain
+        journal, schedule, chain = self._account.journal, self._account.schedule, self._running.runner.chain
         with journal.changing():
             schedule.publish()
             PartnerProfile(self._service.carrier, self._name).forget_rounding()
@@ -238,7 +233,7 @@ class _Partner:
     def _set_calendar(self, change: PartnerChange, day: int, actor: str) -> None:
         if change.cycle is None and change.billing_timezone is None:
             return
-        journal, chain = self._account.journal, self._runner.chain
+        journal, chain = self._account.journal, self._running.runner.chain
         with journal.changing():
             present = read_present_terms(journal)
             zone = parse_billing_zone(ProposedTerms(billing_timezone=(change.billing_timezone or present.zone).strip()))
@@ -255,7 +250,7 @@ class _Partner:
         self._record(f"Changed the billing cycle to {terms.cycle} and the time zone to {zone}, from {format_day(day)}")
 
     def _set_currencies(self, change: PartnerChange, actor: str) -> None:
-        journal, schedule, chain = self._account.journal, self._account.schedule, self._runner.chain
+        journal, schedule, chain = self._account.journal, self._account.schedule, self._running.runner.chain
         with journal.changing():
             before, asked = self._read_currencies(), (change.currency, change.their_currency)
             given = zip(_CURRENCY_FIELDS, asked, before, strict=True)

@@ -23,6 +23,7 @@ from ledgerd.carrier.settlement.messages.correspondence import Correspondence
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents, ReferenceKeyDeletionNotice
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 
 STATED_DAYS_MAX: Final = 62
 """Number of days after which the chain accepts no more statements of a day."""
@@ -76,19 +77,13 @@ def reference_keys_deleted_before(mail: Correspondence, member: str) -> int:
 
 
 def find_unsettled_calls(
-    settlement: SettlementClient, partner: str, before_day: int, read: ReadLines, *, today: int
+    settlement: SettlementClient | OwnAccountLog, partner: str, before_day: int, read: ReadLines, *, today: int
 ) -> list[UnsettledCalls]:
     """Return the unsettled calls before a day, whose partner-reference keys are still needed. Raises LedgerError.
 
     Calls that are more than STATED_DAYS_MAX days old count as settled: the chain accepts no more statements of them.
     """
-    disputed = {state.statement for state in settlement.disputes_with(partner) if not is_over(state)}
-    statements, settled = settlement.correspondence(partner).statements, set[int]()
-    for entry in settlement.statements_with(partner):
-        if entry.agreed is not None and disputed.isdisjoint([entry.agreed, *entry.digests]):
-            # The chain has only the last day of a week or a range.
-            period = statements[entry.agreed].statement.period if entry.agreed in statements else entry
-            settled.update(range(period.first_day, period.last_day + 1))
+    settled = _read_settled_days(settlement, partner)
     first = min(
         (link.day for link in settlement.key_store.read_reference_keys() if link.member_id == partner),
         default=before_day,
@@ -103,6 +98,20 @@ def find_unsettled_calls(
         elif calls:
             found.append(UnsettledCalls(partner, day, day, calls))
     return found
+
+
+def _read_settled_days(log: SettlementClient | OwnAccountLog, partner: str) -> set[int]:
+    if isinstance(log, OwnAccountLog):
+        closed = log.read_statements(partner).periods
+        return {day for period in closed for day in range(period.first_day, period.last_day + 1)}
+    disputed = {state.statement for state in log.disputes_with(partner) if not is_over(state)}
+    statements, settled = log.correspondence(partner).statements, set[int]()
+    for entry in log.statements_with(partner):
+        if entry.agreed is not None and disputed.isdisjoint([entry.agreed, *entry.digests]):
+            # The chain has only the last day of a week or a range.
+            period = statements[entry.agreed].statement.period if entry.agreed in statements else entry
+            settled.update(range(period.first_day, period.last_day + 1))
+    return settled
 
 
 def delete_requested_reference_keys(settlement: SettlementClient, tables: DatabaseReader, time_ms: int) -> None:

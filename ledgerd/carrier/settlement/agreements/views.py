@@ -26,6 +26,7 @@ from ledgerd.carrier.billing.formats.account_parts import BillingTerms, default_
 from ledgerd.carrier.billing.formats.comments import comment_text
 from ledgerd.carrier.billing.formats.price_lists import rate_of
 from ledgerd.carrier.billing.terms.rate_views import RateView, rate_view
+from ledgerd.carrier.settlement.agreements.offer_history import read_offers
 from ledgerd.carrier.settlement.agreements.offered_decks import OfferedDeck, describe_agreed_conditions, offered_decks
 from ledgerd.carrier.settlement.agreements.offers import OfferState, offer_state
 from ledgerd.carrier.settlement.agreements.proposal import DraftOffer
@@ -33,6 +34,7 @@ from ledgerd.carrier.settlement.messages.agreement_terms import Terms
 from ledgerd.carrier.settlement.messages.correspondence import Correspondence, ReceivedOffer, offer_problem
 from ledgerd.carrier.settlement.messages.held_calls import oldest_held_ms
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.money import RATE_PLACES, format_amount
 from ledgerd.rating.periods import Cycle, format_day
@@ -145,31 +147,34 @@ class OfferDetails(msgspec.Struct, frozen=True):
     problem: str
 
 
-def list_agreements(settlement: SettlementClient, only: Collection[str] | None = None) -> list[PartnerAgreements]:
+def list_agreements(
+    log: SettlementClient | OwnAccountLog, only: Collection[str] | None = None
+) -> list[PartnerAgreements]:
     """Return the agreement and the offers with every other member of the chain, or only with some."""
-    correspondents, partners = settlement.partners(), []
-    members = {member["member_id"] for member in settlement.signer.get("/v1/members")["members"]}
-    for partner in sorted((members | correspondents) - {settlement.member_id} if only is None else only):
-        if settlement.find_damage(partner) is not None and only is None:
+    members = {member["member_id"] for member in log.signer.get("/v1/members")["members"]}
+    partners = []
+    for partner in sorted((members | log.partners()) - {log.member_id} if only is None else only):
+        if log.find_damage(partner) is not None and only is None:
             continue
-        entry = settlement.agreement_with(partner)
-        mail = settlement.correspondence(partner) if partner in correspondents else Correspondence([], {}, 0)
+        entry, mail = read_offers(log, partner)
         offers = [_summarize(partner, received, entry, mail) for received in reversed(mail.offers)]
-        has_mailbox = settlement.has_mailbox(partner)
-        held_ms = oldest_held_ms(settlement, partner) if has_mailbox else None
-        held_since = None if held_ms is None else format_day(held_ms // DAY_MS)
-        partners.append(PartnerAgreements(partner, has_mailbox, _summarize_agreement(entry), offers, held_since))
+        listed = PartnerAgreements(partner, has_mailbox=False, agreement=_summarize_agreement(entry), offers=offers)
+        if isinstance(log, SettlementClient) and log.has_mailbox(partner):
+            held_ms = oldest_held_ms(log, partner)
+            held_since = None if held_ms is None else format_day(held_ms // DAY_MS)
+            listed = msgspec.structs.replace(listed, has_mailbox=True, held_since=held_since)
+        partners.append(listed)
     return partners
 
 
-def describe_offer(settlement: SettlementClient, partner: str, offer_id: str) -> OfferDetails | None:
+def describe_offer(log: SettlementClient | OwnAccountLog, partner: str, offer_id: str) -> OfferDetails | None:
     """Return an offer between this member and a partner; None if there is no such offer."""
-    entry, mail = settlement.agreement_with(partner), settlement.correspondence(partner)
+    entry, mail = read_offers(log, partner)
     received = _find_offer(mail, entry, offer_id)
     if received is None:
         return None
     terms = received.offered.terms
-    decks = [describe_deck(deck) for deck in offered_decks(settlement.member_id, partner, received, mail)]
+    decks = [describe_deck(deck) for deck in offered_decks(log.member_id, partner, received, mail)]
     return OfferDetails(
         offer=_summarize(partner, received, entry, mail),
         terms=_describe_terms(terms, mail.billing_of(terms), received.offered.offer.disputes),
@@ -225,12 +230,12 @@ def describe_charges(details: OfferDetails) -> list[str]:
 
 
 def export_deck(
-    settlement: SettlementClient, partner: str, offer_id: str, charged_by: str, product: str = ""
+    log: SettlementClient | OwnAccountLog, partner: str, offer_id: str, charged_by: str, product: str = ""
 ) -> bytes | None:
     """Return what one carrier charges for a product in an offer, as CSV; None if there is no such deck."""
-    mail = settlement.correspondence(partner)
-    received = _find_offer(mail, settlement.agreement_with(partner), offer_id)
-    for deck in () if received is None else offered_decks(settlement.member_id, partner, received, mail):
+    entry, mail = read_offers(log, partner)
+    received = _find_offer(mail, entry, offer_id)
+    for deck in () if received is None else offered_decks(log.member_id, partner, received, mail):
         if (deck.charged_by, deck.product) == (charged_by, product) and not deck.missing:
             return _deck_file(deck, mail)
     return None

@@ -55,9 +55,10 @@ from ledgerd.carrier.settlement.messages.claims import (
 )
 from ledgerd.carrier.settlement.messages.correspondence import Correspondence
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents
-from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts, open_shared_account
+from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts, require_shared
 from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
 from ledgerd.carrier.settlement.statements.statement_messages import signed_step
+from ledgerd.carrier.statements.account_log import AccountLog, open_account
 from ledgerd.carrier.statements.account_state import find_unfinished
 from ledgerd.carrier.statements.refusals import raise_first
 from ledgerd.carrier.statements.statements import send_draft
@@ -143,12 +144,13 @@ def parse_reason(name: str) -> DisputeReason:
     return found
 
 
-def disputes_with(settlement: SharedAccounts, partner: str) -> list[Dispute]:
+def disputes_with(log: AccountLog, partner: str) -> list[Dispute]:
     """Return the disputes with a partner, the earliest first."""
-    return [summarize_dispute(settlement.member_id, case) for case in read_disputes(settlement, partner)]
+    cases = read_disputes(require_shared(log), partner) if log.disputes_with(partner) else []
+    return [summarize_dispute(log.member_id, case) for case in cases]
 
 
-def list_all_disputes(settlement: SharedAccounts) -> list[Dispute]:
+def list_all_disputes(settlement: AccountLog) -> list[Dispute]:
     """Return the disputes with all partners."""
     return [one for partner in sorted(settlement.partners()) for one in disputes_with(settlement, partner)]
 
@@ -172,7 +174,8 @@ def open_dispute(
     difference in money of all these calls. A claim that is not about single calls needs an amount. Raises LedgerError.
     """
     why, words = parse_reason(reason), normalize_comment(comment)
-    with open_shared_account(settlement, tables, partner) as account:
+    with open_account(settlement, tables, partner) as account:
+        assert isinstance(account, SharedAccountState)
         raise_first(account.find_timing_obstacles(days))
         _check_dispute_limit(account.cases, settlement.member_id)
         calls, unpriced = list[DisputedCall](), 0

@@ -11,6 +11,7 @@ from ledgerd.carrier.billing.postings.views import StatementReview
 from ledgerd.carrier.settlement.disputes.disputes import disputes_with
 from ledgerd.carrier.settlement.history.note_history import read_notes
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.carrier.statements.files.statement_rows import (
     SignedRow,
     describe_payments,
@@ -29,15 +30,18 @@ _STEPS: Final = {
 }
 
 
-def read_signatures(settlement: SharedAccounts, review: StatementReview) -> list[SignedRow]:
+def read_signatures(settlement: AccountLog, review: StatementReview) -> list[SignedRow]:
     """Return the signed steps of the disputes and notes on a statement, followed by those of the statement itself."""
-    references, rows = {line.reference for line in review.lines} - {""}, list[SignedRow]()
-    for dispute in disputes_with(settlement, review.partner) if references else ():
+    references = {line.reference for line in review.lines} - {""}
+    if not references or not isinstance(settlement, SharedAccounts):
+        return statement_signatures(review)
+    rows = []
+    for dispute in disputes_with(settlement, review.partner):
         for step in dispute.course if dispute.id in references else ():
             amount = dispute.result if step.step == "accept" else step.amount
             text, money = f"{_STEPS[step.step]} dispute {dispute.id[:8]}", f"{amount} {dispute.currency}"
             rows.append(SignedRow(step.time_ms, step.by, step.actor, text, money if amount else "", []))
-    for note in read_notes(settlement, review.partner) if references else ():
+    for note in read_notes(settlement, review.partner):
         for each in note.signatures if note.id in references else ():
             text = f"{_STEPS[each.step]} note {note.id[:8]}"
             rows.append(SignedRow(each.time_ms, each.member, each.actor, text, describe_payments([note.payment]), []))

@@ -45,7 +45,7 @@ class SharedStatements(StatementHistory):
         events: Sequence[ChainEvent] = (),
     ) -> None:
         """periods: the chain's state. events: the transactions with this partner."""
-        self._members, self._mail, self._periods = members, mail, periods
+        self._members, self._mail, self.periods = members, mail, periods
         named, agreed = dict[tuple[Days, str], bytes](), dict[bytes, Days]()
         self.last_agreed_height = 0
         for event in (event for event in events if event.kind == Kind.STATEMENT):
@@ -80,7 +80,7 @@ class SharedStatements(StatementHistory):
     def pending(self, side: Side) -> dict[Days, SentStatement]:
         """Return by period the statements that one carrier has made and signed, and the other has not."""
         found = {}
-        for period in self._periods:
+        for period in self.periods:
             sent = self.find(period.digests[side])
             if sent is None or sent.digest in {period.agreed, period.digests[other_side(side)]}:
                 continue
@@ -90,7 +90,7 @@ class SharedStatements(StatementHistory):
 
     def find_disputable(self, days: Days) -> bytes | None:
         """Return the digest of the statement that a dispute about a period names; None if the chain has none."""
-        named = [self.find(digest) for period in self._periods for digest in (*period.digests, period.agreed)]
+        named = [self.find(digest) for period in self.periods for digest in (*period.digests, period.agreed)]
         agreed = {statement.digest for statement in self.agreed}
         fitting = [
             sent

@@ -9,7 +9,7 @@ import copy
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, ClassVar, Self
+from typing import Any, Self
 
 import msgspec
 
@@ -48,7 +48,6 @@ from ledgerd.carrier.settlement.messages.encrypted_messages import (
 )
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.settlement.messages.partner_messages import ProductDecks
-from ledgerd.carrier.settlement.messages.steps import Step, step_not_allowed
 from ledgerd.rating.periods import Calendar
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter
@@ -59,12 +58,10 @@ class SettlementClient(MemberClient):
 
     Attributes:
         key_store: also has the private keys for messages and agreements.
-        steps: those that the accounts allow.
         chain: reads and sends the messages and transactions.
     """
 
     key_store: KeyStore
-    steps: ClassVar[frozenset[Step]] = frozenset(Step)
 
     def __init__(
         self, signer: TransactionSubmitter, submit_signer: TransactionSubmitter, folder: Path, member_secret: bytes
@@ -80,15 +77,6 @@ class SettlementClient(MemberClient):
         client = copy.copy(self)
         client.signer = signer
         return client
-
-    def allows(self, step: Step) -> bool:
-        """Return whether the accounts allow a step."""
-        return step in self.steps
-
-    def require(self, step: Step, partner: str) -> None:
-        """Raise ConfigError unless the accounts allow a step."""
-        if not self.allows(step):
-            raise step_not_allowed(partner)
 
     def partners(self) -> set[str]:
         """Return the partners with which there are messages."""
@@ -116,7 +104,6 @@ class SettlementClient(MemberClient):
 
     def send_messages(self, partner: str, contents: Sequence[MessageContents]) -> list[bytes]:
         """Send messages in order, and return their IDs once they are final."""
-        self.require(Step.PROPOSE, partner)
         return self.chain.send_messages(partner, contents)
 
     def submit_statement(self, payload: StatementDigest) -> None:
@@ -137,7 +124,6 @@ class SettlementClient(MemberClient):
 
         Returns False if such a key is already published, and we have its private key.
         """
-        self.require(Step.OFFER, "the partner")
         present = self.chain.state_entry(f"mailbox/{self.member_id}", MailboxEntry)
         keys = self.key_store.mailboxes
         if present is not None and any(key.public_key == present.public_key for key in keys):
@@ -165,7 +151,6 @@ class SettlementClient(MemberClient):
         products: for terms of version 3. Raises ConfigError, ApiFault.
         """
         self.check_member(partner)
-        self.require(Step.OFFER, partner)
         if any(conditions is not None for _, conditions in price_lists):
             self._check_chain_supports_origins()
         self.publish_mailbox_key()
@@ -276,7 +261,6 @@ class SettlementClient(MemberClient):
         if entry is None or entry.last_day is not None:
             self.check_member(partner)
             raise ConfigError("there is no agreement with this member", where=partner, hint="No action is needed")
-        self.require(Step.OFFER, partner)
         self.chain.submit_transaction(self.signer, Kind.AGREEMENT, Agreement(partner, None))
         ended = self.update_reference_keys_with(partner)
         assert ended is not None
@@ -284,7 +268,6 @@ class SettlementClient(MemberClient):
 
     def submit_dispute_step(self, payload: DisputeStep) -> bytes:
         """Submit a step in a dispute; return its transaction id once it is final."""
-        self.require(Step.DISPUTE, payload.member_id)
         return self.chain.submit_transaction(self.submit_signer, Kind.DISPUTE, payload)
 
     def disputes_with(self, partner: str) -> list[DisputeState]:

@@ -5,34 +5,41 @@ Source: docs/settle/partners.md.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
 
 from msgspec.structs import replace
 
+from ledger.errors import ConfigError
 from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import pair_of
 from ledgerd.carrier.billing.formats.account_parts import Correction, CorrectionKind, TimeShift
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent
+from ledgerd.carrier.billing.postings.statement_form import AGREED_FORM
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.carrier.billing.terms.correction_history import CorrectionHistory
+from ledgerd.carrier.installation.own_chains import keeps_own_accounts
 from ledgerd.carrier.settlement.agreements.terms_reader import read_agreed_terms, update_keys_and_read_terms
 from ledgerd.carrier.settlement.history.shared_corrections import SharedCorrections
 from ledgerd.carrier.settlement.history.shared_statements import SharedStatements
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
-from ledgerd.carrier.settlement.messages.steps import step_not_allowed
 from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
-from ledgerd.carrier.statements.account_log import AccountLog, open_account
+from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.carrier.statements.account_state import AccountState
+from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.statements.statement_history import StatementHistory
 from ledgerd.carrier.statements.unshifted_calls import refuse_held_calls
+from ledgerd.remote.governance import TransactionSubmitter
 
 
 class SharedAccounts(SettlementClient, AccountLog):
     """A settlement client that also reads its accounts for billing."""
+
+    form = AGREED_FORM
 
     def read_terms(self, links: Sequence[ReferenceSecret], events: Sequence[ChainEvent] = ()) -> AgreedTerms:
         """Return the terms of the agreements whose link keys are in ``links``."""
@@ -69,6 +76,10 @@ class SharedAccounts(SettlementClient, AccountLog):
         """Return an account with its final messages, and the calls of a snapshot."""
         return SharedAccountState(self, tables, partner, final_height)
 
+    def has_agreed_terms(self, partner: str) -> bool:
+        """Return whether there has been an agreement with a partner."""
+        return self.agreement_with(partner) is not None
+
     def changing(self, partner: str) -> AbstractContextManager[None]:  # noqa: ARG002
         """Return no lock, because the chain orders the steps."""
         return nullcontext()
@@ -82,19 +93,31 @@ class SharedAccounts(SettlementClient, AccountLog):
         return None
 
 
+Accounts = SharedAccounts | OwnAccountLog
+
+
+def open_accounts(
+    signer: TransactionSubmitter, submit_signer: TransactionSubmitter, folder: Path, member_secret: bytes
+) -> Accounts:
+    """Return the accounts of any settlement folder. Raises LedgerError."""
+    kind = OwnAccountLog if keeps_own_accounts(folder) else SharedAccounts
+    return kind(signer, submit_signer, folder, member_secret)
+
+
+def require_shared(log: AccountLog, partner: str = "") -> SharedAccounts:
+    """Return the accounts for a step that needs the partner. Raises ConfigError if they are own accounts."""
+    if isinstance(log, SharedAccounts):
+        return log
+    if partner:
+        log.check_member(partner)
+    raise ConfigError(
+        f"this step needs a response from {partner or 'the partner'}, whose account is based on your records alone",
+        hint="Correct the calls, change the rates, or enter a note on the statement of account instead",
+    )
+
+
 def _as_sent(correction: Correction) -> Correction:
     """Return a correction for a partner. The protocol requires 0 where a journal keeps a withdrawn call's duration."""
     if correction.kind is not CorrectionKind.WITHDRAW:
         return correction
     return replace(correction, records=[replace(record, value=0) for record in correction.records])
-
-
-@contextmanager
-def open_shared_account(
-    settlement: SharedAccounts, tables: DatabaseReader, partner: str
-) -> Iterator[SharedAccountState]:
-    """Like ``open_account``, for a step that needs the partner. Raises ConfigError for an own account."""
-    with open_account(settlement, tables, partner) as account:
-        if not isinstance(account, SharedAccountState):
-            raise step_not_allowed(partner)
-        yield account

@@ -42,7 +42,6 @@ from ledgerd.carrier.sources.service.import_progress import format_file_id, is_s
 from ledgerd.carrier.sources.service.running_imports import RunningImports, describe_failure
 from ledgerd.carrier.sources.service.undone_records import FoundSide, RecordFinder, follower_of
 from ledgerd.carrier.statements.account_log import open_account
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
 
 POLL_S: Final = 0.5
@@ -286,7 +285,7 @@ def _withdraw_from(runners: Mapping[str, ChainRunner], records: list[UndoneRecor
     withdrawn = {name for name, each in amendments.items() if each.talk_ms == 0 and not each.moved_talk_ms}
     changed = [ChangedRecord(each.place, each.setup_ms, 0) for each in records if (True, each.place) not in withdrawn]
     changed.sort(key=lambda record: record.start_ms)
-    reason = undo.reason if isinstance(log, OwnAccountLog) else REASON_FOR_PARTNERS
+    reason = undo.reason if log.is_private else REASON_FOR_PARTNERS
     for first in range(0, len(changed), RECORDS_MAX):
         part = changed[first : first + RECORDS_MAX]
         send_changed_records(log, partner, part, CorrectionKind.WITHDRAW, reason=reason, actor=undo.actor)

@@ -68,7 +68,7 @@ def render_balance_pdf(
     details = details or PdfDetails(BookedStatement(review), "", (), ())
     booked = details.booked
     # A company's details begin with its name. The partner of an own account has a display name instead.
-    named = [review.made_by] if review.is_own_records else names
+    named = names if review.form.needs_approval else [review.made_by]
     titles = {member: names[member].partition("\n")[0] or member for member in named}
     booked = booked._replace(titles={**booked.titles, **titles})
     texts = [
@@ -86,7 +86,7 @@ def render_balance_pdf(
         page.begin([] if review.state == "draft" else _describe_proof(booked, signatures, chain_id))
         _write_head(page, booked, names, details.number)
         _write_summary(page, review, details._replace(booked=booked))
-        if signatures and not review.is_own_records:
+        if signatures and review.form.needs_approval:
             _write_signatures(page, [_with_titles(row, booked) for row in signatures])
         if details.charges and page.file.page_no() == 1:
             page.begin()
@@ -136,19 +136,19 @@ def _write_head(page: Page, booked: BookedStatement, names: Mapping[str, str], n
     if review.state == "agreed" and signed_ms:
         dates = f"Issued on {datetime.fromtimestamp(signed_ms // 1000, UTC):%Y-%m-%d}. {dates}"
     page.row([dates], size=10)
-    if review.state != "agreed" or not review.is_own_records:
+    if review.state != "agreed" or review.form.needs_approval:
         colour = GOOD if review.state == "agreed" else WARN
         page.row([describe_state(_titled(review, booked))], is_bold=True, colour=colour)
     for obstacle in review.obstacles if review.state == "agreed" else ():
         warning = obstacle.hint if obstacle.code == "supersedes" else "Do not pay"
         page.row([f"{warning}: {obstacle.text}."], is_bold=True, colour=WARN)
     page.file.ln(3)
-    members = [review.made_by, review.partner] if review.is_own_records else sorted(names)
-    titles = (
-        [f"From {booked.title_of(members[0])}", f"To {booked.title_of(members[1])}"]
-        if review.is_own_records
-        else list(map(booked.title_of, members))
-    )
+    if review.form.needs_approval:
+        members = sorted(names)
+        titles = list(map(booked.title_of, members))
+    else:
+        members = [review.made_by, review.partner]
+        titles = [f"From {booked.title_of(review.made_by)}", f"To {booked.title_of(review.partner)}"]
     page.row(titles, _PARTIES, size=11, is_bold=True, has_rule=True)
     addresses = [_without_name(names[member], {member, booked.title_of(member)}) for member in members]
     if any(addresses):
@@ -163,21 +163,12 @@ def _without_name(address: str, names: Collection[str]) -> str:
 
 def _describe_proof(booked: BookedStatement, signatures: Sequence[SignedRow], chain_id: bytes) -> list[str]:
     """Return the footer of the first page. It has no amount, which a reader could mistake for the one to pay."""
-    review, issuer = booked.review, booked.title_of(booked.review.made_by)
-    text = (
-        f"Each carrier has this statement in its own ledgerd. To verify it, open the statement for {review.period} "
-        "there, and compare its lines and its digest. The signatures cover the total and its lines. "
-        "Everything else comes from the records of the carrier that produced this PDF."
-    )
-    if review.is_own_records:
-        closed = (" ".join(filter(None, [_format_time(row), row.actor and f"by {row.actor}"])) for row in signatures)
-        text = (
-            f"Based on the records of {issuer} alone. Closed (UTC): {'; '.join(closed)}. "
-            f"{issuer} can give you this statement as a signed ZIP file with every call. To check its signature "
-            "and prices, drop the file on ledgerd's offline verification page, or give it to ledger-verify."
-        )
-        if any(line.causes == [ENTRY] for line in review.lines):
-            text += " That check covers the calls, but not fees and notes."
+    review = booked.review
+    closed = (" ".join(filter(None, [_format_time(row), row.actor and f"by {row.actor}"])) for row in signatures)
+    issuer = booked.title_of(review.made_by)
+    text = review.form.proof.format(period=review.period, issuer=issuer, closed="; ".join(closed))
+    if any(line.causes == [ENTRY] for line in review.lines):
+        text += " That check covers the calls, but not fees and notes."
     return [text, f"Digest {review.digest}", f"Chain {chain_id.hex()}"]
 
 

@@ -99,14 +99,16 @@ def _list_rows(
     calls: Mapping[str, ChargedCall], log: AccountLog, agents: AgentQueries, partner: str
 ) -> Iterator[tuple[object, ...]]:
     yield COLUMNS
-    records, is_own_account = _read_records(log, partner, calls), log.journal_of(partner) is not None
+    records = _read_records(log, partner, calls)
     while batch := dict(islice(records, CALLS_MAX)):
         keys = [record.key.hex() for record in batch.values()]
         for (place, record), parties in zip(batch.items(), agents.look_up_all_parties(partner, keys), strict=True):
             private = map(_as_cell, (parties.call_id, parties.caller, parties.callee))
             *cells, start_ms = calls[place]
             # On a private chain, the statement may have the partner's clock instead.
-            shift_ms = MINUTE_MS * round((start_ms - record.setup_ms) / MINUTE_MS) if is_own_account else 0
+            shift_ms = (
+                0 if log.form.has_partner_records else MINUTE_MS * round((start_ms - record.setup_ms) / MINUTE_MS)
+            )
             times = (_format_time(each + shift_ms) for each in (record.setup_ms, record.answer_ms or record.setup_ms))
             yield *private, *times, *cells
 

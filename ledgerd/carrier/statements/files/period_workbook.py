@@ -41,8 +41,6 @@ CALLS_MAX: Final = 100_000
 UNKNOWN: Final = "unknown"
 CURRENT: Final = "current records"
 CURRENT_AFTER_CLOSING: Final = "current records, which may differ from the signed statement"
-CLOSED: Final = "closed statement"
-AGREED: Final = "statement agreed by both carriers"
 LINES: Final = (
     *("partner", "period", "state", "line", "charged_by", "calls", "minutes", "amount", "currency"),
     "statement",
@@ -70,7 +68,6 @@ def render_period_workbook(
     import xlsxwriter
 
     balances, file = read_balances_by_partner(tables, days, partner), BytesIO()
-    is_own_records = any(review.is_own_records for review, _ in statements)
     with_books = [add_booked_amounts(review, log.journal_of(review.partner)) for review, _ in statements]
     booked = [each.review for each in with_books]
     titles = {name: title for each in with_books for name, title in each.titles.items()}
@@ -102,8 +99,8 @@ def render_period_workbook(
             ("Differences", CALLS, map(_call_row, calls.differences), set[str]()),
         ):
             bases = dict.fromkeys(agreed, CURRENT_AFTER_CLOSING)
-            bases |= dict.fromkeys(fixed, CLOSED if is_own_records else AGREED)
-            shown = _without_partner_cells(columns, rows) if is_own_records else rows
+            bases |= dict.fromkeys(fixed, log.form.basis)
+            shown = rows if log.form.has_partner_records else _without_partner_cells(columns, rows)
             heads = (*columns, "basis")
             write_sheet(book, title, heads, _with_titles(heads, _with_cell(columns, shown, bases, CURRENT), titles))
             book.worksheets()[-1].set_column(len(columns), len(columns), len(CURRENT_AFTER_CLOSING))
@@ -189,7 +186,7 @@ def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:
 
 
 def _has_own_adjustments(review: StatementReview) -> bool:
-    return review.is_own_records and any(line.causes != ["calls"] for line in review.lines)
+    return review.form.has_fees_and_notes and any(line.causes != ["calls"] for line in review.lines)
 
 
 def _stated_balance_rows(review: StatementReview) -> Iterable[Sequence[Any]]:

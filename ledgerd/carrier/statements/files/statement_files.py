@@ -134,7 +134,7 @@ def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]
         else:
             if not call.is_late and call.price is not None and payment is not None:
                 amount = signed_amount(call.price, call.charged_by, payment)
-            yield _call_row(call, key, amount) | (_NO_PARTNER_RECORD if review.is_own_records else {})
+            yield _call_row(call, key, amount) | ({} if review.form.has_partner_records else _NO_PARTNER_RECORD)
         remaining[key] -= amount
     for line in review.lines:
         key = _Charges(line.period, line.charged_by, line.currency)

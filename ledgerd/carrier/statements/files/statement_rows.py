@@ -13,12 +13,6 @@ from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.postings.views import AccountPeriod, Line, Payment, StatementReview
 from ledgerd.carrier.statements.closed_files import format_agreed_number, format_own_number, read_closed_statement
 
-STATES: Final = {
-    "draft": "Draft: not sent",
-    "sent": "Sent: not agreed yet",
-    "received": "Received: not agreed yet",
-    "agreed": "Agreed by both carriers",
-}
 _STEPS: Final = {"send": "Sent the statement", "agree": "Approved the statement", "close": "Closed the period"}
 
 
@@ -53,9 +47,7 @@ def read_number(journal: OwnJournal | None, partner: str, statement: StatementRe
 
 def describe_state(review: StatementReview) -> str:
     """Return who stands behind a statement."""
-    if review.is_own_records:
-        return f"{'Closed' if review.state == 'agreed' else 'Draft'}: based on the records of {review.made_by} alone"
-    return STATES[review.state]
+    return review.form.states[review.state].format(issuer=review.made_by)
 
 
 def line_rows(review: StatementReview, payment: Payment) -> list[LineRow]:

@@ -118,7 +118,7 @@ class _ChainCloser:
             due = [each for each in periods if each.last_day <= last_day and each.state not in {"agreed", "superseded"}]
             for period in due or _find_period_for_late_items(account, books, last_day):
                 outcome = self._close(account.partner, period, books, is_awaiting_partner=is_awaiting_partner)
-                would_be_sent = outcome.state == "ready" and not account.is_own_records
+                would_be_sent = outcome.state == "ready" and account.form.needs_approval
                 is_awaiting_partner |= outcome.state == "sent" or would_be_sent
                 if due or outcome.obstacles != [EMPTY_PERIOD]:
                     report.periods.append(outcome)
@@ -159,7 +159,7 @@ class _ChainCloser:
         except LedgerError as error:
             self._add_causes(name, [Obstacle("damaged", error.what)], None)
             return replace(blocked, obstacles=[error.what])
-        return replace(blocked, state="closed" if review.is_own_records else "sent", payments=review.payments)
+        return replace(blocked, state="sent" if review.form.needs_approval else "closed", payments=review.payments)
 
     def _review(self, partner: str, period: AccountPeriod, *, is_in_order: bool = False) -> StatementReview:
         """Return a statement once the accounts have caught up. If they do not, further periods do not wait again."""
@@ -185,7 +185,7 @@ class _ChainCloser:
 def _find_period_for_late_items(account: Account, books: CarrierBooks, last_day: str) -> list[AccountPeriod]:
     """Return the last period that has ended, if it has no calls but may bill changes to closed periods."""
     issued = (entry for entry in books.entries.values() if (entry.partner, entry.creditor) == (account.partner, "us"))
-    if not account.adjustments and not (account.is_own_records and any(issued)):
+    if not account.adjustments and not (account.form.has_fees_and_notes and any(issued)):
         return []
     following_day = min(parse_period_days(last_day)[0] + 1, now_ms() // DAY_MS)
     first_day, _ = period_of(following_day, cast("Cycle", account.cycle))

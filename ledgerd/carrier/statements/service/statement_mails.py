@@ -183,7 +183,7 @@ async def post_statement_mails(request: web.Request) -> StatementMails:
     with as_invalid_input():
         if service.outbox is None:
             raise ConfigError("no mail server is configured", hint="Ask your operator to set up e-mail")
-    if (runner := service.chains.get(service.carrier.own_chain.name)) is None:
+    if (runner := service.own_runner) is None:
         return StatementMails([], [])
     if (pages := runner.settlement.pages) is None or runner.accounts is None:
         raise ServiceDown("the accounts are not available yet", hint="Retry in a few seconds")

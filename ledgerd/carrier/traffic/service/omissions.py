@@ -42,7 +42,7 @@ def _count_unrecorded(service: CarrierService, days: Days, router: Router) -> in
 def _find_dropped(service: CarrierService, days: Days) -> list[Omission]:
     import duckdb
 
-    runner = service.chains.get(service.carrier.own_chain.name)
+    runner = service.own_runner
     if runner is not None and (follower := runner.settlement.follower) is not None:
         with suppress(duckdb.Error):
             query = "SELECT max(day) FROM book.dropped_day WHERE day BETWEEN ? AND ?"

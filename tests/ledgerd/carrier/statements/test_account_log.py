@@ -1,12 +1,12 @@
 """An account bills the same amounts on a chain and in the books."""
 
-from contextlib import closing, nullcontext
+from contextlib import closing
 
 import pytest
 
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.carrier.settlement.disputes.notes import propose_note
-from ledgerd.carrier.settlement.messages.steps import Step
+from ledgerd.carrier.settlement.statements.shared_accounts import require_shared
 from tests.ledgerd.carrier.settlement.accounts_kit import InBooks, OnChain, days_of
 from tests.ledgerd.carrier.settlement.carriers_kit import at
 
@@ -41,20 +41,20 @@ def test_each_second_is_billed_once_despite_late_calls_corrections_and_a_rebuild
 
 def test_a_log_takes_only_the_steps_that_it_allows_and_only_with_its_partners(account):
     client = account.alpha.client
+    if isinstance(account, OnChain):
+        shared = require_shared(client, "beta")
+        before = len(shared.correspondence("beta").others)
+        propose_note(shared, "beta", days_of(1), kind="credit", amount="1.00", comment="goodwill")
+        assert len(shared.correspondence("beta").others) == before + 1
+        assert shared.end_agreement("beta").last_day is not None
+        assert shared.agreement_with("gamma") is None
+    else:
+        with pytest.raises(ConfigError, match="needs a response from beta"):
+            require_shared(client, "beta")
+        with pytest.raises(ConfigError, match="no such partner"):
+            require_shared(client, "gamma")
 
-    def outcome(step):
-        return nullcontext() if client.allows(step) else pytest.raises(ConfigError, match="needs a response from beta")
-
-    assert client.steps == (set(Step) if isinstance(account, OnChain) else set())
-    before = len(client.correspondence("beta").others)
-    with outcome(Step.PROPOSE):
-        propose_note(client, "beta", days_of(1), kind="credit", amount="1.00", comment="goodwill")
-    assert len(client.correspondence("beta").others) - before == client.allows(Step.PROPOSE)
-    with outcome(Step.OFFER):
-        client.end_agreement("beta")
-    assert (client.agreement_with("beta").last_day is not None) == client.allows(Step.OFFER)
-
-    assert (client.partners(), client.agreement_with("gamma")) == ({"beta"}, None)
+    assert client.partners() == {"beta"}
     for stranger in ("gamma", "alpha"):
         with pytest.raises(ConfigError, match="no such partner"):
             client.check_member(stranger)

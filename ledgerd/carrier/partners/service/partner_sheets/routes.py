@@ -55,7 +55,7 @@ def _answer(carrier: Carrier, asked: PartnerSheetRequest, actor: str) -> SheetPl
 
 async def _list_new_partners(service: CarrierService) -> None:
     """The next page may select all customers, so the response waits until the service lists them."""
-    if (runner := service.chains.get(service.carrier.own_chain.name)) is not None:
+    if (runner := service.own_runner) is not None:
         async with service.paused_router():
             runner.read_accounts()
 

@@ -28,7 +28,6 @@ from ledgerd.carrier.partners.service.rate_review.questions import question_of_g
 from ledgerd.carrier.partners.service.rate_review.traffic import RecentTraffic, read_traffic
 from ledgerd.carrier.partners.service.rate_review.views import DeckReview
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.handover import own_runner_of
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Mode, Tariff
@@ -61,8 +60,8 @@ class NumberRatesRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True
 
 def traffic_of(service: CarrierService, tariff: Tariff) -> RecentTraffic:
     """Return the recent calls in an account that is based on our records alone. Blocks; raises StoreError."""
-    runner = own_runner_of(service, tariff.partner)
-    follower = None if runner is None else runner.settlement.follower
+    account = service.own_account(tariff.partner)
+    follower = None if account is None else account.follower
     if follower is None or not follower.caught_up.is_set():
         return RecentTraffic(is_known=False)
     return read_traffic(follower.tables, tariff)

@@ -170,7 +170,7 @@ class AccountSides:
         for (chain, partner), records in by_account.items():
             client = self._client(chain)
             # The reason was written for another partner, and may name it.
-            words = reason if isinstance(client, OwnAccountLog) else "The trunk's assignment was corrected"
+            words = reason if client.is_private else "The trunk's assignment was corrected"
             send_changed_records(client, partner, records, kind, reason=words, actor=actor)
 
 
