@@ -247,6 +247,12 @@ class Vault:
             values = self._lookup.values_of(rows)
             return {row.record_key: (row.routes, values[row.record_key]) for row in rows if row.record_key in values}
 
+    def find_complete(self, records: Sequence[tuple[int, bytes]]) -> set[bytes]:
+        """Decrypt records, given by number and key; return the keys of those that have all their private fields."""
+        with self._lock, self._translated():
+            values = self._lookup.values_of(self._lookup.locate(records))
+        return {record_key for record_key, fields in values.items() if len(fields) == len(PRIVATE_FIELDS)}
+
     def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
         """Return what settlement needs of the records that the vault has."""
         with self._lock, self._translated():

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 from ledger.errors import StoreDamaged
@@ -17,7 +18,7 @@ from ledgerd.intake.vault.encoding.record_blocks import rows_after
 from ledgerd.intake.vault.key_lines import RESTORE_HINT
 from ledgerd.intake.vault.vault import Vault
 
-PORTION_RECORDS: Final = 20
+PORTION_RECORDS: Final = 64
 """Number of records that are decrypted at once. It takes about a millisecond, so other threads need not wait long."""
 _NEXT: Final = """
 SELECT number, record_key,
@@ -48,10 +49,13 @@ def check_vault(vault: Vault, start: bytes = b"") -> Iterator[VerifiedPortion]:
             return
         if not rows:
             return
-        size = 0
+        size, complete = 0, set[bytes]()
+        # Only the other records are read one by one, which takes several times as long.
+        with suppress(StoreDamaged):
+            complete = vault.find_complete([(number, record_key) for number, record_key, _, _ in rows])
         for number, record_key, length, piece in rows:
             size += length
-            if piece in damaged_pieces:
+            if record_key in complete or piece in damaged_pieces:
                 continue
             try:
                 _check_record(vault, record_key, number)

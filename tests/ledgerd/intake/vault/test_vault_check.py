@@ -44,10 +44,8 @@ def test_erased_data_is_not_reported_as_damage(directory: Path) -> None:
 def test_a_record_of_every_damaged_piece_is_named(directory: Path) -> None:
     damage(directory, COUNT - 3, COUNT)
     vault = Vault(directory, SECRET)
-    assert [key(number).hex() in error.what for number, error in zip((61, 65), found(vault), strict=True)] == [
-        True,
-        True,
-    ]
+    for number, error in zip((COUNT - 4, COUNT), found(vault), strict=True):
+        assert key(number).hex() in error.what
     vault.close()
 
 
