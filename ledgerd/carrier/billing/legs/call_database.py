@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from datetime import UTC, datetime
 from pathlib import Path
 from threading import Event, Lock, get_ident
+from time import sleep
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
@@ -48,6 +49,8 @@ if TYPE_CHECKING:
 
 MEMORY_MIB: Final = 384
 IDLE_MEMORY_MIB: Final = 8
+CLOSE_RETRIES: Final = 200
+CLOSE_RETRY_S: Final = 0.05
 BATCH_ROWS: Final = 1_024
 FILE_NAME: Final = "calls.duckdb"
 KEYS_SUFFIX: Final = ".index"
@@ -383,7 +386,8 @@ class CallDatabase(LocalReader):
         self._touched, self._versions = set[tuple[str, int]](), Counter[tuple[str, int]]()
         self._closed: defaultdict[str, set[int]] | None = None
         """By partner, the days in the table ``closed_day``, once they have been read."""
-        self._cursors, self._cursors_lock = 0, Lock()
+        self._cursors: set[DuckDBPyConnection] = set()
+        self._cursors_lock = Lock()
         self._writer: int | None = None
         """The thread that has begun a transaction."""
         self._is_used = True
@@ -478,10 +482,19 @@ class CallDatabase(LocalReader):
         return self._duplicates
 
     def close(self) -> None:
-        """Close the database."""
+        """Close the database. DuckDB 2 refuses that during a query, so those of other threads are interrupted."""
+        import duckdb
+
         if self._duplicates is not None:
             self._duplicates.close()
-        super().close()
+        for _ in range(CLOSE_RETRIES):
+            with suppress(duckdb.OperationalError):
+                return super().close()
+            for cursor in self._cursors.copy():
+                with suppress(duckdb.Error):
+                    cursor.interrupt()
+            sleep(CLOSE_RETRY_S)
+        return super().close()
 
     @contextmanager
     def cursor(self) -> Iterator[DuckDBPyConnection]:
@@ -490,17 +503,18 @@ class CallDatabase(LocalReader):
             yield self.db
             return
         with self._cursors_lock:
-            self._cursors += 1
+            cursor = self.db.cursor()
+            self._cursors.add(cursor)
             self._is_used = True
         try:
-            with self.db.cursor() as cursor:
+            with cursor:
                 yield cursor
         except Exception as error:
             self.damage = error if is_damage(error) else self.damage
             raise
         finally:
             with self._cursors_lock:
-                self._cursors -= 1
+                self._cursors.remove(cursor)
 
     def release_memory(self) -> None:
         """Give back the memory in which DuckDB caches the file, unless a query is running. Only for the writer."""

@@ -1,6 +1,8 @@
 """DuckDB's own errors about a damaged file are recognised, and nothing else is."""
 
 import struct
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import duckdb
@@ -52,3 +54,14 @@ def test_damaged_block_is_not_taken_for_a_lock(tmp_path):
     with pytest.raises(duckdb.Error, match="block") as caught:
         duckdb.connect(path)
     assert not is_locked(caught.value)
+
+
+def test_closing_ends_the_query_of_another_thread_and_frees_the_file(tmp_path):
+    path = tmp_path / "calls.duckdb"
+    with ThreadPoolExecutor(1) as pool:
+        with open_database(path) as tables:
+            query = pool.submit(tables.fetch_rows, "SELECT sum(hash(range)) FROM range(3000000000)")
+            time.sleep(0.2)
+        assert isinstance(query.exception(), duckdb.Error)
+    with open_database(path) as tables:
+        assert tables.read_position().last_id == 0
