@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -19,3 +20,22 @@ def socket_address(directory: Path) -> Iterator[str]:
         yield f"/proc/self/fd/{fd}/{SOCKET_NAME}"
     finally:
         os.close(fd)
+
+
+@contextmanager
+def listening(directory: Path, *, backlog: int) -> Iterator[socket.socket]:
+    """Yield the socket in a directory that this process has locked. At the end, ``accept`` fails. Raises OSError."""
+    path = directory / SOCKET_NAME
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
+        # An earlier process may have left its socket.
+        path.unlink(missing_ok=True)
+        with socket_address(directory) as address:
+            listener.bind(address)
+        path.chmod(0o600)
+        listener.listen(backlog)
+        try:
+            yield listener
+        finally:
+            path.unlink(missing_ok=True)
+            with suppress(OSError):
+                listener.shutdown(socket.SHUT_RDWR)

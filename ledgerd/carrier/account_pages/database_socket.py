@@ -22,7 +22,7 @@ import msgspec
 
 from ledger.errors import LedgerError, StoreError, StoreLocked
 from ledger.texts import Command, Setting, Text
-from ledgerd.base.runtime.control_socket import SOCKET_NAME, socket_address
+from ledgerd.base.runtime.control_socket import listening, socket_address
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.account_pages.page_requests import REQUEST_BYTES_MAX, WebPageRequest, WebPageResponse
 from ledgerd.carrier.account_pages.page_service import PageService
@@ -108,22 +108,10 @@ def serve_socket(
 
     gate: makes commands see the accounts as they are before a move or after it.
     """
-    path = folder / SOCKET_NAME
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
-        path.unlink(missing_ok=True)
-        with socket_address(folder) as address:
-            listener.bind(address)
-        path.chmod(0o600)
-        listener.listen(8)
-        threading.Thread(
-            target=_accept_connections, args=(listener, folder, tables, pages, gate), name="accept", daemon=True
-        ).start()
-        try:
-            yield
-        finally:
-            path.unlink(missing_ok=True)
-            with suppress(OSError):
-                listener.shutdown(socket.SHUT_RDWR)
+    with listening(folder, backlog=8) as listener:
+        arguments = listener, folder, tables, pages, gate
+        threading.Thread(target=_accept_connections, args=arguments, name="accept", daemon=True).start()
+        yield
 
 
 def request_database(folder: Path, request: DatabaseRequest) -> DatabaseResponse:

@@ -33,7 +33,7 @@ from ledger.storage import data_directory
 from ledger.storage.durable_files import disk_errors, store_error_of
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_log_repair import has_zeroed_page
-from ledgerd.base.runtime.control_socket import SOCKET_NAME, socket_address
+from ledgerd.base.runtime.control_socket import SOCKET_NAME, listening, socket_address
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.logs import get_log
@@ -60,26 +60,15 @@ RESPONSE_TIMEOUT_S: Final = 120.0
 @contextmanager
 def serve_backups(parts: BackupParts) -> Iterator[None]:
     """Answer backup requests in a thread until the context ends. Logs a warning if the socket cannot be created."""
-    path, log = parts.directory / SOCKET_NAME, get_log("backup")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
+    with ExitStack() as stack:
         try:
-            # The socket is of an earlier process: this one has the lock on the directory.
-            path.unlink(missing_ok=True)
-            with socket_address(parts.directory) as address:
-                listener.bind(address)
-            path.chmod(0o600)
-            listener.listen(1)
+            listener = stack.enter_context(listening(parts.directory, backlog=1))
         except OSError as error:
-            log.warning("backup socket could not be created", where=str(path), reason=error.strerror)
-            yield
-            return
-        threading.Thread(target=_accept_requests, args=(listener, parts), name="backup", daemon=True).start()
-        try:
-            yield
-        finally:
-            path.unlink(missing_ok=True)
-            with suppress(OSError):
-                listener.shutdown(socket.SHUT_RDWR)
+            path = parts.directory / SOCKET_NAME
+            get_log("backup").warning("backup socket could not be created", where=str(path), reason=error.strerror)
+        else:
+            threading.Thread(target=_accept_requests, args=(listener, parts), name="backup", daemon=True).start()
+        yield
 
 
 def _accept_requests(listener: socket.socket, parts: BackupParts) -> None:
