@@ -17,22 +17,10 @@ from ledgerd.client import node_requests
 from ledgerd.client.base_client import DEFAULT_URL
 from ledgerd.client.errors import on_one_line
 from ledgerd.client.live_events import EVENTS, SILENCE_S, read_events
-from ledgerd.client.node_requests import Request, Steps, problem_message
-from ledgerd.client.outcome import Handed, SubmitResult
+from ledgerd.client.node_requests import Request, Steps
+from ledgerd.client.outcome import SubmitResult
 from ledgerd.client.record_encoding import RECORDS_PATH
-from ledgerd.client.submission import RECORDS_PER_REQUEST, TIMEOUT_S
-
-__all__ = [
-    "DEFAULT_URL",
-    "RECORDS_PER_REQUEST",
-    "ApiFault",
-    "Client",
-    "Handed",
-    "SubmitResult",
-    "problem_message",
-    "read_events",
-    "response_fault",
-]
+from ledgerd.client.submission import TIMEOUT_S
 
 T = TypeVar("T")
 

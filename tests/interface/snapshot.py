@@ -24,7 +24,7 @@ from manual.metrics import collect_families, kind_of, labels_of, name_of
 
 from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.app import gateway
-from ledgerd.carrier.app.extensions import api_routes
+from ledgerd.carrier.app.gateway import PAGE_ROUTES
 from ledgerd.node.api.openapi import openapi_document
 from tests.interface.http_interface import http_interface
 
@@ -163,7 +163,7 @@ def service_routes(*, follow_references):
     """Yield the routes and schemas of ``ledgerd serve``. They get a prefix, because a node has some of their names."""
     document = json.loads(gateway.service_document())
     yield from http_interface(document, follow_references=follow_references, prefix="service ")
-    others = (*gateway.CHAIN_ROUTES, *api_routes())
+    others = (*gateway.CHAIN_ROUTES, *PAGE_ROUTES)
     yield "other routes of the service", [f"{route.method} {route.path}" for route in others]
 
 

@@ -32,7 +32,6 @@ from ledgerd.carrier.app.access.forwarding import forward_to_former, forward_to_
 from ledgerd.carrier.app.access.moving_accounts import find_with_earlier_calls, wait_for_moving_account
 from ledgerd.carrier.app.access.routes import ACCESS_ROUTES
 from ledgerd.carrier.app.access.sign_in import SIGN_IN, SignIn
-from ledgerd.carrier.app.extensions import api_routes
 from ledgerd.carrier.app.status import collect_metrics, service_status
 from ledgerd.carrier.books.service.confirmation import CONFIRMATION_ROUTE
 from ledgerd.carrier.books.service.entry_routes import BOOKS_ROUTES
@@ -73,10 +72,17 @@ from ledgerd.carrier.trunks.service.moves.waiting_readers import wait_for_moving
 from ledgerd.carrier.trunks.service.routes import TRUNK_ROUTES
 from ledgerd.intake.agent.chain_agent import ChainAgent
 from ledgerd.intake.agent.http_api import StatusPages
+from ledgerd.node.api.explorer import page
 from ledgerd.node.api.records.agent_vault_search import find_calls
 from ledgerd.node.programs.agent_call_queries import QUERIES, READING_ROLE
 
 BODY_BYTES_MAX: Final = 1024 * 1024
+PAGE_ROUTES: Final = (
+    web.get("/", page.get_service_page),
+    web.get("/explorer/{file}", page.get_file),
+    web.get("/explorer/{directory}/{file}", page.get_file),
+)
+"""These need no token."""
 
 
 class ServiceHealth(msgspec.Struct):
@@ -100,7 +106,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     app[OVERVIEW] = OverviewKeeper(service, app[MONEY])
     app[ALARMS] = AlarmWatch(service, app[MONEY])
     add_routes(app, ROUTES)
-    app.router.add_routes([*CHAIN_ROUTES, *api_routes()])
+    app.router.add_routes([*CHAIN_ROUTES, *PAGE_ROUTES])
     return app
 
 

@@ -31,7 +31,6 @@ from ledgerd.base.runtime.python_process import CARRIER_GC_OBJECTS, run_main
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.alarms.service.routes import ALARMS
 from ledgerd.carrier.app.access.auth_proxy import HEADER_BYTES_MAX
-from ledgerd.carrier.app.extensions import peer_routes
 from ledgerd.carrier.app.gateway import make_gateway
 from ledgerd.carrier.app.notifications import sending_notifications
 from ledgerd.carrier.app.peer_port import PeerPort
@@ -39,6 +38,7 @@ from ledgerd.carrier.books.service.anchoring import anchoring
 from ledgerd.carrier.books.service.money_routes import MONEY
 from ledgerd.carrier.installation.contacts import save_contacts
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.invitations.server import routes as invitation_routes
 from ledgerd.carrier.installation.last_run import check_clock, keep_noting_run
 from ledgerd.carrier.overview import OVERVIEW
 from ledgerd.carrier.service.carrier_service import CarrierService
@@ -171,7 +171,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
     service.certificate = certificate.der
     peers = web.Application()
     peers.router.add_routes(
-        [web.get(PATH, PeerPort(service.transport_of, service.is_closed).handle), *peer_routes(carrier)]
+        [web.get(PATH, PeerPort(service.transport_of, service.is_closed).handle), *invitation_routes(carrier)]
     )
     peers.router.add_post(WORKER_PATH, partial(_answer_worker, service))
     if primary is not None:
