@@ -8,6 +8,7 @@ from typing import cast
 
 from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
+from ledgerd.carrier.billing.postings.statement_form import AGREED_FORM
 from ledgerd.carrier.settlement.messages.chain_account_log import ChainAccountLog
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from tests.ledgerd.carrier.settlement.live_days import Carrier
@@ -18,9 +19,10 @@ class Alone:
 
     member_id = "alfa"
     check_member = ChainAccountLog.check_member
+    form = AGREED_FORM
 
-    def allows(self, step):
-        return step in SettlementClient.steps
+    def has_agreed_terms(self, _partner):
+        return False
 
     def find_damage(self, _partner):
         return None
@@ -41,13 +43,10 @@ class Alone:
         return []
 
     def read_statements(self, _partner: str, _events: object) -> SimpleNamespace:
-        return SimpleNamespace(agreed=[])
+        return SimpleNamespace(agreed=[], periods=[])
 
     def partners(self) -> set[str]:
         return set()
-
-    def agreement_with(self, _partner: str) -> None:
-        return None
 
 
 class Agent:

@@ -237,7 +237,7 @@ def _address_letter(runner: ChainRunner, partner: str) -> WritePackage:
     carrier, addresses = runner.chain.carrier, {}
     with suppress(StoreError):
         addresses = read_addresses(carrier.path, (carrier.name, partner))
-    title = runner.accounts.of(partner).journal.listing.title if runner.accounts else ""
+    title = journal.listing.title if (journal := runner.journal_of(partner)) is not None else ""
     address = addresses.get(partner, "")
     supplier = address if address.startswith(title) else f"{title}\n{address}"
     return WritePackage(sender=addresses.get(carrier.name, carrier.name), supplier=supplier or partner)
@@ -295,7 +295,7 @@ def _prepare(
         if rate_by and calls.ported_spans:
             # An answer that was saved with an earlier check must not contradict the account.
             job = msgspec.structs.replace(job, choices=msgspec.structs.replace(choices, rate_by=""))
-        moved = read_moved_keys(runner.accounts.of(partner).journal if runner.accounts else None, calls.span_ms)
+        moved = read_moved_keys(runner.journal_of(partner), calls.span_ms)
         with vaults_of(runner, agent.vault, partner) as vaults:
             unknown = calls.write(folder / worker.CALLS_FILE, vaults, keys_of, show)
         times, totals = calls.read_times(), CallTotals.read(tables, partner)

@@ -33,7 +33,7 @@ from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.accounts.former_vaults import find_all_destinations
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
-from ledgerd.carrier.billing.journal.own_journal import Listing, Move
+from ledgerd.carrier.billing.journal.own_journal import Listing, Move, OwnJournal
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
@@ -220,6 +220,10 @@ class ChainRunner:
         if self.running is not None:
             return self.running.node.state.parameters.record_window_ms
         return (DEFAULT_PARAMETERS if self.genesis is None else self.genesis.parameters).record_window_ms
+
+    def journal_of(self, partner: str) -> OwnJournal | None:
+        """Return the journal of an account; None if the chain has its steps. Raises LedgerError."""
+        return None if self.accounts is None else self.accounts.of(partner).journal
 
     def former_chain(self, partner: str) -> Chain | None:
         """Return the chain on which a partner's account began; None if it began here, or that one was deleted."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import ClassVar, Final
 
 from ledger.partner_references import ReferenceSecret
@@ -73,17 +73,17 @@ class AccountLog(MemberClient, ABC):
     def open_state(self, tables: DatabaseReader, partner: str, final_height: int) -> AccountState:
         """Return an account with its present steps, and the calls of a snapshot."""
 
-    @abstractmethod
-    def changing(self, partner: str) -> AbstractContextManager[None]:
-        """Return the lock to hold while a statement is made."""
+    def changing(self, partner: str) -> AbstractContextManager[None]:  # noqa: ARG002
+        """Return the lock to hold while a statement is made. If the chain orders the steps, there is none."""
+        return nullcontext()
 
-    @abstractmethod
     def revisions(self) -> dict[str, int]:
         """Return, by partner, the number of steps that are not on the chain."""
+        return {}
 
-    @abstractmethod
-    def journal_of(self, partner: str) -> OwnJournal | None:
+    def journal_of(self, partner: str) -> OwnJournal | None:  # noqa: ARG002
         """Return the journal of an account; None if the chain has its steps."""
+        return None
 
     def has_agreed_terms(self, partner: str) -> bool:  # noqa: ARG002
         """Return whether there is anything to bill by. An own account begins with its terms."""

@@ -192,7 +192,7 @@ def _download_transaction(settlement: SettlementClient, tx_id: bytes) -> Transac
 def _download_message(settlement: SettlementClient, tx_id: bytes) -> DecryptedMessage:
     proof = _download_transaction(settlement, tx_id)
     letter = decode(proof.item, EncryptedMessage)
-    return DecryptedMessage(proof, settlement.chain.message_key(letter, proof.envelope.member_id))
+    return DecryptedMessage(proof, settlement.message_key(letter, proof.envelope.member_id))
 
 
 def _download_signed_message(settlement: SettlementClient, tx_id: bytes) -> SignedComment:

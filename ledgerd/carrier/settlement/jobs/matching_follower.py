@@ -67,7 +67,7 @@ class MatchingFollower(AccountFollower):
     def reload_terms(self) -> None:
         """Request all messages and read the terms of all agreements again in the next step."""
         super().reload_terms()
-        self._settlement.chain.forget_lists()
+        self._settlement.forget_lists()
 
     def read_call_version(self) -> tuple[int, int | None]:
         """Return a value that changes with ``change_count``, and when a record stops waiting for the partner's."""

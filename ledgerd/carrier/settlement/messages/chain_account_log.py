@@ -27,6 +27,7 @@ from ledger.texts import Command, Setting, Text
 from ledger.transaction import Kind, tx_id_of
 from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.billing.link_keys import lock_directory
+from ledgerd.carrier.billing.member_client import MemberClient, create_folder
 from ledgerd.carrier.settlement.messages.correspondence import (
     Correspondence,
     MessageSorter,
@@ -49,13 +50,21 @@ TIMEOUT_S: Final = 120
 NOT_FOUND: Final = 404
 
 
-class ChainAccountLog:
+class ChainAccountLog(MemberClient):
     """The messages and transactions between one member and the others, read and sent through a node."""
 
-    def __init__(self, signer: TransactionSubmitter, key_store: KeyStore, letters: Path) -> None:
-        """signer: has the submit key. letters: the directory for downloaded messages."""
-        self.signer, self.key_store, self.member_id = signer, key_store, signer.member_id
-        self._letters, self._sorter = letters, MessageSorter(signer.member_id)
+    key_store: KeyStore
+    """Also has the private keys for messages and agreements."""
+
+    def __init__(
+        self, signer: TransactionSubmitter, submit_signer: TransactionSubmitter, folder: Path, member_secret: bytes
+    ) -> None:
+        """signer: signs agreements, for which it needs the governance key. Raises ConfigError, StoreDamaged."""
+        super().__init__(signer, submit_signer, folder, member_secret)
+        self._letters = folder / "letters"
+        create_folder(self._letters)
+        self.key_store = KeyStore(folder, member_secret)
+        self._sorter = MessageSorter(signer.member_id)
         self._listed: dict[str, list[dict[str, Any]]] = {}
         """This member's entries in the node's paged lists, by path. They are final, so only new ones are requested."""
         self._decrypted: dict[str, MessageContents] = {}
@@ -101,7 +110,7 @@ class ChainAccountLog:
         entry: StatementEntry | None = self.state_entry(key, StatementEntry)
         return [] if entry is None else entry.periods
 
-    def refresh(self, partner: str) -> AgreementEntry | None:
+    def update_reference_keys_with(self, partner: str) -> AgreementEntry | None:
         """Update the partner-reference keys from the last agreement with a member, and return this agreement.
 
         Returns None if there was never an agreement with this member.
@@ -117,7 +126,7 @@ class ChainAccountLog:
 
     def submit_statement(self, payload: StatementDigest) -> None:
         """Record the digest of a statement on the chain."""
-        self.submit_transaction(self.signer, Kind.STATEMENT, payload)
+        self.submit_transaction(self.submit_signer, Kind.STATEMENT, payload)
 
     def message_key(self, letter: EncryptedMessage, sender: str) -> bytes:
         """Return the key that decrypts a message which we sent or received.
@@ -145,16 +154,20 @@ class ChainAccountLog:
         self._listed[path] = entries
         return entries
 
+    def mailbox_key_of(self, member_id: str) -> bytes | None:
+        """Return the public key with which messages to a member are encrypted, None if it has published none."""
+        entry: MailboxEntry | None = self.state_entry(f"mailbox/{member_id}", MailboxEntry)
+        return None if entry is None else entry.public_key
+
     def require_mailbox_key(self, partner: str) -> bytes:
         """Return the public key for encrypting messages to a member. Raises ConfigError if it has none."""
-        found: MailboxEntry | None = self.state_entry(f"mailbox/{partner}", MailboxEntry)
-        if found is None:
+        if (public_key := self.mailbox_key_of(partner)) is None:
             hint = Text(
                 "Ask the member to enable offers on its Agreements page",
                 Text(", or to run ", Command("ledgerctl agreement mailbox")),
             )
             raise ConfigError("this member has no mailbox yet", where=partner, hint=hint)
-        return found.public_key
+        return public_key
 
     def send_encrypted(self, partner: str, address: bytes, contents: Sequence[MessageContents]) -> list[bytes]:
         """Send messages in order, and return their ids once they are final. address: the partner's public key."""
@@ -164,7 +177,9 @@ class ChainAccountLog:
                 each, own=mailbox, other=address, chain_id=self.signer.chain_id, pair=pair, salt=secrets.token_bytes(32)
             )
             # Blocks contain messages in the order in which they were submitted: wait only for the last one.
-            sent.append(self.submit_transaction(self.signer, Kind.LETTER, letter, is_awaited=number == len(contents)))
+            sent.append(
+                self.submit_transaction(self.submit_signer, Kind.LETTER, letter, is_awaited=number == len(contents))
+            )
         return sent
 
     def submit_transaction(

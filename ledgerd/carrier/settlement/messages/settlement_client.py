@@ -8,7 +8,6 @@ from __future__ import annotations
 import copy
 import time
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, Self
 
 import msgspec
@@ -17,15 +16,12 @@ from ledger.errors import ConfigError
 from ledger.partner_references import ORIGIN_SINCE
 from ledger.state.agreements import AcceptedOffer, Agreement, Mailbox, Offer, pair_of, signed_offer
 from ledger.state.disputes import DisputeStep
-from ledger.state.statements import StatementDigest
 from ledger.state_entries import (
     AgreementEntry,
     DisputeEntry,
     DisputeRules,
     DisputeState,
-    MailboxEntry,
     MemberEntry,
-    PeriodStatementDigests,
     ProtocolEntry,
 )
 from ledger.texts import Command, Setting, Text
@@ -33,7 +29,6 @@ from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.billing.formats.account_parts import BillingTerms
 from ledgerd.carrier.billing.formats.price_lists import PriceConditions, PriceRow, price_list_digest
-from ledgerd.carrier.billing.member_client import MemberClient, create_folder
 from ledgerd.carrier.settlement.messages.agreement_terms import Terms, terms_digest
 from ledgerd.carrier.settlement.messages.chain_account_log import NOT_FOUND, ChainAccountLog
 from ledgerd.carrier.settlement.messages.correspondence import (
@@ -46,31 +41,14 @@ from ledgerd.carrier.settlement.messages.encrypted_messages import (
     OfferWithTerms,
     split_price_list,
 )
-from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.settlement.messages.partner_messages import ProductDecks
 from ledgerd.rating.periods import Calendar
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter
 
 
-class SettlementClient(MemberClient):
-    """Makes agreements, sends messages and submits statements and disputes for one member, through a node.
-
-    Attributes:
-        key_store: also has the private keys for messages and agreements.
-        chain: reads and sends the messages and transactions.
-    """
-
-    key_store: KeyStore
-
-    def __init__(
-        self, signer: TransactionSubmitter, submit_signer: TransactionSubmitter, folder: Path, member_secret: bytes
-    ) -> None:
-        """signer: signs agreements, for which it needs the governance key. Raises ConfigError, StoreDamaged."""
-        super().__init__(signer, submit_signer, folder, member_secret)
-        create_folder(folder / "letters")
-        self.key_store = KeyStore(folder, member_secret)
-        self.chain = ChainAccountLog(submit_signer, self.key_store, folder / "letters")
+class SettlementClient(ChainAccountLog):
+    """Also makes agreements and submits disputes for one member."""
 
     def with_signer(self, signer: TransactionSubmitter) -> Self:
         """Return a client that signs agreements with ``signer``, and shares everything else with this one."""
@@ -78,59 +56,22 @@ class SettlementClient(MemberClient):
         client.signer = signer
         return client
 
-    def partners(self) -> set[str]:
-        """Return the partners with which there are messages."""
-        return self.chain.partners()
-
-    def check_member(self, partner: str) -> None:
-        """Raise ConfigError if there is no such partner."""
-        self.chain.check_member(partner)
-
-    def correspondence(self, partner: str) -> Correspondence:
-        """Return an account's messages."""
-        return self.chain.correspondence(partner)
-
-    def agreement_with(self, partner: str) -> AgreementEntry | None:
-        """Return an account's latest terms; None if it never had any."""
-        return self.chain.agreement_with(partner)
-
-    def update_reference_keys_with(self, partner: str) -> AgreementEntry | None:
-        """Return an account's latest terms, once their partner-reference keys are stored."""
-        return self.chain.refresh(partner)
-
-    def statements_with(self, partner: str) -> list[PeriodStatementDigests]:
-        """Return the periods for which a statement was signed."""
-        return self.chain.statements_with(partner)
-
-    def send_messages(self, partner: str, contents: Sequence[MessageContents]) -> list[bytes]:
-        """Send messages in order, and return their IDs once they are final."""
-        return self.chain.send_messages(partner, contents)
-
-    def submit_statement(self, payload: StatementDigest) -> None:
-        """Sign a statement that was sent."""
-        self.chain.submit_statement(payload)
-
     def has_mailbox(self, member_id: str) -> bool:
         """Return whether a member has published a key for encrypted messages."""
         return self.mailbox_key_of(member_id) is not None
-
-    def mailbox_key_of(self, member_id: str) -> bytes | None:
-        """Return the public key with which messages to a member are encrypted, None if it has published none."""
-        entry: MailboxEntry | None = self.chain.state_entry(f"mailbox/{member_id}", MailboxEntry)
-        return None if entry is None else entry.public_key
 
     def publish_mailbox_key(self) -> bool:
         """Publish a key with which other members can encrypt messages to this member.
 
         Returns False if such a key is already published, and we have its private key.
         """
-        present = self.chain.state_entry(f"mailbox/{self.member_id}", MailboxEntry)
+        present = self.mailbox_key_of(self.member_id)
         keys = self.key_store.mailboxes
-        if present is not None and any(key.public_key == present.public_key for key in keys):
+        if any(key.public_key == present for key in keys):
             return False
         # Use a key whose publication failed earlier.
         key = keys[-1] if keys and present is None else self.key_store.create_mailbox_key()
-        self.chain.submit_transaction(self.signer, Kind.MAILBOX, Mailbox(key.public_key))
+        self.submit_transaction(self.signer, Kind.MAILBOX, Mailbox(key.public_key))
         return True
 
     def offer_agreement(
@@ -154,14 +95,14 @@ class SettlementClient(MemberClient):
         if any(conditions is not None for _, conditions in price_lists):
             self._check_chain_supports_origins()
         self.publish_mailbox_key()
-        address = self.chain.require_mailbox_key(partner)
+        address = self.require_mailbox_key(partner)
         entry = self.update_reference_keys_with(partner)
         self._hand_over(partner, first_day, billing)
         key = self.key_store.create_agreement_key(partner)
         expires_ms = time.time_ns() // 1_000_000 + days * DAY_MS
         number = entry.number + 1 if entry is not None else 1
         offer = Offer(number, first_day, terms_digest(terms), key.public_key, expires_ms, disputes)
-        member: MemberEntry | None = self.chain.state_entry(f"member/{partner}", MemberEntry)
+        member: MemberEntry | None = self.state_entry(f"member/{partner}", MemberEntry)
         cleared_height = member.cleared_height if member is not None else 0
         signed = signed_offer(self.signer.chain_id, self.member_id, partner, offer, cleared_height=cleared_height)
         consent = self.signer.sign_value("agreement", signed)
@@ -171,9 +112,7 @@ class SettlementClient(MemberClient):
             for part in split_price_list(rows, price_list_digest(rows, conditions).digest, conditions)
         ]
         parts += [MessageContents(account=message) for message in (billing, products) if message is not None]
-        self.chain.send_encrypted(
-            partner, address, [*parts, MessageContents(offered=OfferWithTerms(offer, consent, terms))]
-        )
+        self.send_encrypted(partner, address, [*parts, MessageContents(offered=OfferWithTerms(offer, consent, terms))])
         return offer
 
     def _hand_over(self, partner: str, first_day: int, billing: BillingTerms | None) -> None:
@@ -189,7 +128,7 @@ class SettlementClient(MemberClient):
 
     def _check_chain_supports_origins(self) -> None:
         """Raise ConfigError if records cannot have the caller's origin in the chain's present protocol version."""
-        protocol: ProtocolEntry | None = self.chain.state_entry("protocol", ProtocolEntry)
+        protocol: ProtocolEntry | None = self.state_entry("protocol", ProtocolEntry)
         version = 1 if protocol is None else protocol.version
         if version < ORIGIN_SINCE:
             raise ConfigError(
@@ -246,7 +185,7 @@ class SettlementClient(MemberClient):
             raise ConfigError(problem, where=partner, hint=hint)
         self._hand_over(partner, offered.offer.first_day, mail.billing_of(offered.terms))
         key = self.key_store.create_agreement_key(partner)
-        self.chain.submit_transaction(
+        self.submit_transaction(
             self.signer,
             Kind.AGREEMENT,
             Agreement(partner, AcceptedOffer(offered.offer, offered.consent, key.public_key)),
@@ -261,22 +200,22 @@ class SettlementClient(MemberClient):
         if entry is None or entry.last_day is not None:
             self.check_member(partner)
             raise ConfigError("there is no agreement with this member", where=partner, hint="No action is needed")
-        self.chain.submit_transaction(self.signer, Kind.AGREEMENT, Agreement(partner, None))
+        self.submit_transaction(self.signer, Kind.AGREEMENT, Agreement(partner, None))
         ended = self.update_reference_keys_with(partner)
         assert ended is not None
         return ended
 
     def submit_dispute_step(self, payload: DisputeStep) -> bytes:
         """Submit a step in a dispute; return its transaction id once it is final."""
-        return self.chain.submit_transaction(self.submit_signer, Kind.DISPUTE, payload)
+        return self.submit_transaction(self.submit_signer, Kind.DISPUTE, payload)
 
     def disputes_with(self, partner: str) -> list[DisputeState]:
         """Return the disputes with a member from the chain."""
         key = "/".join(("dispute", *pair_of(self.member_id, partner)))
-        entry: DisputeEntry | None = self.chain.state_entry(key, DisputeEntry)
+        entry: DisputeEntry | None = self.state_entry(key, DisputeEntry)
         return [] if entry is None else entry.disputes
 
     def dispute_steps_with(self, partner: str) -> list[dict[str, Any]]:
         """Return all steps in disputes with a member, the earliest first."""
-        steps = self.chain.read_pages("/v1/disputes", "steps")
+        steps = self.read_pages("/v1/disputes", "steps")
         return [step for step in steps if partner in (step["sender"], step["addressee"])]

@@ -6,7 +6,6 @@ Source: docs/settle/partners.md.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -15,7 +14,6 @@ from ledger.errors import ConfigError
 from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import pair_of
 from ledgerd.carrier.billing.formats.account_parts import Correction, CorrectionKind, TimeShift
-from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent
 from ledgerd.carrier.billing.postings.statement_form import AGREED_FORM
@@ -79,18 +77,6 @@ class SharedAccounts(SettlementClient, AccountLog):
     def has_agreed_terms(self, partner: str) -> bool:
         """Return whether there has been an agreement with a partner."""
         return self.agreement_with(partner) is not None
-
-    def changing(self, partner: str) -> AbstractContextManager[None]:  # noqa: ARG002
-        """Return no lock, because the chain orders the steps."""
-        return nullcontext()
-
-    def revisions(self) -> dict[str, int]:
-        """Return nothing, because the chain has all steps."""
-        return {}
-
-    def journal_of(self, partner: str) -> OwnJournal | None:  # noqa: ARG002
-        """Return None."""
-        return None
 
 
 Accounts = SharedAccounts | OwnAccountLog
