@@ -57,8 +57,3 @@ OWN_FORM: Final = StatementForm(
     "{issuer} can give you this statement as a signed ZIP file with every call. To check its signature "
     "and prices, drop the file on ledgerd's offline verification page, or give it to ledger-verify.",
 )
-
-
-def form_of(*, is_own_records: bool) -> StatementForm:
-    """Return the form for the released field that names an account's kind."""
-    return OWN_FORM if is_own_records else AGREED_FORM

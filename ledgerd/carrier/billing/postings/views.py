@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from ledgerd.carrier.billing.postings.statement_form import StatementForm, form_of
+from ledgerd.carrier.billing.postings.statement_form import AGREED_FORM, OWN_FORM, StatementForm
 
 GapKind = Literal[
     "unpriced", "waiting", "unread", "no-partner", "streaming", "frozen", "direction", "reversed", "one-sided",
@@ -217,7 +217,7 @@ class StatementReview(msgspec.Struct, frozen=True):
     @property
     def form(self) -> StatementForm:
         """How its kind of account is billed."""
-        return form_of(is_own_records=self.is_own_records)
+        return OWN_FORM if self.is_own_records else AGREED_FORM
 
 
 class AccountPeriod(msgspec.Struct, frozen=True):
@@ -337,7 +337,7 @@ class Account(msgspec.Struct, frozen=True):
     @property
     def form(self) -> StatementForm:
         """How its kind of account is billed."""
-        return form_of(is_own_records=self.is_own_records)
+        return OWN_FORM if self.is_own_records else AGREED_FORM
 
 
 class PostedCall(NamedTuple):

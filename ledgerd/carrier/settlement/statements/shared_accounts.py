@@ -98,7 +98,7 @@ def require_shared(log: AccountLog, partner: str = "") -> SharedAccounts:
         log.check_member(partner)
     raise ConfigError(
         f"this step needs a response from {partner or 'the partner'}, whose account is based on your records alone",
-        hint="Correct the calls, change the rates, or enter a note on the statement of account instead",
+        hint="You can correct its calls, change its rates and terms, enter a note, or archive the partner",
     )
 
 

@@ -201,7 +201,8 @@ def _write_charges(page: Page, charged_by: str, charges: Sequence[Charge]) -> No
     header += [*["Other"] * has_other, f"Amount, {charges[0].key.currency}"]
     smallest = set(sorted(charges, key=lambda charge: -Decimal(charge.amount))[CHARGE_ROWS_MAX:])
     note = "Each call is rounded up to its billing increment. An amount is the billed minutes times the rate"
-    note += ", plus other charges: connection fees, minimum charges and rounding." if has_other else ", rounded."
+    other_charges = ", plus other charges: connection fees, minimum charges and rounding."
+    note += other_charges if has_other else ", rounded up or down so that the rows add up to the total."
     page.heading(f"Calls charged by {charged_by}")
     page.row([note], size=8, colour=SOFT)
     page.row(header, columns, size=8, colour=SOFT, has_rule=True)
