@@ -40,7 +40,8 @@ from ledgerd.carrier.billing.legs.call_database import FILE_NAME, KEYS_SUFFIX, C
 from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch, short_token
 from ledgerd.carrier.billing.postings.books import Basis, Books
 from ledgerd.carrier.billing.postings.posting import draft_statement
-from ledgerd.carrier.billing.sums.call_sums import Breakdown, close_days, make_call_groups, read_call_sums
+from ledgerd.carrier.billing.sums import call_sums
+from ledgerd.carrier.billing.sums.call_sums import Breakdown, make_call_groups, read_call_sums
 from ledgerd.carrier.billing.sums.day_trees import find_days_to_hash, hash_day, sum_calls
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
@@ -183,12 +184,19 @@ def _write_history(directory: Path, genesis: Genesis) -> None:
         tables.duplicates.close()
 
 
+def _close_day(tables: CallDatabase, breakdown: Breakdown, day: int) -> None:
+    if hasattr(call_sums, "close_day"):  # until release 1.4
+        call_sums.close_day(tables, breakdown, day)
+    else:
+        call_sums.close_days(tables, breakdown, (day, day))
+
+
 def _close_days(directory: Path, genesis: Genesis) -> float:
     """Sum and hash all days but the last, and add late calls to one of them; return the CPU time for a day."""
     days, began_s = (FIRST_DAY, FIRST_DAY + DAYS - 1), time.process_time()
     with _open(directory, genesis) as tables:
         for day in range(*days):
-            close_days(tables, Breakdown(PARTNERS[0], 0, (), (), days[1] + 1), (day, day))
+            _close_day(tables, Breakdown(PARTNERS[0], 0, (), (), days[1] + 1), day)
         for day in find_days_to_hash(tables, PARTNERS[0], 0):
             hash_day(tables, PARTNERS[0], 0, day, days, directory)
         day_s = (time.process_time() - began_s) / (DAYS - 1)

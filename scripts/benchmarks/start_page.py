@@ -37,6 +37,9 @@ from ledgerd.remote import Client
 CALLS: Final = sized(10_000_000, 2_000) // PARTNERS
 """With each partner."""
 DAYS: Final = scaled(30, 2)
+HASHED_DAYS: Final = DAYS - 2 if CALLS // DAYS > 10_000 else 0
+"""The service does not hash smaller days, such as the first."""
+COUNT_DAYS: Final = "SELECT (SELECT count(*) FROM book.closed_day), (SELECT count(*) FROM book.day_tree)"
 UNPAIRED_EVERY: Final = 1_000
 """One call in this many has only our record, and as many have another duration in the partner's."""
 VIEWS: Final = scaled(5, 1)
@@ -134,7 +137,8 @@ def wait_until_days_close(hub: Carrier) -> None:
         deadline_s = time.monotonic() + WAIT_S
         while True:
             with open_database(chain.settlement) as tables:
-                if tables.fetch_rows("SELECT count(*) FROM book.day_tree")[0][0] >= DAYS - 1:
+                ((summed, hashed),) = tables.fetch_rows(COUNT_DAYS)
+                if summed >= DAYS - 1 and hashed >= HASHED_DAYS:
                     break
             if time.monotonic() > deadline_s:
                 raise RuntimeError(f"the days with {chain.name} were not closed")
