@@ -4,31 +4,17 @@ from __future__ import annotations
 
 from pathlib import Path
 from types import SimpleNamespace
-from typing import cast
 
 from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
-from ledgerd.carrier.billing.postings.statement_form import AGREED_FORM
-from ledgerd.carrier.settlement.messages.chain_account_log import ChainAccountLog
-from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 from tests.ledgerd.carrier.settlement.live_days import Carrier
 
 
-class Alone:
+class Alone(SharedAccounts):
     """The client of a member without agreements, disputes and statements."""
 
     member_id = "alfa"
-    check_member = ChainAccountLog.check_member
-    form = AGREED_FORM
-
-    def has_agreed_terms(self, _partner):
-        return False
-
-    def find_damage(self, _partner):
-        return None
-
-    def journal_of(self, _partner):
-        return None
 
     def __init__(self) -> None:
         self.signer = self
@@ -48,6 +34,9 @@ class Alone:
     def partners(self) -> set[str]:
         return set()
 
+    def agreement_with(self, _partner: str) -> None:
+        return None
+
 
 class Agent:
     """An agent that has erased the caller of every call."""
@@ -58,4 +47,4 @@ class Agent:
 
 def pages_of(carrier: Carrier, folder: Path) -> PageService:
     """Return what answers for a carrier."""
-    return PageService(carrier.tables, cast("SettlementClient", Alone()), folder, AgentQueries([Agent()]))
+    return PageService(carrier.tables, Alone(), folder, AgentQueries([Agent()]))
