@@ -52,7 +52,9 @@ def test_a_file_check_takes_days_in_the_time_zone_of_the_file():
 def test_an_offer_begins_yesterday_in_its_billing_time_zone(options, day, tmp_path, monkeypatch):
     (deck := tmp_path / "deck.csv").write_text("prefix,rate,currency\n44,0.10,EUR\n")
     drafts = []
-    monkeypatch.setattr(agreement.SettlementOptions, "open", lambda _at, *, signs: SimpleNamespace(member_id="alpha"))
+    monkeypatch.setattr(
+        agreement.SettlementOptions, "open_shared", lambda *_, signs: SimpleNamespace(member_id="alpha")
+    )
     monkeypatch.setattr(agreement, "_send_offer", lambda _at, _settlement, draft: drafts.append(draft))
     line = f"agreement propose beta --prices {deck} --from yesterday --submit-key a --member-secret b {options}"
     CliRunner().invoke(app, line, catch_exceptions=False)

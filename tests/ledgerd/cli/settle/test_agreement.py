@@ -25,7 +25,7 @@ def test_mailbox_and_end_commands_support_json_output(monkeypatch: pytest.Monkey
     """Commands that change something take ``--json`` as those that show something do."""
     ended = replace(AGREED, last_day=20_100)
     member = SimpleNamespace(member_id="alfa", publish_mailbox_key=lambda: True, end_agreement=lambda _other: ended)
-    monkeypatch.setattr(SettlementOptions, "open", lambda _at, *, signs: member)
+    monkeypatch.setattr(SettlementOptions, "open_shared", lambda *_, signs: member)
 
     def run(*words: str) -> str:
         keys = ["--submit-key", "submit.pem", "--member-secret", "secret"]
