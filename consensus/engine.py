@@ -170,6 +170,10 @@ class Engine(KnownChain):
     def add_transaction(self, tx: CheckedTransaction) -> None:
         """Add a transaction that is valid and on disk."""
         self.pending.add(tx)
+        self.note_sealable_transactions()
+
+    def note_sealable_transactions(self) -> None:
+        """Note that more transactions may be ready for a block, so that an unused slot of this node is still used."""
         self._is_block_due = self._is_slot_unused
 
     def receive_block(self, block: Block, *, now_ms: int) -> Verdict:

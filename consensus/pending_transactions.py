@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from itertools import islice
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 from consensus.engine_output import EngineOutput, TransactionDropped
 from consensus.transaction_pool import TransactionPool, signer_of
@@ -45,6 +45,10 @@ REVIEWED_RECORDS_MAX = 100_000
 """Most transactions and records to review in one slot: about 50 ms. The others are first in the next slot."""
 
 
+SpreadCheck: TypeAlias = Callable[[bytes, int], bool]
+"""Returns whether a transaction, given by its id and size, has reached enough producers to be sealed."""
+
+
 class TransactionChecks(Protocol):
     """Checks encoded transactions from the store; see ``consensus.known_chain.KnownChain``."""
 
@@ -63,10 +67,12 @@ class PendingTransactions:
 
     Attributes:
         pool: the transactions themselves.
+        new_spread_check: returns the check for the transactions of one block. By default, all may be sealed.
     """
 
     def __init__(self, store: Store, index: RecordIndex, checks: TransactionChecks, output: EngineOutput) -> None:
         self.pool = TransactionPool()
+        self.new_spread_check: Callable[[], SpreadCheck] = lambda: _is_always_spread
         self._store = store
         self._index = index
         self._checks = checks
@@ -161,11 +167,15 @@ class PendingTransactions:
         """Yield the transactions that may be put into the next block, in the order for blocks.
 
         They follow the rules of ``state``; after a change of rules, some are checked again. Those in ``unfinal`` are
-        left out: they are in earlier blocks already.
+        left out: they are in earlier blocks already. So are ordinary records that too few producers have yet.
         """
         left = RECHECKED_RECORDS_MAX
+        is_spread = self.new_spread_check()
         for tx in self.pool.in_block_order(unfinal | self._refused):
             if tx.envelope.kind is Kind.AMEND:
+                continue
+            is_ordinary = tx.payload is None and not tx.is_urgent
+            if is_ordinary and not is_spread(tx.tx_id, tx.size):
                 continue
             if tx.is_checked_for(state):
                 yield tx
@@ -270,6 +280,10 @@ class PendingTransactions:
         if self._overdue.pop(tx_id, None) is not None:
             self._blocked.discard(tx_id)
         self._output.put(PENDING + tx_id, None)
+
+
+def _is_always_spread(_tx_id: bytes, _size: int) -> bool:
+    return True
 
 
 def _could_be_sealed(tx: CheckedTransaction, state: State, usage: BlockUsage, now_ms: int) -> bool:

@@ -1,4 +1,4 @@
 """How nodes exchange transactions, blocks and votes.
 
-Only ``transport.py``, ``connection.py``, ``relays.py`` and ``tunnel.py`` do I/O.
+Only ``transport.py``, ``connection.py``, ``tcp.py``, ``relays.py`` and ``tunnel.py`` do I/O.
 """

@@ -147,27 +147,30 @@ class ChainDownload:
                 self._blocks.append(pending)
                 self._by_id[pending.block_id] = pending
 
-    def next_body_ids(self, peer: PeerId, head_height: int) -> list[bytes]:
-        """Return the ids of the blocks whose bodies to request from ``peer`` now; mark them as requested.
+    def next_body_ids(self, peer: PeerId, head_height: int, *, asked_bytes: int) -> tuple[list[bytes], int]:
+        """Choose the bodies to request from ``peer`` now; return the ids of their blocks, and their size.
 
-        head_height: height of the peer's latest block.
+        head_height: height of the peer's latest block. asked_bytes: size of the bodies that it has yet to send.
         """
         ids: list[bytes] = []
+        size = 0
         if self._bytes > limits.SYNC_WINDOW_BYTES:
-            return ids
+            return ids, size
         for pending in self._blocks:
-            if pending.height > head_height or len(ids) == limits.BODIES_MAX:
+            is_full = len(ids) == limits.BODIES_MAX or asked_bytes + size >= limits.BODIES_BYTES_MAX
+            if pending.height > head_height or is_full:
                 break
             if pending.body is None and pending.requested_from is None and peer not in pending.lacking:
                 pending.requested_from = peer
                 ids.append(pending.block_id)
-        return ids
+                size += ITEM_BYTES * pending.sealed.header.tx_count
+        return ids, size
 
     def add_bodies(self, bodies: Iterable[BlockBody]) -> None:
-        """Add the requested bodies of blocks. Raises PeerError if one does not match its header."""
+        """Add those bodies of blocks that are missing. Raises PeerError if one does not match its header."""
         for body in bodies:
             pending = self._by_id.get(body.block_id)
-            # [IGNORE] Another peer has sent it meanwhile.
+            # [IGNORE] It is still missing: an answer may be late.
             if pending is None or pending.body is not None:
                 continue
             header = pending.sealed.header

@@ -4,6 +4,9 @@ Does no I/O. A message that says 12:00:00 and arrives at 12:00:01 comes from a s
 two apart, each side measures this difference and reports it. Half of the difference between the two reports is the
 clock skew, provided that messages take equally long in both directions.
 
+A full link or a slow disk delays only one direction. The sum of the two reports is the round trip, whatever the clocks
+say, and so shows such a delay. The part of a skew that it can explain is not attributed to the clock.
+
 Source: docs/spec/protocol.md, "Peering"; for clocks RFC 5905, section 8.
 """
 
@@ -47,7 +50,19 @@ class _PeerClock:
         apparent_skew_ms = self.apparent_skew_ms
         if apparent_skew_ms is None:
             return None
-        return apparent_skew_ms if self.reported_ms is None else (apparent_skew_ms - self.reported_ms) // 2
+        if self.reported_ms is None:
+            return apparent_skew_ms
+        skew_ms = (apparent_skew_ms - self.reported_ms) // 2
+        doubt_ms = max(0, self.round_trip_ms - limits.SYMMETRIC_ROUND_TRIP_MS) // 2
+        return max(0, skew_ms - doubt_ms) if skew_ms > 0 else min(0, skew_ms + doubt_ms)
+
+    @property
+    def round_trip_ms(self) -> int:
+        """Return the transfer times of the fastest message in each direction, added up; 0 if one is unknown."""
+        apparent_skew_ms = self.apparent_skew_ms
+        if apparent_skew_ms is None or self.reported_ms is None:
+            return 0
+        return max(0, -(apparent_skew_ms + self.reported_ms))
 
 
 class PeerReportExchange:
@@ -71,6 +86,11 @@ class PeerReportExchange:
     def skews_ms(self) -> list[int]:
         """Return by how much the clocks of the peers are ahead of ours, ascending."""
         return sorted(ahead_ms for peer in self._peers.values() if (ahead_ms := peer.ahead_ms) is not None)
+
+    def round_trip_ms(self, peer_id: PeerId) -> int:
+        """Return the round trip to a peer by the latest reports; 0 if it is unknown."""
+        peer = self._peers.get(peer_id)
+        return 0 if peer is None else peer.round_trip_ms
 
     def is_delivered(self, vote: Vote) -> bool:
         """Return whether every connected peer has reported that it has one of our votes."""

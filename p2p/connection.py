@@ -1,4 +1,10 @@
-"""WebSocket connections to peers: send queue, reading of frames, limits before the handshake, closing."""
+"""WebSocket connections to peers: writing and reading frames, noticing a dead one, limits before the handshake.
+
+The buffers of aiohttp, of TLS and of the kernel would together take megabytes, and a vote would wait behind them.
+So bulk is written only while the kernel has little unsent data, which keeps the buffers above it empty too.
+
+Source: docs/spec/protocol.md, "Sharing a connection".
+"""
 
 from __future__ import annotations
 
@@ -6,9 +12,9 @@ import asyncio
 import ssl
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from typing import TypeAlias, cast
+from typing import Final, TypeAlias, cast
 
 import aiohttp
 from aiohttp import ClientWebSocketResponse, WSMsgType, web
@@ -16,11 +22,19 @@ from aiohttp import ClientWebSocketResponse, WSMsgType, web
 from ledger.errors import LedgerError, PeerError
 from p2p import limits
 from p2p.handshake import AuthenticatedPeer, Side
-from p2p.messages import CloseCode, close_message, encode_message
+from p2p.links import LinkReport, LinkState
+from p2p.messages import SLOW_LINKS_SINCE, CloseCode, Message, Piece, close_message, decode_message, encode_message
+from p2p.send_queue import PieceAssembler, SendQueue, socket_room
+from p2p.tcp import TcpFigures, TcpSocket
 from p2p.tunnel import Tunnel
 
 WebSocket: TypeAlias = ClientWebSocketResponse | web.WebSocketResponse
 Channel: TypeAlias = WebSocket | Tunnel
+
+FRAMING_BYTES: Final = 32
+"""The most that WebSocket and TLS add to a short frame."""
+LOSS_PACKETS_MIN: Final = 200
+"""Fewer packets than this do not show how many are lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +43,8 @@ class CloseReason:
 
     text: str
     code: CloseCode | None = None
+    is_dead: bool = False
+    """Whether nothing arrives on the connection any more."""
 
 
 class Connection:
@@ -36,13 +52,9 @@ class Connection:
 
     Attributes:
         is_open_plaintext: the peer is on another machine, and TLS is not used.
-        urgent: frames that are sent before those in ``outbox``.
+        queue: the frames that wait to be sent.
         end: set as soon as the connection is to be closed.
     """
-
-    __slots__ = (
-        *("end", "urgent", "is_open_plaintext", "outbox", "outbox_bytes", "own_key_id", "peer", "side", "wake", "ws"),
-    )
 
     def __init__(
         self, peer: AuthenticatedPeer, ws: Channel, side: Side, own_key_id: bytes, *, is_open_plaintext: bool = False
@@ -52,46 +64,187 @@ class Connection:
         self.ws = ws
         self.side = side
         self.is_open_plaintext = is_open_plaintext
-        self.urgent: deque[bytes] = deque()
-        self.outbox: deque[bytes] = deque()
-        self.outbox_bytes = 0
-        self.wake = asyncio.Event()
-        self.end: asyncio.Future[CloseReason] = asyncio.get_running_loop().create_future()
+        self._has_pieces = peer.version >= SLOW_LINKS_SINCE
+        self.queue = SendQueue(has_pieces=self._has_pieces)
+        self._loop = asyncio.get_running_loop()
+        self.end: asyncio.Future[CloseReason] = self._loop.create_future()
+        self._wake = asyncio.Event()
+        self._pieces = PieceAssembler()
+        transport = None if isinstance(ws, Tunnel) else transport_of(ws)
+        self._socket = None if transport is None else TcpSocket(transport)
+        self._waiting_since_ms: int | None = None
+        """Since when ``receive`` has waited without a sign of life; None while this node is not reading."""
+        self._short_frame_bytes = 0
+        """The size of the received short frames, with their framing."""
+        self._loss_marks: deque[tuple[int, TcpFigures]] = deque(maxlen=2)
+        """The figures at the start of the last two periods of ``limits.LOSS_WINDOW_MS``, with their times."""
 
     @property
     def is_relayed(self) -> bool:
         """Return whether the connection runs in a tunnel through another peer."""
         return isinstance(self.ws, Tunnel)
 
-    def put(self, frame: bytes) -> str | None:
-        """Queue a frame to be sent. Return None, or a text with the size of the queue if it exceeds the limit."""
-        self.outbox.append(frame)
-        self.outbox_bytes += len(frame)
-        self.wake.set()
-        if len(self.outbox) > limits.OUTBOX_MESSAGES_MAX or self.outbox_bytes > limits.OUTBOX_BYTES_MAX:
-            return f"{len(self.outbox)} messages, {self.outbox_bytes} bytes queued"
+    def _now_ms(self) -> int:
+        return int(self._loop.time() * 1000)
+
+    def _figures(self) -> TcpFigures | None:
+        return None if self._socket is None else self._socket.figures()
+
+    # --- Writing ----------------------------------------------------------------------------------------------------
+
+    def put(self, message: Message, frame: bytes) -> str | None:
+        """Queue the frame of a message. Return None, or a text with the size of the queue if it exceeds the limit."""
+        self.queue.put(message, frame, now_ms=self._now_ms())
+        self._wake.set()
+        if len(self.queue) > limits.OUTBOX_MESSAGES_MAX or self.queue.size > limits.OUTBOX_BYTES_MAX:
+            return f"{len(self.queue)} messages, {self.queue.size} bytes queued"
         return None
 
     def put_urgent(self, frame: bytes) -> bool:
         """Queue a frame, to be sent before all that ``put`` has queued. Return False if this queue is full."""
-        if len(self.urgent) >= limits.URGENT_MESSAGES_MAX:
-            return False
-        self.urgent.append(frame)
-        self.wake.set()
-        return True
+        self._wake.set()
+        return self.queue.put_call_frame(frame, now_ms=self._now_ms())
 
     async def write(self) -> None:
         """Send queued frames until cancelled. Raises OSError or ClientError if the connection is lost."""
+        room = 0
         while True:
-            while self.urgent or self.outbox:
-                if self.urgent:
-                    frame = self.urgent.popleft()
-                else:
-                    frame = self.outbox.popleft()
-                    self.outbox_bytes -= len(frame)
+            if room <= 0 and self.queue.bulk_bytes:
+                room = self._room()
+            frame = self.queue.take(room=room, now_ms=self._now_ms())
+            if frame is None:
+                room = 0
+                await self._wait_for_frame_or_room()
+            else:
+                room -= len(frame)
                 await self.ws.send_bytes(frame)
-            self.wake.clear()
-            await self.wake.wait()
+
+    def _room(self) -> int:
+        """Return how much bulk may be written now."""
+        if isinstance(self.ws, Tunnel):
+            # A tunnel waits for its relay's connection itself. Its pieces only let the peer see progress.
+            return limits.PUSH_BYTES_MIN
+        figures = self._figures()
+        if figures is None:
+            return limits.PIECE_BYTES_MAX
+        return socket_room(bytes_per_s=figures.bytes_per_s, unsent_bytes=figures.unsent_bytes)
+
+    async def _wait_for_frame_or_room(self) -> None:
+        self._wake.clear()
+        # asyncio reports only when its own buffer drains, so the kernel's is polled, and only while bulk waits for it.
+        timer = self._loop.call_later(limits.SOCKET_POLL_MS / 1000, self._wake.set) if self.queue.bulk_bytes else None
+        try:
+            await self._wake.wait()
+        finally:
+            if timer is not None:
+                timer.cancel()
+
+    # --- Reading ----------------------------------------------------------------------------------------------------
+
+    async def receive(self) -> tuple[Message, int] | None:
+        """Read a frame; return its message and size, or None for a piece that does not complete one.
+
+        Raises PeerError or EncodingError for an invalid frame, and ConnectionLostError at the end.
+        """
+        self._note_sign_of_life()
+        try:
+            frame = await receive_frame(self.ws, self._note_sign_of_life)
+        finally:
+            self._waiting_since_ms = None
+        if len(frame) <= limits.SHORT_BYTES_MAX:
+            self._short_frame_bytes += len(frame) + FRAMING_BYTES
+        message = decode_message(frame)
+        if not isinstance(message, Piece):
+            return message, len(frame)
+        whole = self._pieces.add(message, now_ms=self._now_ms())
+        if whole is None:
+            return None
+        message = decode_message(whole)
+        # [REJECT] Pieces are not nested.
+        if isinstance(message, Piece):
+            raise PeerError("unexpected piece within a piece", where="piece.data")
+        return message, len(whole)
+
+    def _note_sign_of_life(self) -> None:
+        self._waiting_since_ms = self._now_ms()
+
+    async def watch(self) -> None:
+        """Return once the connection is dead: nothing has arrived for a while, not even the answer to a ping.
+
+        aiohttp's heartbeat would do the same, but also if it is this node that does not read or has been paused.
+        A tunnel has a timeout of its own, so this never returns for one.
+        """
+        if isinstance(self.ws, Tunnel):
+            await self._loop.create_future()
+            return
+        while True:
+            self._mark_loss_window()
+            wait_ms = limits.PING_AFTER_MS - self._silent_ms()
+            if wait_ms > 0:
+                await asyncio.sleep(wait_ms / 1000)
+                continue
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limits.PING_TIMEOUT_MS / 1000):
+                    # The ping itself waits if the buffers are full.
+                    await self.ws.ping()
+                    await self._loop.create_future()
+            if self._silent_ms() >= limits.PING_AFTER_MS + limits.PING_TIMEOUT_MS // 2:
+                return
+
+    def _silent_ms(self) -> int:
+        """Return for how long this node has waited for data in vain. The kernel also sees parts of a large frame."""
+        if self._waiting_since_ms is None:
+            return 0
+        waited_ms = self._now_ms() - self._waiting_since_ms
+        figures = self._figures()
+        return waited_ms if figures is None else min(waited_ms, figures.silent_ms)
+
+    def reset(self) -> None:
+        """Close a dead connection at once. An orderly close would wait for an answer, and delay the next dial."""
+        if self._socket is not None:
+            self._socket.reset()
+
+    # --- Figures ----------------------------------------------------------------------------------------------------
+
+    def state(self) -> LinkState:
+        """Return the figures by which gossip and sync pace themselves."""
+        state = LinkState(
+            queued_bytes=self.queue.bulk_bytes,
+            short_bytes=self.queue.short_bytes,
+            received_bytes=self._pieces.received_bytes,
+            full_ms=self.queue.full_ms(now_ms=self._now_ms()),
+        )
+        figures = self._figures()
+        if figures is None:
+            return state
+        if not self._has_pieces:
+            # An earlier release sends a large frame whole, so only the kernel sees it arriving.
+            state = state._replace(received_bytes=figures.received_bytes - self._short_frame_bytes)
+        return state._replace(round_trip_ms=figures.round_trip_us // 1000, bytes_per_s=figures.bytes_per_s)
+
+    def report(self) -> LinkReport:
+        """Return the figures for the operator."""
+        figures = self._figures()
+        return LinkReport(
+            round_trip_ms=0 if figures is None else -(-figures.round_trip_us // 1000),
+            queued_bytes=self.queue.size,
+            send_full_ms=self.queue.full_ms(now_ms=self._now_ms()),
+            receive_full_ms=self._pieces.full_ms(now_ms=self._now_ms()),
+            loss_milli=0 if figures is None else self._loss_milli(figures),
+            congestion_control="" if self._socket is None else self._socket.congestion_control,
+        )
+
+    def _mark_loss_window(self) -> None:
+        is_due = not self._loss_marks or self._now_ms() >= self._loss_marks[-1][0] + limits.LOSS_WINDOW_MS
+        if is_due and (figures := self._figures()) is not None:
+            self._loss_marks.append((self._now_ms(), figures))
+
+    def _loss_milli(self, figures: TcpFigures) -> int:
+        _, before = self._loss_marks[0] if self._loss_marks else (0, figures)
+        # The kernel's counters have 32 bits.
+        sent = (figures.sent_packets - before.sent_packets) % 2**32
+        resent = (figures.resent_packets - before.resent_packets) % 2**32
+        return 1000 * resent // sent if sent >= LOSS_PACKETS_MIN else 0
 
     def replaceable_connection(
         self, connections: Iterable[Connection], is_producer_or_candidate: Callable[[bytes], bool]
@@ -142,11 +295,10 @@ class HandshakeReadBuffer(asyncio.Protocol):
 
     def __init__(self, ws: WebSocket) -> None:
         """Start to limit ``ws``. Raises ConnectionLostError if its connection is closed already."""
-        # aiohttp has no public attribute for it.
-        holder = ws._req if isinstance(ws, web.WebSocketResponse) else ws._conn  # noqa: SLF001
-        if holder is None or holder.transport is None:
+        transport = transport_of(ws)
+        if transport is None:
             raise ConnectionLostError("the connection was closed", where="connection")
-        self._transport = holder.transport
+        self._transport = transport
         self._protocol = cast("asyncio.Protocol", self._transport.get_protocol())
         self._left = limits.HANDSHAKE_BYTES_MAX
         self._waiting = b""
@@ -194,7 +346,14 @@ class ConnectionLostError(LedgerError):
     code = "peer"
 
 
-async def receive_frame(ws: Channel) -> bytes:
+def transport_of(ws: WebSocket) -> asyncio.Transport | None:
+    """Return the transport below a WebSocket; None if it is closed."""
+    # aiohttp has no public attribute for it.
+    holder = ws._req if isinstance(ws, web.WebSocketResponse) else ws._conn  # noqa: SLF001
+    return None if holder is None else holder.transport
+
+
+async def receive_frame(ws: Channel, on_ping_or_pong: Callable[[], None] = lambda: None) -> bytes:
     """Return the next binary frame. Raises PeerError for another kind of frame, ConnectionLostError at the end."""
     if isinstance(ws, Tunnel):
         try:
@@ -203,8 +362,11 @@ async def receive_frame(ws: Channel) -> bytes:
             raise ConnectionLostError(str(error), where="connection") from None
     message = await ws.receive()
     while message.type in {WSMsgType.PING, WSMsgType.PONG}:
+        on_ping_or_pong()
         if message.type is WSMsgType.PING:
-            await ws.pong(message.data)
+            # If the connection is lost, the next message says so.
+            with suppress(OSError, aiohttp.ClientError):
+                await ws.pong(message.data)
         # A flood of pings must not delay other peers.
         await asyncio.sleep(limits.PING_PAUSE_MS / 1000)
         message = await ws.receive()
@@ -212,9 +374,12 @@ async def receive_frame(ws: Channel) -> bytes:
         return bytes(message.data)
     if message.type is WSMsgType.TEXT:
         raise PeerError("unexpected text frame", where="frame", expected="a binary frame")
-    if message.type is WSMsgType.ERROR:
+    if message.type is WSMsgType.ERROR and isinstance(message.data, aiohttp.WebSocketError):
         # Too large, or no WebSocket frame at all; aiohttp has closed with the right code already.
-        raise PeerError(f"invalid frame: {ws.exception()}", where="frame")
+        raise PeerError(f"invalid frame: {message.data}", where="frame")
+    if message.type is WSMsgType.ERROR:
+        # aiohttp reports timeouts and resets in the same way, but they are the network's fault, and not the peer's.
+        raise ConnectionLostError(f"the connection was lost: {message.data}", where="connection")
     said = f"{ws.close_code} {message.extra or ''}".strip() if ws.close_code not in (None, 1000, 1006) else ""
     raise ConnectionLostError(
         "the connection was closed" + (f" by the peer: {said}" if said else ""), where="connection"

@@ -19,6 +19,11 @@ REPEATED_MIN = 10
 REPEATED_WITHIN_S = 60.0
 """A member that connects this often while it is already connected has two nodes with one key. One of them may keep
 its connections, and so notice nothing."""
+HALF_OPEN_S = 30.0
+"""After a connection has died silently, the peer may take this long to notice. Until then it refuses new ones as
+duplicates."""
+BANNED_WITHIN_S = 15.0
+"""A peer that has banned this node says so whenever this node dials, which it does every few seconds."""
 FOREIGN_MAX = 64
 FOREIGN_WITHIN_S = 30.0
 """A node on another chain is reported for this long after its last attempt. Nodes dial every few seconds."""
@@ -36,17 +41,34 @@ class Farewells:
         self._displaced: deque[tuple[bytes, float]] = deque(maxlen=64 * DISPLACED_MIN)
         self._repeated: deque[tuple[str, float]] = deque(maxlen=64 * REPEATED_MIN)
         self._foreign: deque[tuple[str, float]] = deque(maxlen=FOREIGN_MAX)
+        self._died_s: dict[bytes, float] = {}
+        """By peer: when its last dead connection was noticed."""
+        self._banned_s: dict[str, float] = {}
+        """By member: when its node last said that it has banned this one."""
 
     def note_refusal(self, close: Close) -> None:
         """Note the reason for which a connection was closed or refused."""
         if close.reason == CHAIN_CLOSED or (close.reason == CHAIN_NOT_RUNNING and not self.absence):
             self.absence = close.reason
 
-    def note_close(self, peer: bytes, close: Close, *, now_s: float) -> None:
-        """Note that an authenticated peer has closed its connection."""
+    def note_close(self, peer: bytes, close: Close, *, now_s: float, member: str = "") -> None:
+        """Note that an authenticated peer, a node of ``member``, has closed its connection."""
         self.note_refusal(close)
-        if close.code is CloseCode.DUPLICATE:
+        may_be_half_open = peer in self._died_s and now_s - self._died_s[peer] < HALF_OPEN_S
+        if close.code is CloseCode.DUPLICATE and not may_be_half_open:
             self._displaced.append((peer, now_s))
+        elif close.code is CloseCode.BANNED:
+            self._banned_s[member or peer.hex()] = now_s
+
+    def note_dead_connection(self, peer: bytes, member: str, *, now_s: float) -> None:
+        """Note that a connection has died silently, which explains why its ends took new ones for duplicates."""
+        self._died_s[peer] = now_s
+        unexplained = [(other, at_s) for other, at_s in self._repeated if other != member]
+        self._repeated = deque(unexplained, self._repeated.maxlen)
+
+    def banning_members(self, *, now_s: float) -> tuple[str, ...]:
+        """Return the members whose nodes have banned this one."""
+        return tuple(sorted(member for member, at_s in self._banned_s.items() if now_s - at_s < BANNED_WITHIN_S))
 
     def is_key_in_use_elsewhere(self, *, now_s: float) -> bool:
         """Return whether a second node connects to the peers with this node's key."""

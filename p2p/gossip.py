@@ -21,20 +21,26 @@ from ledger.storage.store import read_if_available
 from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.block_assembler import BlockAssembler
+from p2p.forwarding import Forwarding
 from p2p.inventory import Inventory
 from p2p.inventory_entries import ReceivedTransaction
+from p2p.links import LinkOf, ideal_link
 from p2p.messages import (
     Announce,
     GetBlock,
     GetTransactions,
+    Have,
     Message,
     MissingType,
+    Neighbours,
     NotFound,
     Stored,
     Transactions,
     Votes,
+    Want,
 )
 from p2p.peer_scores import PeerId, PenaltyScores, WastedTime
+from p2p.seal_filter import SealFilter
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +48,13 @@ class GossipOutput:
     """The output of ``Gossip`` since the caller last took it.
 
     Attributes:
-        sends: messages to send, in this order for each peer. One object may go to several: encode it once.
+        sends: messages to send. One object may go to several: encode it once.
         transactions: to be checked and stored.
         blocks: blocks whose transactions are all stored, for the engine.
         votes: votes for the engine.
         accepted: ids of transactions that a quorum of producers has stored.
         banned: peers to disconnect and refuse for ``limits.BAN_MS``, with the reason.
+        is_confirmed: whether producers have confirmed transactions, so that ``seal_filter`` may admit more now.
     """
 
     sends: list[tuple[PeerId, Message]]
@@ -56,6 +63,7 @@ class GossipOutput:
     votes: list[tuple[Vote, PeerId]]
     accepted: list[bytes]
     banned: list[tuple[PeerId, str]]
+    is_confirmed: bool
 
 
 class Gossip:
@@ -67,6 +75,7 @@ class Gossip:
     has_transaction: whether a transaction is on disk, whatever its status.
     read_transaction, read_block: return what peers request, or None.
     check_header: raises InvalidBlock for a wrong signature; returns False if the producer's key is not known.
+    link_of: returns the state of the connection to a peer.
     """
 
     def __init__(
@@ -79,15 +88,19 @@ class Gossip:
         read_transaction: Callable[[bytes], bytes | None],
         read_block: Callable[[bytes], Block | None],
         check_header: Callable[[SealedHeader], bool],
+        link_of: LinkOf = ideal_link,
     ) -> None:
         self.scores = PenaltyScores()
         self.wasted_time = WastedTime()
+        self._forwarding = Forwarding()
         self._inventory = Inventory(
             own_key_id=own_key_id,
             is_producer=is_producer,
             is_quorum=is_quorum,
             has_transaction=has_transaction,
             read_transaction=read_transaction,
+            link_of=link_of,
+            is_connected=self._forwarding.is_connected,
         )
         self._assembler = BlockAssembler(self._inventory, check_header=check_header)
         self._read_block = read_block
@@ -95,23 +108,29 @@ class Gossip:
         self._votes: list[tuple[Vote, PeerId]] = []
         self._votes_seen: OrderedDict[Vote, set[PeerId]] = OrderedDict()
         self._valid_votes: OrderedDict[Vote, None] = OrderedDict()
-        self._votes_to_forward: list[Vote] = []
+        self._votes_to_forward: dict[PeerId, list[Vote]] = {}
         self._forward_votes_ms: int | None = None
 
     # --- Peers --------------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, key_id: bytes, *, now_ms: int) -> None:
-        """Add a peer that has connected, and send it stored transactions and recent votes."""
-        self._inventory.peer_up(peer_id, key_id)
+    def peer_up(self, peer_id: PeerId, key_id: bytes, *, now_ms: int, version: int = 1, is_direct: bool = True) -> None:
+        """Add a peer that has connected, and send it stored transactions and recent votes.
+
+        version: the negotiated peering version. is_direct: False for a connection through a relay.
+        """
+        self._inventory.peer_up(peer_id, key_id, version=version, now_ms=now_ms)
+        self._forwarding.peer_up(peer_id, version=version, is_direct=is_direct)
         recent = list(self._valid_votes)[-limits.VOTES_TO_NEW_PEER_MAX :]
         if recent:
-            self._send_votes(recent, [peer_id])
+            self._send_votes({peer_id: recent})
         self._inventory.send_requests(now_ms=now_ms)
 
     def peer_down(self, peer_id: PeerId, *, now_ms: int) -> None:
         """Remove a peer that has disconnected; open requests to it go to other peers."""
         self._inventory.peer_down(peer_id)
         self._assembler.peer_down(peer_id)
+        self._forwarding.peer_down(peer_id)
+        self._votes_to_forward.pop(peer_id, None)
         for holders in self._votes_seen.values():
             holders.discard(peer_id)
         self._inventory.send_requests(now_ms=now_ms)
@@ -146,7 +165,9 @@ class Gossip:
             case Votes():
                 return self._receive_votes(message, sender)
             case Block():
-                return self._assembler.receive(message, sender, now_ms=now_ms)
+                return self._receive_block(message, sender, now_ms)
+            case Neighbours() | Have() | Want():
+                return self._forwarding.receive(message, sender)
             case GetTransactions():
                 self._inventory.answer(message, sender)
                 return True
@@ -155,11 +176,17 @@ class Gossip:
                 self._sends.append((sender, block or NotFound(MissingType.BLOCK, [message.block_id])))
                 return True
             case NotFound(what=MissingType.TRANSACTION):
-                self._inventory.receive_not_found(message.ids, sender)
+                self._inventory.receive_not_found(message.ids, sender, now_ms=now_ms)
                 return False
             case _:
                 # [IGNORE] It is not for gossip.
                 return False
+
+    def _receive_block(self, block: Block, sender: PeerId, now_ms: int) -> bool:
+        is_new = self._assembler.receive(block, sender, now_ms=now_ms)
+        if is_new:
+            self._forwarding.mark_known(block)
+        return is_new
 
     def _receive_votes(self, message: Votes, sender: PeerId) -> bool:
         fresh = False
@@ -228,6 +255,19 @@ class Gossip:
         """
         return self._inventory.is_in_incomplete_block(tx_id)
 
+    def seal_filter(self, *, now_ms: int) -> SealFilter:
+        """Return the filter that chooses the transactions for a block that is sealed now."""
+        return self._inventory.seal_filter(now_ms=now_ms)
+
+    def is_backlogged(self, *, is_short: bool = False) -> bool:
+        """Return whether full links have left so much of this node's own transactions unsent that it must take no more.
+
+        is_short: the new transaction has at most ``limits.SHORT_BYTES_MAX``.
+        """
+        return self._inventory.is_backlog_above(
+            limits.BACKLOG_SHORT_BYTES_MAX if is_short else limits.BACKLOG_BYTES_MAX
+        )
+
     def forget(self, tx_ids: Iterable[bytes]) -> None:
         """Forget transactions that are final or expired, because peers need not get them from here any more."""
         self._inventory.forget(tx_ids)
@@ -240,31 +280,36 @@ class Gossip:
 
     def send_own_block(self, block: Block) -> None:
         """Send a block sealed here to every peer."""
-        self._send_block(block)
+        self._forwarding.mark_known(block)
+        self._sends += [(peer, block) for peer in self._peers_without(block)]
 
-    def block_accepted(self, block: Block, sender: PeerId) -> None:
-        """Forward a block that the engine accepted."""
+    def block_accepted(self, block: Block, sender: PeerId, *, now_ms: int) -> None:
+        """Forward or offer a block that the engine accepted."""
         self._assembler.mark_seen(block_id_of(block.sealed.header), sender)
-        self._send_block(block)
+        recipients = self._forwarding.offer(block, self._peers_without(block), now_ms=now_ms)
+        self._sends += [(peer, block) for peer in recipients]
 
     def forget_block(self, block: Block) -> None:
         """Forget a block that was refused or lacks its parent, so that another copy of it is processed."""
         self._assembler.forget(block_id_of(block.sealed.header))
+        self._forwarding.forget(block)
 
     def send_own_vote(self, vote: Vote) -> None:
         """Send this node's own vote to every peer at once, even if it was sent before."""
         self._votes_seen.pop(vote, None)
         self._mark_vote_seen(vote)
         self._remember_valid_vote(vote)
-        self._send_votes([vote], list(self._inventory.peers))
+        self._send_votes({peer: [vote] for peer in self._inventory.peers})
 
     def vote_accepted(self, vote: Vote, sender: PeerId, *, now_ms: int) -> None:
-        """Forward a vote that the engine accepted, after a short delay and together with others."""
+        """Forward or offer a vote that the engine accepted, after a short delay and together with others."""
         self._mark_vote_seen(vote)
         self._votes_seen[vote].add(sender)
         self._remember_valid_vote(vote)
-        self._votes_to_forward.append(vote)
-        if self._forward_votes_ms is None:
+        lacking = [peer for peer in self._inventory.peers if peer not in self._votes_seen[vote]]
+        for peer in self._forwarding.offer(vote, lacking, now_ms=now_ms):
+            self._votes_to_forward.setdefault(peer, []).append(vote)
+        if self._votes_to_forward and self._forward_votes_ms is None:
             self._forward_votes_ms = now_ms + limits.BUNDLE_DELAY_MS
 
     def forget_vote(self, vote: Vote) -> None:
@@ -275,43 +320,50 @@ class Gossip:
 
     def next_timer_ms(self) -> int | None:
         """Return when ``handle_timer`` is due; None if there is nothing to wait for."""
-        times = (self._inventory.next_timer_ms(), self._assembler.next_timer_ms(), self._forward_votes_ms)
+        times = [part.next_timer_ms() for part in (self._inventory, self._assembler, self._forwarding)]
+        times.append(self._forward_votes_ms)
         return min((time for time in times if time is not None), default=None)
 
     def handle_timer(self, *, now_ms: int) -> None:
         """Send due votes, and run the timers of blocks and transactions."""
         self._assembler.handle_timer(now_ms=now_ms)
         self._inventory.handle_timer(now_ms=now_ms)
+        self._forwarding.handle_timer(now_ms=now_ms)
         if self._forward_votes_ms is not None and now_ms >= self._forward_votes_ms:
-            votes, self._votes_to_forward, self._forward_votes_ms = self._votes_to_forward, [], None
-            self._send_votes(votes, list(self._inventory.peers))
+            self._send_votes(self._votes_to_forward)
+            self._votes_to_forward = {}
+            self._forward_votes_ms = None
         self._inventory.send_requests(now_ms=now_ms)
 
     def take_ready(self) -> GossipOutput:
         """Return all new results, each only once."""
-        inventory, assembler = self._inventory, self._assembler
         ready = GossipOutput(
-            self._sends + inventory.sends,
-            inventory.received,
-            assembler.complete,
-            self._votes,
-            inventory.accepted,
-            self.scores.take_banned(),
+            sends=self._forwarding.sends + self._sends + self._inventory.take_sends(),
+            transactions=self._inventory.received,
+            blocks=self._assembler.complete,
+            votes=self._votes,
+            accepted=self._inventory.accepted,
+            banned=self.scores.take_banned(),
+            is_confirmed=self._inventory.is_confirmed,
         )
-        self._sends, inventory.sends, inventory.received = [], [], []
-        assembler.complete, self._votes, inventory.accepted = [], [], []
+        self._forwarding.sends = []
+        self._sends = []
+        self._inventory.received = []
+        self._assembler.complete = []
+        self._votes = []
+        self._inventory.accepted = []
+        self._inventory.is_confirmed = False
         return ready
 
     # --- Sending --------------------------------------------------------------------------------------------------
 
-    def _send_block(self, block: Block) -> None:
-        block_id = block_id_of(block.sealed.header)
-        self._sends += [(peer, block) for peer in self._assembler.choose_recipients(block_id, self._inventory.peers)]
+    def _peers_without(self, block: Block) -> list[PeerId]:
+        return self._assembler.choose_recipients(block_id_of(block.sealed.header), self._inventory.peers)
 
-    def _send_votes(self, votes: list[Vote], peers: list[PeerId]) -> None:
-        """Send each peer the votes that it may lack; peers that lack the same get one object, encoded once."""
+    def _send_votes(self, votes_by_peer: dict[PeerId, list[Vote]]) -> None:
+        """Send each peer those of its votes that it may lack; peers that lack the same get one object, encoded once."""
         made: dict[tuple[Vote, ...], list[Votes]] = {}
-        for peer in peers:
+        for peer, votes in votes_by_peer.items():
             lacking = tuple(vote for vote in votes if vote in self._votes_seen and peer not in self._votes_seen[vote])
             if lacking not in made:
                 step = limits.VOTES_MAX
@@ -321,8 +373,10 @@ class Gossip:
                 self._votes_seen[vote].add(peer)
 
     def _mark_vote_seen(self, vote: Vote) -> None:
-        self._votes_seen.setdefault(vote, set())
-        drop_oldest(self._votes_seen, limits.VOTES_SEEN_MAX)
+        if vote not in self._votes_seen:
+            self._votes_seen[vote] = set()
+            self._forwarding.mark_known(vote)
+            drop_oldest(self._votes_seen, limits.VOTES_SEEN_MAX)
 
     def _remember_valid_vote(self, vote: Vote) -> None:
         self._valid_votes[vote] = None

@@ -58,6 +58,7 @@ class AuthenticatedPeer:
         endpoint: the address that it announces; may be empty.
         version: the negotiated protocol version.
         host: the host at the other end of the connection.
+        is_direct: False if the connection runs in a tunnel through another peer.
     """
 
     key_id: bytes
@@ -65,6 +66,7 @@ class AuthenticatedPeer:
     endpoint: str
     version: int
     host: str = ""
+    is_direct: bool = True
 
 
 def accept_no_key(_key_id: bytes) -> bool:

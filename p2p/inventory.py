@@ -1,15 +1,18 @@
-"""Exchanges pending transactions with peers: pushes new ones, announces ids, and requests missing ones. Does no I/O.
+"""Tracks which pending transactions this node and its peers have, and requests the missing ones. Does no I/O.
 
-The node that received a transaction from its submitter sends (pushes) it to all peers; other nodes announce only its
-id. A node that lacks a transaction requests it from one peer at a time, and has at most one open request to each peer.
-An answer may be partial; the rest is requested again, from the same or another peer. ``p2p.limits`` has all limits.
+The node that received a transaction from its submitter pushes it to its peers, and other nodes send only its id; see
+``p2p.transaction_sender``. A node that lacks a transaction requests it from one peer at a time.
+
+An id does not tell the size of its transaction, so the answering peer decides how much to send: what its link carries
+in a second. The rest of the request goes to the same or another peer again. With a few requests open, the bytes under
+way thus follow the speed of each link, for large and small transactions alike.
 
 Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations
 
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from heapq import heappop, heappush
@@ -20,6 +23,7 @@ from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.inventory_entries import (
     InventoryEntry,
+    OpenRequest,
     Peer,
     QuorumCounter,
     ReceivedTransaction,
@@ -27,8 +31,11 @@ from p2p.inventory_entries import (
     chunks,
     raw_transaction_ids,
 )
-from p2p.messages import Announce, GetTransactions, Message, MissingType, NotFound, Stored, Transactions
+from p2p.links import Deadline, LinkOf
+from p2p.messages import SLOW_LINKS_SINCE, Announce, GetTransactions, Message, Stored, Transactions
 from p2p.peer_scores import PeerId
+from p2p.seal_filter import SealFilter
+from p2p.transaction_sender import TransactionSender
 
 PULL_ATTEMPTS_MAX = 8
 """Maximum of requests for one transaction; sync or a block may start new ones later."""
@@ -37,7 +44,12 @@ PULL_ATTEMPTS_MAX = 8
 class Inventory:
     """The pending transactions that this node and its peers have.
 
-    Results are added to ``sends``, ``received`` and ``accepted``, from where ``Gossip`` takes them.
+    ``Gossip`` takes the results from ``take_sends`` and from these attributes.
+
+    Attributes:
+        received: transactions to check and store.
+        accepted: ids of transactions that a quorum of producers has stored.
+        is_confirmed: whether a producer has confirmed a transaction that this node has.
     """
 
     def __init__(
@@ -48,11 +60,17 @@ class Inventory:
         is_quorum: Callable[[AbstractSet[bytes]], bool],
         has_transaction: Callable[[bytes], bool],
         read_transaction: Callable[[bytes], bytes | None],
+        link_of: LinkOf,
+        is_connected: Callable[[PeerId, bytes], bool],
     ) -> None:
-        self.sends: list[tuple[PeerId, Message]] = []
         self.received: list[ReceivedTransaction] = []
         self.accepted: list[bytes] = []
+        self.is_confirmed = False
+        self._sends: list[tuple[PeerId, Message]] = []
         self._own_key_id = own_key_id
+        self._is_producer = is_producer
+        self._is_quorum = is_quorum
+        self._link_of = link_of
         self._quorums = QuorumCounter(is_producer, is_quorum)
         self._has_transaction = has_transaction
         self._read_transaction = read_transaction
@@ -64,25 +82,36 @@ class Inventory:
         self._stale_until_ms = 0
         self._delayed: list[tuple[int, int, bytes]] = []
         self._sequence = count()
-        self._announce: list[tuple[int, bytes]] = []
-        self._announce_at_ms: int | None = None
-        self._stored_out: list[bytes] = []
-        self._stored_at_ms: int | None = None
-        self._stored_last_ms = -limits.BUNDLE_DELAY_MS
         self._unchecked_bytes = 0
+        self._own_bytes = 0
+        """Size of the transactions that were submitted to this node, and are not accepted yet."""
+        self._connected_ms = 0
+        """When a peer last connected."""
+        self._sender = TransactionSender(
+            self._peers, self._entries, read_transaction=read_transaction, link_of=link_of, is_connected=is_connected
+        )
+
+    def take_sends(self) -> list[tuple[PeerId, Message]]:
+        """Return the new messages to send, each only once."""
+        sends = self._sender.sends + self._sends
+        self._sender.sends = []
+        self._sends = []
+        return sends
 
     # --- Peers --------------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, key_id: bytes) -> None:
+    def peer_up(self, peer_id: PeerId, key_id: bytes, *, version: int, now_ms: int) -> None:
         """Add a peer that has connected, and send it the ids of stored transactions that are not final."""
         self.peer_down(peer_id)
         taken = sum(peer.bit for peer in self._peers.values())
-        self._peers[peer_id] = Peer(peer_id, key_id, (taken + 1) & ~taken)
+        lowest_free_bit = (taken + 1) & ~taken
+        self._peers[peer_id] = Peer(peer_id, key_id, bit=lowest_free_bit, is_current=version >= SLOW_LINKS_SINCE)
+        self._connected_ms = now_ms
         held = [
             tx_id for tx_id, entry in self._entries.items() if entry.stage is TransferStage.HELD and not entry.quiet
         ]
         for ids in chunks(held[-limits.PEER_UP_IDS_MAX :]):
-            self.sends.append((peer_id, Stored(ids)))
+            self._sends.append((peer_id, Stored(ids)))
 
     def peer_down(self, peer_id: PeerId) -> None:
         """Remove a peer that has disconnected; open requests to it go to other peers."""
@@ -90,8 +119,7 @@ class Inventory:
         if peer is None:
             return
         peer.up = False
-        for tx_id in list(peer.request):
-            self._cancel_request(tx_id, peer)
+        self._cancel_all_requests(peer)
         for tx_id, entry in list(self._entries.items()):
             entry.holders &= ~peer.bit
             if not entry.holders and entry.stage < TransferStage.CHECKING:
@@ -112,32 +140,49 @@ class Inventory:
         fresh = False
         for tx_id, raw in zip(ids, message.raws, strict=True):
             fresh = self._receive_transaction(tx_id, raw, peer, now_ms) or fresh
-        if answered := peer.request.keys() & set(ids):
-            self._finish_request(peer, answered)
+        # A node sends only what it has on disk.
+        if self._quorums.set_sender(peer.key_id):
+            for tx_id in ids:
+                self._note_confirmation(tx_id, peer, now_ms)
+        # A push may cross a request for one of its transactions. Only an answer has nothing but requested ones.
+        answered = set(ids)
+        request = next((request for request in peer.requests if request.tx_ids.keys() >= answered), None)
+        if request is not None:
+            self._finish_request(peer, request, answered, now_ms)
         return fresh
 
-    def _finish_request(self, peer: Peer, answered: set[bytes]) -> None:
+    def _finish_request(self, peer: Peer, request: OpenRequest, answered: set[bytes], now_ms: int) -> None:
         """End an answered request; transactions that are missing in the answer are requested again.
 
         A peer answers in the order of the request. So transactions after the last received one did not fit into the
         message: they are requested next, and this does not count as a failed attempt.
         """
-        asked, peer.request = list(peer.request), {}
+        asked = list(request.tx_ids)
+        self._close_request(peer, request, now_ms)
         end = max(index for index, tx_id in enumerate(asked, 1) if tx_id in answered)
         for tx_id in asked[:end]:
             if tx_id not in answered:
-                self._cancel_request(tx_id, peer)
+                self._cancel_request(tx_id, peer, request)
         for tx_id in reversed(asked[end:]):
             entry = self._entries.get(tx_id)
-            if entry is not None and entry.stage is TransferStage.ASKED:
+            if entry is not None and entry.stage is TransferStage.ASKED and entry.request is request:
                 entry.stage = TransferStage.WANTED
                 entry.attempts -= 1
                 for holder in self._holders(entry):
-                    holder.offers.appendleft(tx_id)
-        peer.failures = 0
-        # One more than fits: every answer is full, and the remaining ids stay available for other peers.
-        most = len(answered) + 1 if end < len(asked) else 2 * peer.request_max
-        peer.request_max = min(most, limits.GET_TRANSACTIONS_MAX)
+                    _offers_for(entry, holder).appendleft(tx_id)
+        took_ms = now_ms - request.sent_ms
+        peer.note_answer(asked=len(asked), answered=len(answered), is_partial=end < len(asked), took_ms=took_ms)
+
+    def _close_request(self, peer: Peer, request: OpenRequest, now_ms: int) -> None:
+        """Remove a request. If it was the oldest, the time for the next one begins now."""
+        is_oldest = request is peer.requests[0]
+        peer.requests.remove(request)
+        if is_oldest:
+            peer.deadline = self._new_deadline(peer, now_ms) if peer.requests else None
+
+    def _new_deadline(self, peer: Peer, now_ms: int) -> Deadline:
+        received_bytes = self._link_of(peer.peer_id).received_bytes
+        return Deadline(limits.PULL_TIMEOUT_MS, now_ms=now_ms, received_bytes=received_bytes)
 
     def _receive_transaction(self, tx_id: bytes, raw: bytes, peer: Peer, now_ms: int) -> bool:
         entry = self._entries.get(tx_id)
@@ -153,10 +198,11 @@ class Inventory:
         # [IGNORE] Too many wait to be checked: requested again later.
         if self._unchecked_bytes + len(raw) > limits.UNCHECKED_BYTES_MAX:
             entry.stage = TransferStage.WANTED
-            peer.offers.append(tx_id)
+            _offers_for(entry, peer).append(tx_id)
             return False
         self._stop_counting_entry(entry)
         entry.stage = TransferStage.CHECKING
+        entry.source = peer.key_id
         entry.size = len(raw)
         self._unchecked_bytes += len(raw)
         self.received.append(ReceivedTransaction(raw, peer.peer_id, tx_id, now_ms))
@@ -171,56 +217,57 @@ class Inventory:
     def receive_stored(self, message: Stored, sender: PeerId, *, now_ms: int) -> bool:
         """Record that ``sender`` has stored these transactions, and can send them; return whether anything was new."""
         peer = self._peers[sender]
-        counts = self._quorums.set_sender(peer.key_id)
+        is_producer = self._quorums.set_sender(peer.key_id)
+        delay_ms = limits.STORED_PULL_DELAY_MS + self._link_of(sender).round_trip_ms
         fresh = False
         for tx_id in message.tx_ids:
             entry = self._entries.get(tx_id)
             if entry is not None and entry.stage is TransferStage.HELD:
                 entry.holders |= peer.bit
             else:
-                fresh = self._note_holder(tx_id, peer, now_ms, limits.STORED_PULL_DELAY_MS) or fresh
-                entry = self._entries.get(tx_id)
-            if counts and entry is not None and peer.key_id not in entry.stored_by:
-                fresh = True
-                self._count_storing_producer(tx_id, entry)
+                fresh = self._note_holder(tx_id, peer, now_ms, delay_ms) or fresh
+            if is_producer:
+                fresh = self._note_confirmation(tx_id, peer, now_ms) or fresh
         return fresh
 
-    def receive_not_found(self, ids: Iterable[bytes], sender: PeerId) -> None:
+    def _note_confirmation(self, tx_id: bytes, peer: Peer, now_ms: int) -> bool:
+        """Record that a producer has stored a transaction; return whether that is news."""
+        entry = self._entries.get(tx_id)
+        if entry is None or peer.key_id in entry.stored_by:
+            return False
+        if entry.stage is TransferStage.HELD:
+            self.is_confirmed = True
+            if now_ms - entry.held_ms >= limits.CONFIRMATION_LATE_MS:
+                peer.catching_up_until_ms = now_ms + limits.CATCHING_UP_MS
+        self._count_storing_producer(tx_id, entry)
+        return True
+
+    def receive_not_found(self, ids: Iterable[bytes], sender: PeerId, *, now_ms: int) -> None:
         """Request transactions from other peers, because ``sender`` does not have them."""
         peer = self._peers[sender]
         for tx_id in ids:
-            # [IGNORE] It was not requested.
-            if tx_id in peer.request:
-                self._cancel_request(tx_id, peer, has_it=False)
+            request = next((request for request in peer.requests if tx_id in request.tx_ids), None)
+            # [IGNORE] It was requested.
+            if request is None:
+                continue
+            del request.tx_ids[tx_id]
+            self._cancel_request(tx_id, peer, request, has_it=False)
+            if not request.tx_ids:
+                self._close_request(peer, request, now_ms)
 
     def answer(self, message: GetTransactions, sender: PeerId) -> None:
-        """Send requested transactions, as many as fit into one message, and the ids of missing ones."""
-        peer = self._peers[sender]
-        missing: list[bytes] = []
-        raws: list[bytes] = []
-        room = limits.TRANSACTIONS_BYTES_MAX
-        for tx_id in message.tx_ids:
-            raw = read_if_available(self._read_transaction, tx_id)
-            if raw is None:
-                missing.append(tx_id)
-                continue
-            room -= len(raw)
-            if raws and room < 0:
-                break
-            raws.append(raw)
-            if (entry := self._entries.get(tx_id)) is not None:
-                entry.holders |= peer.bit
-        if missing:
-            self.sends.append((sender, NotFound(MissingType.TRANSACTION, missing)))
-        if raws:
-            self.sends.append((sender, Transactions(raws)))
+        """Answer a request for transactions."""
+        self._sender.answer(message, self._peers[sender])
 
     # --- Reports of the driver --------------------------------------------------------------------------------------
 
     def request_missing(
         self, tx_ids: Iterable[bytes], holders: Iterable[PeerId], *, now_ms: int, delay_ms: int = 0, quiet: bool = False
     ) -> None:
-        """Request transactions from ``holders`` if they are missing; ``quiet``: do not announce them afterwards."""
+        """Request the missing transactions of a block from ``holders``.
+
+        quiet: the block is an old one, so its transactions are not urgent, and are not announced afterwards.
+        """
         peers = [self._peers[peer_id] for peer_id in holders if peer_id in self._peers]
         for tx_id in tx_ids:
             entry = self._entries.get(tx_id)
@@ -230,13 +277,33 @@ class Inventory:
             entry.needed = True
             if entry.stage >= TransferStage.CHECKING:
                 continue
-            for peer in peers:
-                if not entry.holders & peer.bit:
-                    entry.holders |= peer.bit
-                    if entry.stage is TransferStage.WANTED:
-                        peer.offers.append(tx_id)
+            is_promoted = not quiet and not entry.is_urgent
+            entry.is_urgent |= is_promoted
+            new_holders = [peer for peer in peers if not entry.holders & peer.bit]
+            entry.holders |= sum(peer.bit for peer in new_holders)
             if entry.stage is TransferStage.DELAYED:
                 self._schedule_request(tx_id, entry, now_ms, delay_ms)
+            elif entry.stage is TransferStage.WANTED:
+                for peer in self._holders(entry) if is_promoted else new_holders:
+                    _offers_for(entry, peer).append(tx_id)
+            else:
+                self._ask_second_peer(tx_id, entry, now_ms)
+
+    def _ask_second_peer(self, tx_id: bytes, entry: InventoryEntry, now_ms: int) -> None:
+        """Request a transaction from an idle peer too, if its request is taking long.
+
+        Timeouts follow progress, so without this a slow or trickling peer could hold up a block for a minute. While
+        this node works through a backlog on a slow link of its own, no peer is idle, and nothing is fetched twice.
+        """
+        patience_ms = limits.PULL_SECOND_PEER_MS if entry.is_urgent else limits.SYNC_SECOND_PEER_MS
+        is_overdue = entry.request is not None and now_ms - entry.request.sent_ms >= patience_ms
+        if not is_overdue or entry.has_second_request:
+            return
+        for peer in self._holders(entry):
+            if not peer.requests:
+                entry.has_second_request = True
+                entry.stage = TransferStage.WANTED
+                peer.urgent_offers.append(tx_id)
 
     def transactions_stored(
         self, tx_ids: Sequence[bytes], *, own: bool, now_ms: int, raws: Sequence[bytes] = ()
@@ -246,7 +313,8 @@ class Inventory:
         own: whether they were submitted to this node. Then the whole transactions are sent, otherwise only their ids.
         raws: the encoded transactions in the order of ``tx_ids``; read from disk if empty.
         """
-        fresh: list[int] = []
+        fresh: list[bytes] = []
+        own_raws: dict[bytes, bytes] = {}
         is_producer = self._quorums.set_sender(self._own_key_id)
         for index, tx_id in enumerate(tx_ids):
             entry = self._entries.get(tx_id)
@@ -256,23 +324,22 @@ class Inventory:
                 continue
             self._stop_counting_entry(entry)
             entry.stage = TransferStage.HELD
+            entry.held_ms = now_ms
+            entry.request = None
             if entry.quiet:
                 self._remove_entry(tx_id)
                 continue
-            fresh.append(index)
+            if not own:
+                fresh.append(tx_id)
+            elif (raw := raws[index] if raws else self._read_transaction(tx_id)) is not None:
+                own_raws[tx_id] = raw
+                entry.own_bytes = 0 if entry.accepted else len(raw)
+                self._own_bytes += entry.own_bytes
             if is_producer:
                 self._count_storing_producer(tx_id, entry)
-        ids = [tx_ids[index] for index in fresh]
-        if own:
-            self._push(ids, [raws[index] for index in fresh] if raws else None)
-        else:
-            self._announce_later(ids, now_ms)
-        self._stored_out += ids
-        if self._stored_out and self._stored_at_ms is None:
-            # At once under low load, in bundles under high load.
-            self._stored_at_ms = max(now_ms, self._stored_last_ms + limits.BUNDLE_DELAY_MS)
-            if self._stored_at_ms == now_ms:
-                self._flush_stored(now_ms)
+        if own_raws:
+            self._sender.push(own_raws)
+        self._sender.report_stored(fresh, now_ms=now_ms)
 
     def transactions_restored(self, tx_ids: Iterable[bytes]) -> None:
         """Add pending transactions found on disk at the start, before any peer is connected."""
@@ -322,27 +389,55 @@ class Inventory:
         entry = self._entries.get(tx_id)
         return entry is not None and entry.needed
 
+    # --- Spread -----------------------------------------------------------------------------------------------------
+
+    def seal_filter(self, *, now_ms: int) -> SealFilter:
+        """Return the filter that chooses the transactions for a block that is sealed now."""
+        producers = [peer for peer in self._peers.values() if self._is_producer(peer.key_id)]
+        catching_up = {
+            peer.key_id
+            for peer in producers
+            if now_ms < peer.catching_up_until_ms or self._link_of(peer.peer_id).full_ms
+        }
+        return SealFilter(
+            self._entries,
+            producers={peer.key_id for peer in producers},
+            catching_up=catching_up,
+            connected_ms=self._connected_ms,
+            now_ms=now_ms,
+        )
+
+    def is_backlog_above(self, size: int) -> bool:
+        """Return whether more than ``size`` bytes of this node's own transactions wait because links are full.
+
+        An outage is no backlog: a node stores CDRs for as long as its peers are away.
+        """
+        if self._own_bytes <= size:
+            return False
+        producers = [peer for peer in self._peers.values() if self._is_producer(peer.key_id)]
+        keeping_up = {peer.key_id for peer in producers if not self._link_of(peer.peer_id).full_ms}
+        return len(keeping_up) < len(producers) and not self._is_quorum({self._own_key_id, *keeping_up})
+
     # --- Time -----------------------------------------------------------------------------------------------------
 
     def next_timer_ms(self) -> int | None:
         """Return when ``handle_timer`` is due; None if there is nothing to wait for."""
-        times = [peer.deadline_ms for peer in self._peers.values() if peer.request]
+        times = [peer.deadline.due_ms for peer in self._peers.values() if peer.deadline is not None]
         if self._delayed:
             times.append(self._delayed[0][0])
-        times += [at for at in (self._announce_at_ms, self._stored_at_ms) if at is not None]
+        if (sender_ms := self._sender.next_timer_ms()) is not None:
+            times.append(sender_ms)
         return min(times, default=None)
 
     def handle_timer(self, *, now_ms: int) -> None:
         """Send collected announcements if due, handle timeouts, and request transactions that are still missing."""
-        if self._stored_at_ms is not None and now_ms >= self._stored_at_ms:
-            self._flush_stored(now_ms)
-        if self._announce_at_ms is not None and now_ms >= self._announce_at_ms:
-            self._flush_announces(now_ms)
+        self._sender.handle_timer(now_ms=now_ms)
         for peer in self._peers.values():
-            if peer.request and now_ms >= peer.deadline_ms:
+            if peer.deadline is None or now_ms < peer.deadline.due_ms:
+                continue
+            if peer.deadline.is_missed(now_ms=now_ms, received_bytes=self._link_of(peer.peer_id).received_bytes):
                 peer.failures += 1
-                for tx_id in list(peer.request):
-                    self._cancel_request(tx_id, peer)
+                self._cancel_all_requests(peer)
         while self._delayed and now_ms >= self._delayed[0][0]:
             tx_id = heappop(self._delayed)[2]
             entry = self._entries.get(tx_id)
@@ -350,23 +445,41 @@ class Inventory:
                 self._requeue(tx_id, entry, None)
 
     def send_requests(self, *, now_ms: int) -> None:
-        """Request missing transactions from peers without an open request, the most reliable peers first."""
+        """Request missing transactions, first those that a new block waits for, each from the quickest free peer."""
         # Half of the limit is reserved for pushes: a requested transaction must not be dropped when it arrives.
         if self._unchecked_bytes > limits.UNCHECKED_BYTES_MAX // 2:
             return
-        for peer in sorted(self._peers.values(), key=lambda peer: peer.failures):
-            if peer.request or not peer.offers:
-                continue
-            while peer.offers and len(peer.request) < peer.request_max:
-                tx_id = peer.offers.popleft()
-                entry = self._entries.get(tx_id)
-                if entry is not None and entry.stage is TransferStage.WANTED and entry.holders & peer.bit:
-                    entry.stage = TransferStage.ASKED
-                    entry.attempts += 1
-                    peer.request[tx_id] = None
-            if peer.request:
-                peer.deadline_ms = now_ms + limits.PULL_TIMEOUT_MS
-                self.sends.append((peer.peer_id, GetTransactions(list(peer.request))))
+        for is_urgent in (True, False):
+            while (peer := self._next_peer_to_ask(is_urgent=is_urgent)) is not None:
+                self._send_request(peer, peer.urgent_offers if is_urgent else peer.offers, now_ms)
+
+    def _next_peer_to_ask(self, *, is_urgent: bool) -> Peer | None:
+        offering = [peer for peer in self._peers.values() if (peer.urgent_offers if is_urgent else peer.offers)]
+        if not offering:
+            return None
+        is_crowded = sum(len(peer.requests) for peer in self._peers.values()) >= limits.PULL_REQUESTS_TOTAL_MAX
+        free = [
+            peer
+            for peer in offering
+            if peer.has_room_for_request(is_urgent=is_urgent) and (is_urgent or not is_crowded or not peer.requests)
+        ]
+        return min(free, key=lambda peer: (peer.failures, len(peer.requests), peer.answer_ms), default=None)
+
+    def _send_request(self, peer: Peer, offers: deque[bytes], now_ms: int) -> None:
+        """Request the next of a peer's offers, and drop those that are no longer wanted."""
+        request = OpenRequest({}, now_ms)
+        while offers and len(request.tx_ids) < peer.request_ids_max:
+            tx_id = offers.popleft()
+            entry = self._entries.get(tx_id)
+            if entry is not None and entry.stage is TransferStage.WANTED and entry.holders & peer.bit:
+                entry.stage = TransferStage.ASKED
+                entry.attempts += 1
+                entry.request = request
+                request.tx_ids[tx_id] = None
+        if request.tx_ids:
+            peer.deadline = peer.deadline or self._new_deadline(peer, now_ms)
+            peer.requests.append(request)
+            self._sends.append((peer.peer_id, GetTransactions(list(request.tx_ids))))
 
     # --- Entries --------------------------------------------------------------------------------------------------
 
@@ -382,6 +495,7 @@ class Inventory:
         entry = self._entries.pop(tx_id, None)
         if entry is not None:
             self._stop_counting_entry(entry)
+            self._own_bytes -= entry.own_bytes
 
     def _stop_counting_entry(self, entry: InventoryEntry) -> None:
         """Stop counting a transaction as received but unchecked, and as announced but missing.
@@ -413,7 +527,7 @@ class Inventory:
         if entry.stage is TransferStage.DELAYED and delay_ms == 0:
             self._schedule_request(tx_id, entry, now_ms, 0)
         elif entry.stage is TransferStage.WANTED and not known:
-            peer.offers.append(tx_id)
+            _offers_for(entry, peer).append(tx_id)
         return False
 
     def _is_useless(self, tx_id: bytes, peer: Peer, now_ms: int) -> bool:
@@ -447,14 +561,21 @@ class Inventory:
         """Return the connections whose peers have a transaction, the oldest connection first."""
         return [peer for peer in self._peers.values() if entry.holders & peer.bit]
 
-    def _cancel_request(self, tx_id: bytes, peer: Peer, *, has_it: bool = True) -> None:
+    def _cancel_all_requests(self, peer: Peer) -> None:
+        """Give up everything that was requested from ``peer``."""
+        for request in peer.requests:
+            for tx_id in request.tx_ids:
+                self._cancel_request(tx_id, peer, request)
+        peer.requests = []
+        peer.deadline = None
+
+    def _cancel_request(self, tx_id: bytes, peer: Peer, request: OpenRequest, *, has_it: bool = True) -> None:
         """Give up a transaction that was requested from ``peer``, and request it from another peer.
 
         has_it: whether ``peer`` still counts as having the transaction.
         """
-        peer.request.pop(tx_id, None)
         entry = self._entries.get(tx_id)
-        if entry is None or entry.stage is not TransferStage.ASKED:
+        if entry is None or entry.stage is not TransferStage.ASKED or entry.request is not request:
             return
         if not has_it or not peer.up:
             entry.holders &= ~peer.bit
@@ -469,7 +590,7 @@ class Inventory:
             return
         entry.stage = TransferStage.WANTED
         for peer in others:
-            peer.offers.append(tx_id)
+            _offers_for(entry, peer).append(tx_id)
 
     def _count_storing_producer(self, tx_id: bytes, entry: InventoryEntry) -> None:
         """Count the producer given to ``QuorumCounter.set_sender`` as one that has stored a transaction.
@@ -480,65 +601,10 @@ class Inventory:
         if is_quorum and not entry.accepted:
             entry.accepted = True
             self.accepted.append(tx_id)
+            self._own_bytes -= entry.own_bytes
+            entry.own_bytes = 0
 
-    def _push(self, ids: list[bytes], raws: list[bytes] | None) -> None:
-        """Send new transactions to every peer that is not known to have them, in messages of limited size."""
-        bodies = raws if raws is not None else [self._read_transaction(tx_id) for tx_id in ids]
-        bundle: list[tuple[bytes, bytes]] = []
-        room = limits.TRANSACTIONS_BYTES_MAX
-        for tx_id, raw in zip(ids, bodies, strict=True):
-            if raw is None:
-                continue
-            if bundle and (len(raw) > room or len(bundle) == limits.TRANSACTIONS_MAX):
-                self._push_bundle(bundle)
-                bundle, room = [], limits.TRANSACTIONS_BYTES_MAX
-            bundle.append((tx_id, raw))
-            room -= len(raw)
-        if bundle:
-            self._push_bundle(bundle)
 
-    def _push_bundle(self, bundle: list[tuple[bytes, bytes]]) -> None:
-        # One message object for all peers: the transport encodes it once.
-        whole = Transactions([raw for _, raw in bundle])
-        for peer in self._peers.values():
-            lacking = [
-                (tx_id, raw)
-                for tx_id, raw in bundle
-                # Some may have been evicted from the inventory.
-                if (entry := self._entries.get(tx_id)) is None or not entry.holders & peer.bit
-            ]
-            if lacking:
-                message = whole if len(lacking) == len(bundle) else Transactions([raw for _, raw in lacking])
-                self.sends.append((peer.peer_id, message))
-        everybody = sum(peer.bit for peer in self._peers.values())
-        for tx_id, _ in bundle:
-            if (entry := self._entries.get(tx_id)) is not None:
-                entry.holders |= everybody
-
-    def _announce_later(self, ids: list[bytes], now_ms: int) -> None:
-        self._announce += [(now_ms + limits.ANNOUNCE_DELAY_MS, tx_id) for tx_id in ids]
-        if self._announce and self._announce_at_ms is None:
-            self._announce_at_ms = now_ms + limits.ANNOUNCE_DELAY_MS + limits.BUNDLE_DELAY_MS
-
-    def _flush_announces(self, now_ms: int) -> None:
-        """Announce transactions whose delay is over to the peers that are not known to have them."""
-        due = [tx_id for at, tx_id in self._announce if at <= now_ms]
-        self._announce = self._announce[len(due) :]
-        self._announce_at_ms = now_ms + limits.BUNDLE_DELAY_MS if self._announce else None
-        everybody = sum(peer.bit for peer in self._peers.values())
-        entries = [
-            (tx_id, entry)
-            for tx_id in due
-            if (entry := self._entries.get(tx_id)) is not None and entry.holders & everybody != everybody
-        ]
-        for peer in self._peers.values():
-            lacking = [tx_id for tx_id, entry in entries if not entry.holders & peer.bit]
-            self.sends += [(peer.peer_id, Announce(chunk)) for chunk in chunks(lacking)]
-
-    def _flush_stored(self, now_ms: int) -> None:
-        ids, self._stored_out = self._stored_out, []
-        self._stored_at_ms = None
-        self._stored_last_ms = now_ms
-        for chunk in chunks(ids):
-            message = Stored(chunk)
-            self.sends += [(peer_id, message) for peer_id in self._peers]
+def _offers_for(entry: InventoryEntry, peer: Peer) -> deque[bytes]:
+    """Return the queue of a peer in which a wanted transaction waits to be requested."""
+    return peer.urgent_offers if entry.is_urgent else peer.offers

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -14,6 +15,7 @@ from ledger.codec import decode_noncanonical
 from ledger.crypto import tagged_hash
 from ledger.rules.record_checks_in_c import find_transaction_ids
 from p2p import limits
+from p2p.links import Deadline
 from p2p.peer_scores import PeerId
 
 
@@ -67,30 +69,59 @@ class TransferStage(IntEnum):
     """Stored on disk."""
 
 
+@dataclass(slots=True, eq=False)
+class OpenRequest:
+    """A request for transactions that has not been answered; ``tx_ids`` is used as an ordered set."""
+
+    tx_ids: dict[bytes, None]
+    sent_ms: int
+
+
+@dataclass(slots=True, eq=False)
 class Peer:
     """The inventory's data about one connection to a peer. A new connection to the same peer begins with new data."""
 
-    __slots__ = (
-        "bit", "deadline_ms", "failures", "key_id", "missing_announced", "offers", "peer_id", "request", "request_max",
-        "up",
-    )  # fmt: skip
+    peer_id: PeerId
+    key_id: bytes
+    bit: int
+    """Its bit in ``InventoryEntry.holders``, reused after the connection is closed."""
+    is_current: bool
+    """Whether the connection has peering version 5 or later."""
+    up: bool = True
+    offers: deque[bytes] = field(default_factory=deque)
+    """Ids of wanted transactions that it has."""
+    urgent_offers: deque[bytes] = field(default_factory=deque)
+    """The same for transactions that a new block waits for, which are requested first."""
+    missing_announced: int = 0
+    """Number of entries that it announced first and that are still missing."""
+    requests: list[OpenRequest] = field(default_factory=list)
+    """The open requests to it, the oldest first."""
+    deadline: Deadline | None = None
+    """The timeout of the oldest open request."""
+    request_ids_max: int = limits.GET_TRANSACTIONS_MAX
+    """Maximum of ids in the next request, adapted to how many fit its last answers."""
+    answer_ms: int = 0
+    """How long its last answer took."""
+    failures: int = 0
+    """Timeouts since its last answer."""
+    catching_up_until_ms: int = 0
+    """Until when it counts as working through a backlog of transactions."""
 
-    def __init__(self, peer_id: PeerId, key_id: bytes, bit: int) -> None:
-        self.peer_id = peer_id
-        self.key_id = key_id
-        self.bit = bit
-        """Its bit in ``InventoryEntry.holders``, reused after the connection is closed."""
-        self.up = True
-        self.offers: deque[bytes] = deque()
-        """Ids of wanted transactions that it has."""
-        self.missing_announced = 0
-        """Number of entries that it announced first and that are still missing."""
-        self.request: dict[bytes, None] = {}
-        """Ids requested from it and not answered yet."""
-        self.request_max = limits.GET_TRANSACTIONS_MAX
-        """Maximum of ids in the next request, adapted to how many fit its last answers."""
-        self.deadline_ms = 0
+    def has_room_for_request(self, *, is_urgent: bool) -> bool:
+        """Return whether it may get another request now. One place is reserved for an urgent request."""
+        # An earlier release that is reading its archive answers NotFound to any further request.
+        if not self.is_current or self.failures:
+            return not self.requests
+        is_slow = self.answer_ms > limits.PULL_SLOW_MS
+        return len(self.requests) < (limits.PULL_REQUESTS_SLOW_MAX if is_slow else limits.PULL_REQUESTS_MAX) + is_urgent
+
+    def note_answer(self, *, asked: int, answered: int, is_partial: bool, took_ms: int) -> None:
+        """Adapt the next requests to an answer. is_partial: the last transactions did not fit into it."""
         self.failures = 0
+        self.answer_ms = took_ms
+        most = limits.TRANSACTIONS_MAX if self.is_current else limits.GET_TRANSACTIONS_MAX
+        # One more than fits: every answer is full, and the remaining ids stay available for other peers.
+        self.request_ids_max = min(answered + 1 if is_partial else max(self.request_ids_max, 4 * asked), most)
 
 
 _NOBODY: frozenset[bytes] = frozenset()
@@ -99,7 +130,10 @@ _NOBODY: frozenset[bytes] = frozenset()
 class InventoryEntry:
     """A pending transaction that this node or a peer has."""
 
-    __slots__ = ("accepted", "announcer", "attempts", "holders", "needed", "quiet", "size", "stage", "stored_by")
+    __slots__ = (
+        *("accepted", "announcer", "attempts", "has_second_request", "held_ms", "holders", "is_urgent", "needed"),
+        *("own_bytes", "quiet", "request", "size", "source", "stage", "stored_by"),
+    )
 
     def __init__(self, stage: TransferStage, announcer: Peer | None) -> None:
         self.stage = stage
@@ -113,8 +147,21 @@ class InventoryEntry:
         """A block contains it: it is accepted even if the pool is full."""
         self.quiet = False
         """Fetched by sync: not announced to others."""
+        self.is_urgent = False
+        """A new block waits for it."""
         self.attempts = 0
+        self.request: OpenRequest | None = None
+        """The latest request for it."""
+        self.has_second_request = False
+        """It was requested from a second peer while the first request was open."""
+        self.source = b""
+        """The key of the peer that sent it."""
         self.size = 0
+        """Its size while it waits for its check."""
+        self.own_bytes = 0
+        """Its size if it was submitted to this node, until it is accepted."""
+        self.held_ms = 0
+        """When this node stored it."""
 
 
 class QuorumCounter:

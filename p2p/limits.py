@@ -1,6 +1,7 @@
 """All limits for data from peers, with their reasons.
 
-Times are milliseconds, sizes bytes, everything else a count.
+Times are milliseconds, sizes bytes, everything else a count. The figures assume links from 1 Mbit/s upwards, with round
+trips of up to half a second.
 """
 
 from __future__ import annotations
@@ -23,17 +24,40 @@ VERSIONS_MAX = 8
 AGENT_CHARACTERS_MAX = 64
 """Name and version of a peer's program."""
 
+# --- Sharing a connection -------------------------------------------------------------------------------------
+
+SOCKET_BUFFER_MS = 40
+"""Bulk is written while the socket has less unsent data than it sends in this time. A vote waits that much longer."""
+SOCKET_POLL_MS = 10
+"""Interval at which a socket without room is checked again: it must not run empty in between."""
+PIECE_BYTES_MIN = 4 * 1024
+"""Smallest piece of a large frame: its framing costs 1 %, and it takes 33 ms at 1 Mbit/s."""
+PIECE_BYTES_MAX = 2 * 1024 * 1024
+"""Largest piece, and the most unsent data in a socket: on a fast link, no ordinary message is split."""
+SHORT_BYTES_MAX = 8 * 1024
+"""Messages up to this size overtake larger ones: a transaction of 50 records, or 240 ids."""
+PUSH_BYTES_MIN = 64 * 1024
+PUSH_BYTES_MAX = 8 * 1024 * 1024
+"""Bounds of the bulk that is queued for a peer at once, which is otherwise what the link sends in a second."""
+LINK_FULL_WAIT_MS = 500
+"""A link counts as full if bulk has waited this long for it."""
+LINK_FULL_PAUSE_MS = 3_000
+"""It stays so until no bulk has waited that long for this time."""
+PROGRESS_BYTES_MIN = 4 * 1024
+"""A request does not time out if this much of a large message has arrived within its timeout."""
+ANSWER_MS_MAX = 60_000
+"""Longest wait for an answer that keeps arriving: the largest transaction takes this long at 70 kbit/s."""
+
 # --- Contents of messages -------------------------------------------------------------------------------------
 
 TRANSACTIONS_MAX = 1_024
-"""Transactions in one message."""
+"""Transactions in one message, and ids in one request."""
 TRANSACTIONS_BYTES_MAX = 1024 * 1024
-"""Size of the transactions in one message, unless it is a single one: large enough to be efficient, small enough that a
-vote behind it waits 8 ms at 1 Gbit/s."""
+"""Size of the transactions in one message, unless it is a single one. A slow link gets smaller messages."""
 ANNOUNCE_IDS_MAX = 4_096
 """Ids in an Announce, Stored or NotFound message: 140 kB."""
 GET_TRANSACTIONS_MAX = 64
-"""Ids in one request: few, so that several peers share the load."""
+"""Ids in the first request to a peer, and the most that peering versions before 5 accept."""
 VOTES_MAX = 256
 """Votes in one message: twelve heights of 21 producers."""
 HEADERS_MAX = 256
@@ -52,11 +76,38 @@ PEER_ADDRESSES_MAX = 64
 BUNDLE_DELAY_MS = 20
 """Announcements and forwarded votes are collected this long and sent together; it is a fiftieth of a slot."""
 ANNOUNCE_DELAY_MS = 30
-"""Delay of announcements: peers that got the push have sent ``Stored`` by then, and need no announcement."""
+"""Delay of announcements: nearby peers that have the transaction have sent ``Stored`` by then."""
 STORED_PULL_DELAY_MS = 200
-"""After ``Stored`` for an unknown transaction, it is requested only if no push arrives within this time."""
+"""After ``Stored`` for an unknown transaction, it is requested only if no push arrives within this time and a round
+trip, in which TCP repairs a lost packet."""
 PULL_TIMEOUT_MS = 3_000
-"""Timeout for requested transactions: after it another peer is asked. An answer of 1 MiB takes 0.8 s at 10 Mbit/s."""
+"""If nothing of the requested transactions arrives for this long, another peer is asked."""
+PULL_REQUESTS_MAX = 4
+"""Open requests for transactions to one peer. Each answer has up to 1 MiB, which fills 130 Mbit/s at 250 ms."""
+PULL_REQUESTS_SLOW_MAX = 2
+PULL_SLOW_MS = 1_500
+"""Open requests to a peer whose last answer took longer than ``PULL_SLOW_MS``. Two keep a slow link busy."""
+PULL_REQUESTS_TOTAL_MAX = 16
+"""With this many requests open, no peer gets a second one: the answers fill half of ``UNCHECKED_BYTES_MAX``."""
+PULL_SECOND_PEER_MS = 1_000
+"""If a new block waits for a transaction that was requested this long ago, an idle peer is asked too, once."""
+SYNC_SECOND_PEER_MS = 15_000
+"""The same for an old block. The node's own link is often the slow one then, and a second copy would only slow it."""
+SEAL_UNCONFIRMED_BYTES_MAX = 16 * 1024
+"""Size of the new transactions in a block that peers have not confirmed yet. They take 130 ms at 1 Mbit/s."""
+SEAL_WAIT_MS = 3_000
+"""After this, a transaction is sealed without confirmation, unless a producer that lacks it is catching up."""
+SEAL_WAIT_MS_MAX = 600_000
+"""After this, it is sealed in any case: a producer that is always busy may have refused it."""
+CATCHING_UP_MS = 5_000
+"""A peer counts as catching up for this long after it confirmed a transaction late."""
+CONFIRMATION_LATE_MS = 1_000
+"""A confirmation is late if this node has had the transaction for this long."""
+BACKLOG_BYTES_MAX = 2 * 1024 * 1024
+"""Size of this node's own transactions that wait for full links, beyond which submissions are refused. Sending them to
+three peers takes 25 s at 2 Mbit/s."""
+BACKLOG_SHORT_BYTES_MAX = 16 * 1024 * 1024
+"""The same for submissions of up to ``SHORT_BYTES_MAX``, so that an import does not keep live calls out."""
 INVENTORY_ENTRIES_MAX = 262_144
 """Pending transactions in the inventory: half a minute at 8,000 per second, at most about 150 MB."""
 OFFERS_PER_PEER_MAX = 32_768
@@ -95,6 +146,12 @@ BLOCKS_SEEN_MAX = 1_024
 """Block ids to remember, to detect copies."""
 VOTES_SEEN_MAX = 4_096
 """Votes to remember: nearly 200 heights of 21 producers."""
+OFFER_DELAY_MS = 200
+"""Digests of blocks and votes are collected this long. By then, a peer has what the signer sent it."""
+OFFERS_MAX = 256
+"""Blocks and votes that peers may request by their digests: those of twelve slots with 21 producers."""
+DIGEST_BYTES = 12
+"""Length of a digest. A producer would need 2^48 attempts within its slot to give two blocks the same one."""
 VOTES_TO_NEW_PEER_MAX = 128
 """Latest votes sent to a new peer: on an idle chain there are no others, and it may lack the last certificate."""
 
@@ -114,6 +171,8 @@ DECISIONS_INTERVAL_MS = 30_000
 """Interval at which all decisions are sent again: a peer that was behind could not process them."""
 SKEW_SAMPLES = 4
 """Latest clock comparisons with a peer, of twenty seconds; only the one with the shortest transfer time counts."""
+SYMMETRIC_ROUND_TRIP_MS = 400
+"""A round trip up to this long is assumed to take equally long in both directions. Any more may be a queue in one."""
 SYNC_LAG_BLOCKS = 2
 """Sync begins if a peer is at least this many blocks ahead: one block more is normal while it is being sent."""
 SYNC_GRACE_MS = 2_000
@@ -125,7 +184,9 @@ SYNC_WINDOW_BYTES = 16 * 1024 * 1024
 SYNC_TRANSACTIONS_WANTED_MAX = 4_096
 """Transactions requested ahead: they are stored on disk."""
 SYNC_TIMEOUT_MS = 5_000
-"""Timeout for requested headers and bodies: after it another peer gets the request."""
+"""If nothing of the requested headers or bodies arrives for this long, another peer gets the request."""
+SYNC_BODY_REQUESTS_MAX = 3
+"""Open requests for bodies to one peer. Together they ask for at most ``BODIES_BYTES_MAX``, or a single body."""
 SYNC_COOL_OFF_MS = 10_000
 """A peer that did not answer gets no requests for this long, unless there is no other."""
 SYNC_STALL_MS = 5_000
@@ -142,7 +203,7 @@ SYNC_BAD_BLOCKS_MAX = 256
 SNAPSHOT_KEY_BYTES_MAX = 256
 """Key of a row: the longest has the ids of two members."""
 SNAPSHOT_PART_BYTES = 1024 * 1024
-"""Size of one part: large enough to be efficient, small enough that a vote behind it waits 8 ms at 1 Gbit/s."""
+"""Size of one part: at a round trip of 250 ms, a snapshot arrives at up to 33 Mbit/s."""
 SNAPSHOT_ROWS_MAX = SNAPSHOT_PART_BYTES // 8 + 1
 """Rows in one part: each counts 8 bytes more than its contents, so that there are not a million empty ones."""
 SNAPSHOT_BYTES_PER_S = 32 * 1024 * 1024
@@ -161,7 +222,7 @@ tenth of the rate, and the idle time for the busiest day, which the peer verifie
 SNAPSHOT_BEHIND_BLOCKS = 1_000
 """A snapshot may be this much older than the final height in the sender's status: the rest is synced quickly."""
 SNAPSHOT_ANSWER_MS = 15_000
-"""Timeout for a snapshot or a part of it: after this another peer is asked."""
+"""If nothing of a requested snapshot or part arrives for this long, another peer is asked."""
 SNAPSHOT_RETRY_MS = 10_000
 """After this, a peer that refused to send a snapshot is asked again."""
 
@@ -253,7 +314,7 @@ ANSWERS_DIVISOR = 10
 """The time for answering a peer's requests counts only a tenth as wasted, because a peer that syncs requests
 everything."""
 PING_PAUSE_MS = 2
-"""Pause after a ping; an honest peer sends four per minute."""
+"""Pause after a ping; an honest peer sends at most twelve per minute."""
 ADDRESSES_PAUSE_MS = 10
 """Pause after a Peers message; an honest peer sends one whenever another connects."""
 
@@ -273,16 +334,24 @@ OUTBOX_BYTES_MAX = 32 * 1024 * 1024
 """Bytes queued for a peer: eight of the largest frames."""
 INBOX_TURN_MESSAGES = 16
 """Messages read from one peer before other peers are read."""
-REQUESTS_WAITING_MAX = 8
-"""Unanswered requests of one peer; beyond this, nothing more is read from it. An honest peer has one of each type."""
-PING_INTERVAL_MS = 15_000
-"""A connection that does not answer a ping within half of this is closed."""
+REQUESTS_WAITING_MAX = 12
+"""Unanswered requests of one peer; beyond this, nothing more is read from it. An honest peer has at most ten."""
+PING_AFTER_MS = 5_500
+"""A peer that has been silent for this long is pinged. It should have sent its status, but may wait for its disk."""
+PING_TIMEOUT_MS = 3_000
+"""If it stays silent for this much longer, the connection is dead. TCP has repeated a lost packet twice by then."""
+LOSS_WINDOW_MS = 60_000
+"""The share of lost packets is measured over one to two periods of this length."""
+CONNECT_TIMEOUT_MS = 3_000
+"""Timeout for TCP and TLS when dialling. After it, the kernel would repeat its first packet ever more rarely."""
+DIAL_TIMEOUT_MS = 10_000
+"""Timeout for all of dialling, from the look-up of the name to the open WebSocket."""
 CLOSE_TIMEOUT_MS = 1_000
 """Timeout for closing a connection."""
 BACKOFF_MIN_MS = 200
 """Delay before a lost peer is dialled again; it grows with each failure."""
 BACKOFF_MAX_MS = 2_000
-"""Longest delay before dialling again, plus or minus half: the network recovers within a few slots after an outage."""
+"""Longest time between two attempts to dial, plus or minus half: the network recovers within a few slots."""
 DIALS_MAX = 64
 """Addresses to dial, configured or received from peers."""
 

@@ -24,12 +24,14 @@ from ledger.transaction import TRANSACTION_BYTES_MAX
 from p2p import limits
 from p2p.call_messages import CallFrame, Cards, GetNotices, NoticeDigests, Notices, Reaches, Sealed
 
-VERSIONS = (1, 2, 3, 4)
+VERSIONS = (1, 2, 3, 4, 5)
 """Supported versions of the peering. Version 2 added ``Decisions``, snapshots and calls, version 3 relays."""
 DECISIONS_SINCE = SNAPSHOTS_SINCE = CALLS_SINCE = 2
 RELAYS_SINCE = 3
 HAS_RULES_SINCE = 4
 """Earlier peers cannot parse a written rule with ``has``, and would ban whoever sends a decision with one."""
+SLOW_LINKS_SINCE = 5
+"""Version 5 added ``Piece``, ``Neighbours``, ``Have`` and ``Want``, and larger and concurrent requests."""
 
 Text = Annotated[
     str,
@@ -42,6 +44,8 @@ SkewMs = Annotated[int, Meta(ge=-(2**42), le=2**42)]
 Ids = Annotated[list[Bytes32], Meta(min_length=1, max_length=limits.ANNOUNCE_IDS_MAX)]
 RowKey = Annotated[bytes, Meta(max_length=limits.SNAPSHOT_KEY_BYTES_MAX)]
 TunnelData = Annotated[bytes, Meta(max_length=limits.FRAME_BYTES_MAX)]
+Digest = Annotated[bytes, Meta(min_length=limits.DIGEST_BYTES, max_length=limits.DIGEST_BYTES)]
+Digests = Annotated[list[Digest], Meta(min_length=1, max_length=limits.VOTES_MAX)]
 Raw = Annotated[bytes, Meta(min_length=1, max_length=TRANSACTION_BYTES_MAX)]
 
 
@@ -90,6 +94,16 @@ class Close(Wire, frozen=True):
 
     code: CloseCode
     reason: Text
+
+
+class Piece(Wire, frozen=True):
+    """The next part of a large frame. Other frames may be sent between the pieces."""
+
+    data: Annotated[bytes, Meta(min_length=1, max_length=limits.PIECE_BYTES_MAX)]
+    is_last: Annotated[int, Meta(ge=0, le=1)]
+    """1 if the frame is complete with this piece."""
+    full_ms: Count
+    """For how long the link has not kept up with the sender; 0 if it does. It is only shown to the operator."""
 
 
 class Status(Wire, frozen=True):
@@ -156,6 +170,12 @@ class Peers(Wire, frozen=True):
     addresses: Annotated[list[PeerAddress], Meta(max_length=limits.PEER_ADDRESSES_MAX)]
 
 
+class Neighbours(Wire, frozen=True):
+    """The nodes to which the sender is connected directly; sent when a connection begins, and after every change."""
+
+    key_ids: Annotated[list[Bytes20], Meta(max_length=limits.PEERS_MAX)]
+
+
 class Transactions(Wire, frozen=True):
     """Encoded transactions, pushed or requested."""
 
@@ -171,7 +191,7 @@ class Announce(Wire, frozen=True):
 class GetTransactions(Wire, frozen=True):
     """Requests transactions; answered by one Transactions with as many as fit, and NotFound for missing ones."""
 
-    tx_ids: Annotated[list[Bytes32], Meta(min_length=1, max_length=limits.GET_TRANSACTIONS_MAX)]
+    tx_ids: Annotated[list[Bytes32], Meta(min_length=1, max_length=limits.TRANSACTIONS_MAX)]
 
 
 class Stored(Wire, frozen=True):
@@ -190,6 +210,18 @@ class Votes(Wire, frozen=True):
     """Votes, new or forwarded."""
 
     votes: Annotated[list[Vote], Meta(min_length=1, max_length=limits.VOTES_MAX)]
+
+
+class Have(Wire, frozen=True):
+    """Digests of blocks and votes that the sender has checked, and sends on request."""
+
+    digests: Digests
+
+
+class Want(Wire, frozen=True):
+    """Requests blocks and votes that the receiver has offered; answered by Block and Votes."""
+
+    digests: Digests
 
 
 class GetHeaders(Wire, frozen=True):
@@ -344,8 +376,10 @@ Message: TypeAlias = (
     | Close
     | Relay
     | Relayed
+    | Piece
     | Status
     | Peers
+    | Neighbours
     | Seen
     | Decisions
     | Transactions
@@ -355,6 +389,8 @@ Message: TypeAlias = (
     | Block
     | GetBlock
     | Votes
+    | Have
+    | Want
     | GetHeaders
     | Headers
     | GetBodies
@@ -379,10 +415,12 @@ TYPE_BYTES: dict[type[Any], int] = {
     Close: 3,
     Relay: 4,
     Relayed: 5,
+    Piece: 6,
     Status: 16,
     Peers: 17,
     Seen: 18,
     Decisions: 19,
+    Neighbours: 20,
     Transactions: 32,
     Announce: 33,
     GetTransactions: 34,
@@ -390,6 +428,8 @@ TYPE_BYTES: dict[type[Any], int] = {
     Block: 48,
     GetBlock: 49,
     Votes: 50,
+    Have: 51,
+    Want: 52,
     GetHeaders: 64,
     Headers: 65,
     GetBodies: 66,

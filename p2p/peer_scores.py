@@ -19,6 +19,22 @@ _WASTED_US_PER_MS: Final = 10 * limits.WASTED_PERCENT
 """Microseconds of wasted time that are forgiven each millisecond."""
 
 
+@dataclass(frozen=True, slots=True)
+class Ban:
+    """A peer that this node refuses because it sent invalid messages.
+
+    Attributes:
+        member_id: the member that owns the key; empty if it is unknown.
+        reason: what was wrong with its last invalid message.
+        remaining_ms: for how much longer it is refused.
+    """
+
+    key_id: bytes
+    member_id: str
+    reason: str
+    remaining_ms: int
+
+
 @dataclass(slots=True)
 class _Penalty:
     """The penalty points that a peer had at a certain time, and when its ban ends."""

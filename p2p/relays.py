@@ -75,6 +75,10 @@ class Relays:
             if route.relay == peer:
                 tunnel.end()
 
+    def relay_of(self, tunnel: Tunnel) -> Connection | None:
+        """Return the connection that carries a tunnel; None if the tunnel has ended."""
+        return next((self._relay(route.relay) for route, other in self._tunnels.items() if other is tunnel), None)
+
     def receive(self, message: Relay | Relayed, sender: PeerId) -> None:
         """Pass a step of a tunnel on, or deliver it. Raises PeerError if the sender may not send it."""
         # [REJECT] It came over a direct connection of a version with relays
@@ -169,4 +173,4 @@ class Relays:
 
 
 def _queued_bytes(connection: Connection) -> int:
-    return connection.outbox_bytes + len(connection.outbox) * limits.TUNNEL_MESSAGE_OVERHEAD_BYTES
+    return connection.queue.size + len(connection.queue) * limits.TUNNEL_MESSAGE_OVERHEAD_BYTES

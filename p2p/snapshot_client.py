@@ -17,6 +17,7 @@ from consensus.snapshot_reader import Part
 from ledger.block import block_id_of
 from ledger.errors import EncodingError, InvalidProof, LedgerError, PeerError
 from p2p import limits
+from p2p.links import Deadline, LinkOf, ideal_link
 from p2p.messages import (
     SNAPSHOTS_SINCE,
     GetPart,
@@ -60,7 +61,7 @@ class _Request:
 
     peer: PeerId
     from_height: int
-    due_ms: int
+    deadline: Deadline
     end_ms: int
     """When a transfer without record keys must be finished: the server closes the snapshot then."""
     block_id: bytes = b""
@@ -74,7 +75,8 @@ class SnapshotClient:
         receiver: verifies and stores the received rows; None before the first answer.
     """
 
-    def __init__(self, begin: StartReceiver) -> None:
+    def __init__(self, begin: StartReceiver, link_of: LinkOf = ideal_link) -> None:
+        self._link_of = link_of
         self.receiver: SnapshotReceiver | None = None
         self._begin = begin
         self._peers: dict[PeerId, _Peer] = {}
@@ -141,8 +143,12 @@ class SnapshotClient:
                 peer.failures += 1
             self._request = None
         elif isinstance(message, Snapshot) and not request.block_id:
+            is_too_old = message.sealed.header.height < request.from_height
+            # [IGNORE] It cannot be the late answer to an earlier request
+            if is_too_old and peer.failures:
+                return
             # [REJECT] It is not older than requested
-            if message.sealed.header.height < request.from_height:
+            if is_too_old:
                 raise PeerError("the snapshot is older than requested", where="snapshot", expected=request.from_height)
             self.receiver, self._source = self._begin(message), request.peer
             request.block_id = block_id_of(message.sealed.header)
@@ -158,8 +164,11 @@ class SnapshotClient:
             self._request = None
             return
         end_ms = request.end_ms + receiver.records[1] // limits.SNAPSHOT_RECORDS_PER_S * 1000
-        request.due_ms = min(now_ms + limits.SNAPSHOT_ANSWER_MS, end_ms)
+        request.deadline = self._new_deadline(request.peer, min(limits.SNAPSHOT_ANSWER_MS, end_ms - now_ms), now_ms)
         self._sends.append((request.peer, GetPart(request.block_id, *receiver.wanted)))
+
+    def _new_deadline(self, peer_id: PeerId, timeout_ms: int, now_ms: int) -> Deadline:
+        return Deadline(timeout_ms, now_ms=now_ms, received_bytes=self._link_of(peer_id).received_bytes)
 
     def _reject(self, sender: PeerId, error: LedgerError, now_ms: int) -> None:
         """Discard the snapshot of a peer that sent invalid data; continue with another peer."""
@@ -176,13 +185,15 @@ class SnapshotClient:
     def next_timer_ms(self) -> int | None:
         """Return when ``handle_timer`` is due; None if there is nothing to wait for."""
         if self._request is not None:
-            return self._request.due_ms
+            return self._request.deadline.due_ms
         return min((p.retry_ms for p in self._peers.values() if p.retry_ms is not None and p.status), default=None)
 
     def handle_timer(self, *, now_ms: int) -> None:
         """Handle a timeout; ask peers again whose retry time has come."""
-        if self._request is not None and now_ms >= self._request.due_ms:
-            peer = self._peers[self._request.peer]
+        request = self._request
+        received_bytes = self._link_of(request.peer).received_bytes if request is not None else 0
+        if request is not None and request.deadline.is_missed(now_ms=now_ms, received_bytes=received_bytes):
+            peer = self._peers[request.peer]
             peer.failures += 1
             peer.refusal, peer.retry_ms = "a peer did not respond", now_ms + limits.SNAPSHOT_RETRY_MS
             self._request = None
@@ -227,7 +238,7 @@ class SnapshotClient:
         if able:
             _, height, peer_id = max(able)
             from_height = max(0, height - limits.SNAPSHOT_BEHIND_BLOCKS)
-            due_ms, end_ms = now_ms + limits.SNAPSHOT_ANSWER_MS, now_ms + limits.SNAPSHOT_AGE_MS
-            self._request = _Request(peer_id, from_height, due_ms, end_ms)
+            deadline = self._new_deadline(peer_id, limits.SNAPSHOT_ANSWER_MS, now_ms)
+            self._request = _Request(peer_id, from_height, deadline, end_ms=now_ms + limits.SNAPSHOT_AGE_MS)
             self._peers[peer_id].refusal = ""
             self._sends.append((peer_id, GetSnapshot(from_height)))

@@ -1,8 +1,10 @@
 """Fetches missing blocks from peers that are ahead, and reports how far behind this node is. Does no I/O.
 
-Headers come from one peer, the leader; bodies and transactions from all peers that have them, in parallel. Unanswered
-requests are repeated to other peers; peers that send invalid data are penalised. No progress is stored: after a
-restart, the download begins above the final block and skips what is on disk.
+Headers come from one peer, the leader; bodies and transactions from all peers that have them, in parallel. No progress
+is stored: after a restart, the download begins above the final block and skips what is on disk.
+
+A request is repeated to another peer once nothing of its answer arrives any more. The first answer may still come, at
+any time, so a missing, late or unrequested answer is never a fault. Only data that is provably false is penalised.
 
 Source: docs/spec/protocol.md, "Peering".
 """
@@ -20,7 +22,9 @@ from ledger.storage.store import read_if_available
 from ledger.util.caches import drop_oldest
 from p2p import limits
 from p2p.chain_download import BranchSwitchError, ChainDownload, ChainView
+from p2p.links import Deadline, LinkOf, ideal_link
 from p2p.messages import (
+    SLOW_LINKS_SINCE,
     SNAPSHOTS_SINCE,
     Begins,
     BlockBody,
@@ -34,7 +38,7 @@ from p2p.messages import (
     Status,
 )
 from p2p.peer_scores import PeerId
-from p2p.sync_peers import SyncOutput, SyncPeer, SyncStatus
+from p2p.sync_peers import BodyRequest, SyncOutput, SyncPeer, SyncStatus
 
 
 def is_for_sync(message: Message) -> bool:
@@ -51,16 +55,26 @@ class Sync:
     request_transactions: requests transactions by id from any of the given peers (``Gossip.request_transactions``).
     Once they are on disk, the caller reports them with ``transactions_stored``.
     first_height: height of the lowest block that this node can send; higher than 1 if it joined by a snapshot.
+    link_of: returns the state of the connection to a peer.
     """
 
-    def __init__(self, chain: ChainView, *, request_transactions: Callable[..., None], first_height: int = 1) -> None:
+    def __init__(
+        self,
+        chain: ChainView,
+        *,
+        request_transactions: Callable[..., None],
+        first_height: int = 1,
+        link_of: LinkOf = ideal_link,
+    ) -> None:
         self._chain = chain
+        self._link_of = link_of
         self._first_height = first_height
         self._request_transactions = request_transactions
         self._peers: dict[PeerId, SyncPeer] = {}
         self._download: ChainDownload | None = None
         self._forks = 0
-        self._stall_ms: int | None = None
+        self._stall: Deadline | None = None
+        """The timeout for the next transaction of the download, from any peer."""
         self._last_timer_ms = -1
         self._status_due_ms: int | None = None
         self._refused: OrderedDict[bytes, None] = OrderedDict()
@@ -91,7 +105,9 @@ class Sync:
 
     def peer_up(self, peer_id: PeerId, *, now_ms: int, version: int = 1) -> None:
         """Add a peer that has connected, with the negotiated protocol version, and send it this node's status."""
-        self._peers[peer_id] = SyncPeer()
+        # An earlier release that is reading its archive answers NotFound to any further request.
+        body_requests_max = limits.SYNC_BODY_REQUESTS_MAX if version >= SLOW_LINKS_SINCE else 1
+        self._peers[peer_id] = SyncPeer(body_requests_max=body_requests_max)
         if self._first_height > 1 and version >= SNAPSHOTS_SINCE:
             self._sends.append((peer_id, Begins(self._first_height)))
         self._sends.append((peer_id, self._chain.status()))
@@ -104,7 +120,7 @@ class Sync:
         if peer is None:
             return
         if self._download is not None:
-            self._download.release_body_requests(peer_id, peer.bodies_asked, lacks=False)
+            self._download.release_body_requests(peer_id, peer.cancel_body_requests(), lacks=False)
             if self._download.leader == peer_id:
                 self._change_leader(now_ms)
         self._continue_download(now_ms)
@@ -136,7 +152,7 @@ class Sync:
             case Bodies():
                 fresh = self._receive_bodies(message, sender, peer, now_ms)
             case NotFound(what=MissingType.BODY):
-                fresh = self._receive_not_found(message, sender, peer)
+                fresh = self._receive_not_found(message, sender, peer, now_ms)
             case _:
                 fresh = False
         self._continue_download(now_ms)
@@ -151,17 +167,21 @@ class Sync:
             peer.unknown_since_ms = now_ms - limits.SYNC_GRACE_MS if is_new else now_ms
 
     def _receive_headers(self, message: Headers, sender: PeerId, peer: SyncPeer, now_ms: int) -> bool:
-        is_late, peer.headers_late = peer.headers_late, False
+        is_certain = peer.unanswered_header_requests == 1
+        peer.unanswered_header_requests = max(0, peer.unanswered_header_requests - 1)
         download = self._download
-        if is_late and download is not None and not download.continues_with(message.headers):
-            # [IGNORE] A late answer to an abandoned request; the next request is under way.
-            return False
-        count, peer.headers_asked = peer.headers_asked, 0
-        # [IGNORE] The same, without another request.
+        count = peer.headers_asked
+        # [IGNORE] A request is open.
         if count == 0 or download is None or download.leader != sender:
             return False
+        # [IGNORE] It can be the answer to that request, and not only to one that was given up.
+        if not is_certain and not (download.continues_with(message.headers) and len(message.headers) <= count):
+            return False
+        peer.cancel_headers_request()
+        # What the peer's status promised can be held against it only if it made this answer afterwards.
+        promised_height = peer.final_height_when_asked if is_certain else -1
         if not message.headers:
-            self._handle_missing_headers(download, peer, now_ms)
+            self._handle_missing_headers(download, peer, promised_height, now_ms)
             return True
         try:
             download.add_headers(message.headers, count=count, is_refused=self._refused.__contains__)
@@ -170,7 +190,7 @@ class Sync:
                 peer.failures += 1
                 self._change_leader(now_ms)
         except BranchSwitchError:
-            self._handle_other_branch(download, peer, now_ms)
+            self._handle_other_branch(download, peer, promised_height, now_ms)
         except LedgerError:
             # The caller penalises the peer. Earlier answers were verified, and are kept.
             peer.count_failure(now_ms)
@@ -179,17 +199,18 @@ class Sync:
             raise
         return True
 
-    def _handle_missing_headers(self, download: ChainDownload, peer: SyncPeer, now_ms: int) -> None:
+    def _handle_missing_headers(
+        self, download: ChainDownload, peer: SyncPeer, promised_height: int, now_ms: int
+    ) -> None:
         """Continue with another peer's headers: this one sent none although its status says that it has more.
 
-        Raises PeerError if the status even says that the next block is final.
+        Raises PeerError if the next block is not above ``promised_height``, which the peer had reported as final.
         """
-        claimed = peer.status
         peer.count_failure(now_ms)
         height = download.tail_height + 1
         self._change_leader(now_ms)
         # [REJECT] A peer with a final block has the headers below it.
-        if claimed is not None and claimed.final_height >= height:
+        if promised_height >= height:
             self._continue_download(now_ms)
             raise PeerError(
                 "the peer did not send the header of a block that it reports as final",
@@ -197,17 +218,17 @@ class Sync:
                 expected=f"a header at height {height}",
             )
 
-    def _handle_other_branch(self, download: ChainDownload, peer: SyncPeer, now_ms: int) -> None:
+    def _handle_other_branch(self, download: ChainDownload, peer: SyncPeer, promised_height: int, now_ms: int) -> None:
         """Start the download again, because the peer has sent headers of another branch than before.
 
-        Raises PeerError if a block is final for the peer that contradicts this node's final block.
+        Raises PeerError if a block up to ``promised_height``, and so final for the peer, contradicts one final here.
         """
         if download.tail_height == download.anchor_height:
             # Not even our final block. An honest peer that lacks a certificate may be on another branch for a while.
             peer.count_failure(now_ms)
             self._restart()
             # [REJECT] Two final blocks at one height: one of us is lied to.
-            if peer.status is not None and peer.status.final_height >= download.anchor_height:
+            if promised_height >= download.anchor_height:
                 self._continue_download(now_ms)
                 raise PeerError(
                     "the peer's final block conflicts with ours",
@@ -231,37 +252,50 @@ class Sync:
         self._restart()
 
     def _receive_bodies(self, message: Bodies, sender: PeerId, peer: SyncPeer, now_ms: int) -> bool:
-        asked, peer.bodies_asked = peer.bodies_asked, []
         download = self._download
-        # [IGNORE] A late answer.
-        if not asked or download is None:
+        # [IGNORE] A download is under way.
+        if download is None:
             return False
         try:
-            # [REJECT] It has only requested bodies.
-            if not {body.block_id for body in message.bodies} <= set(asked):
-                raise PeerError("unrequested block body", where="bodies.block_id")  # noqa: TRY301
+            # Bodies prove themselves, so those of a late answer are used too.
             download.add_bodies(message.bodies)
         except PeerError:
-            download.release_body_requests(sender, asked, lacks=True)
+            download.release_body_requests(sender, peer.cancel_body_requests(), lacks=True)
             peer.count_failure(now_ms)
             if download.leader == sender:
                 self._change_leader(now_ms)
             self._continue_download(now_ms)
             raise
+        answered = {body.block_id for body in message.bodies}
+        request = next((request for request in peer.body_requests if answered.intersection(request.block_ids)), None)
+        # [IGNORE] It answers an open request.
+        if request is None:
+            return False
+        self._close_body_request(sender, peer, request, now_ms)
         peer.failures = 0
-        peer.bodies_took_ms = now_ms - peer.bodies_due_ms + limits.SYNC_TIMEOUT_MS
+        peer.bodies_took_ms = now_ms - request.sent_ms
         # Bodies that did not fit into the answer are requested again.
-        download.release_body_requests(sender, asked, lacks=False)
+        download.release_body_requests(sender, request.block_ids, lacks=False)
         return True
 
-    def _receive_not_found(self, message: NotFound, sender: PeerId, peer: SyncPeer) -> bool:
-        gone = set(message.ids) & set(peer.bodies_asked)
+    def _receive_not_found(self, message: NotFound, sender: PeerId, peer: SyncPeer, now_ms: int) -> bool:
+        gone = set(message.ids) & {block_id for request in peer.body_requests for block_id in request.block_ids}
         # [IGNORE] It was not requested.
         if not gone or self._download is None:
             return False
         self._download.release_body_requests(sender, gone, lacks=True)
-        peer.bodies_asked = [block_id for block_id in peer.bodies_asked if block_id not in gone]
+        for request in list(peer.body_requests):
+            request.block_ids = [block_id for block_id in request.block_ids if block_id not in gone]
+            if not request.block_ids:
+                self._close_body_request(sender, peer, request, now_ms)
         return True
+
+    def _close_body_request(self, peer_id: PeerId, peer: SyncPeer, request: BodyRequest, now_ms: int) -> None:
+        """Remove a request. If it was the oldest, the time for the next one begins now."""
+        is_oldest = request is peer.body_requests[0]
+        peer.body_requests.remove(request)
+        if is_oldest:
+            peer.bodies_deadline = self._new_deadline(peer_id, now_ms) if peer.body_requests else None
 
     def _answer_headers(self, message: GetHeaders, sender: PeerId) -> None:
         if message.from_height < self._first_height:
@@ -288,7 +322,8 @@ class Sync:
     def _answer_bodies(self, message: GetBodies, sender: PeerId) -> None:
         bodies: list[BlockBody] = []
         missing: list[bytes] = []
-        room = limits.BODIES_BYTES_MAX
+        # An earlier release penalises an answer that takes longer than five seconds.
+        room = min(self._link_of(sender).burst_bytes, limits.BODIES_BYTES_MAX)
         for block_id in message.block_ids:
             block = read_if_available(self._chain.block, block_id)
             if block is None:
@@ -310,7 +345,7 @@ class Sync:
     def transactions_stored(self, tx_ids: Sequence[bytes], *, now_ms: int) -> None:
         """Note transactions that are on disk now, which may complete blocks."""
         if self._download is not None and self._download.transactions_stored(tx_ids):
-            self._stall_ms = now_ms + limits.SYNC_STALL_MS
+            self._stall = self._new_stall_deadline(now_ms)
             self._continue_download(now_ms)
 
     def transaction_refused(self, tx_id: bytes) -> None:
@@ -355,10 +390,9 @@ class Sync:
         """Return when ``handle_timer`` is due; None if there is nothing to wait for."""
         if not self._peers:
             return None
-        times = [self._status_due_ms, self._stall_ms]
+        times = [self._status_due_ms, self._stall.due_ms if self._stall else None]
         for peer in self._peers.values():
-            times.append(peer.headers_due_ms if peer.headers_asked else None)
-            times.append(peer.bodies_due_ms if peer.bodies_asked else None)
+            times += [deadline.due_ms for deadline in (peer.headers_deadline, peer.bodies_deadline) if deadline]
             if self._download is None and peer.unknown_since_ms is not None:
                 # Only once: after that, only a new message can start a download.
                 check_ms = max(peer.unknown_since_ms + limits.SYNC_GRACE_MS, peer.cool_until_ms)
@@ -372,8 +406,8 @@ class Sync:
             message = self._chain.status()
             self._sends += [(peer_id, message) for peer_id in self._peers]
         for peer_id, peer in self._peers.items():
-            if peer.bodies_asked and now_ms >= peer.bodies_due_ms:
-                asked, peer.bodies_asked = peer.bodies_asked, []
+            if self._is_missed(peer.bodies_deadline, peer_id, now_ms):
+                asked = peer.cancel_body_requests()
                 peer.count_failure(now_ms)
                 front = self._download.lowest_block if self._download else None
                 if self._download is not None and front is not None:
@@ -381,13 +415,13 @@ class Sync:
                     # asked again.
                     is_suspect = self._download.leader == peer_id and len(self._holders(front.height)) > 1
                     self._download.release_body_requests(peer_id, asked, lacks=is_suspect)
-            if peer.headers_asked and now_ms >= peer.headers_due_ms:
+            if self._is_missed(peer.headers_deadline, peer_id, now_ms):
                 peer.cancel_headers_request()
                 peer.count_failure(now_ms)
                 if self._download is not None and self._download.leader == peer_id:
                     self._change_leader(now_ms)
-        if self._stall_ms is not None and now_ms >= self._stall_ms:
-            self._handle_stall(now_ms)
+        if self._stall is not None and now_ms >= self._stall.due_ms:
+            self._handle_stall(self._stall, now_ms)
         self._last_timer_ms = now_ms
         self._continue_download(now_ms)
 
@@ -399,12 +433,28 @@ class Sync:
 
     # --- Download ----------------------------------------------------------------------------------------------------
 
-    def _handle_stall(self, now_ms: int) -> None:
+    def _new_deadline(self, peer_id: PeerId, now_ms: int) -> Deadline:
+        return Deadline(limits.SYNC_TIMEOUT_MS, now_ms=now_ms, received_bytes=self._link_of(peer_id).received_bytes)
+
+    def _is_missed(self, deadline: Deadline | None, peer_id: PeerId, now_ms: int) -> bool:
+        if deadline is None:
+            return False
+        return deadline.is_missed(now_ms=now_ms, received_bytes=self._link_of(peer_id).received_bytes)
+
+    def _new_stall_deadline(self, now_ms: int) -> Deadline:
+        return Deadline(limits.SYNC_STALL_MS, now_ms=now_ms, received_bytes=self._received_bytes())
+
+    def _received_bytes(self) -> int:
+        return sum(self._link_of(peer_id).received_bytes for peer_id in self._peers)
+
+    def _handle_stall(self, stall: Deadline, now_ms: int) -> None:
         """Request the lowest block's missing transactions from all peers, or finally change the leader."""
         front = self._download.lowest_block if self._download else None
-        self._stall_ms = now_ms + limits.SYNC_STALL_MS
+        is_stalled = stall.is_missed(now_ms=now_ms, received_bytes=self._received_bytes())
+        if is_stalled:
+            self._stall = self._new_stall_deadline(now_ms)
         if self._download is not None and front is not None and front.missing:
-            front.stalls += 1
+            front.stalls += is_stalled
             if front.stalls > limits.SYNC_STALLS_MAX:
                 # No peer has them. If the block is part of the chain, another leader has it; received transactions are
                 # kept.
@@ -421,11 +471,11 @@ class Sync:
     def _restart(self) -> None:
         """End the download without a result; the next one begins above this node's final block."""
         self._download = None
-        self._stall_ms = None
+        self._stall = None
         for peer in self._peers.values():
             # Answers to open requests are no longer needed.
             peer.cancel_headers_request()
-            peer.bodies_asked = []
+            peer.cancel_body_requests()
 
     def _change_leader(self, now_ms: int) -> None:
         """Continue with another peer's headers, or end the download if no other is ahead."""
@@ -465,7 +515,7 @@ class Sync:
                     self._gap = own.final_height + 1
                 return
             self._download = ChainDownload(self._chain, leader, anchor_height=own.final_height, anchor_id=own.final_id)
-            self._stall_ms = now_ms + limits.SYNC_STALL_MS
+            self._stall = self._new_stall_deadline(now_ms)
         download = self._download
         self._request_headers(download, now_ms)
         self._request_bodies(download, now_ms)
@@ -494,16 +544,23 @@ class Sync:
         if leader.headers_asked or download.tail_height >= head or room < limits.SYNC_WINDOW_BLOCKS // 2:
             return
         leader.headers_asked = room
-        leader.headers_due_ms = now_ms + limits.SYNC_TIMEOUT_MS
+        leader.headers_deadline = self._new_deadline(download.leader, now_ms)
+        leader.unanswered_header_requests += 1
+        leader.final_height_when_asked = leader.status.final_height if leader.status else 0
         self._sends.append((download.leader, GetHeaders(download.tail_height + 1, room)))
 
     def _request_bodies(self, download: ChainDownload, now_ms: int) -> None:
         cool = [peer_id for peer_id, peer in self._peers.items() if now_ms >= peer.cool_until_ms]
         ready = [(peer_id, self._peers[peer_id]) for peer_id in cool or self._peers]
-        for peer_id, peer in sorted(ready, key=lambda each: (each[1].failures, each[1].bodies_took_ms)):
-            if peer.bodies_asked or peer.status is None:
-                continue
-            if ids := download.next_body_ids(peer_id, peer.status.head_height):
-                peer.bodies_asked = ids
-                peer.bodies_due_ms = now_ms + limits.SYNC_TIMEOUT_MS
-                self._sends.append((peer_id, GetBodies(ids)))
+        ready.sort(key=lambda pair: (pair[1].failures, pair[1].bodies_took_ms))
+        # In rounds, so that the first peer does not get all of a short download.
+        for open_max in range(1, limits.SYNC_BODY_REQUESTS_MAX + 1):
+            for peer_id, peer in ready:
+                if peer.status is None or len(peer.body_requests) >= min(open_max, peer.body_requests_max):
+                    continue
+                asked_bytes = sum(request.size for request in peer.body_requests)
+                ids, size = download.next_body_ids(peer_id, peer.status.head_height, asked_bytes=asked_bytes)
+                if ids:
+                    peer.body_requests.append(BodyRequest(ids, size, now_ms))
+                    peer.bodies_deadline = peer.bodies_deadline or self._new_deadline(peer_id, now_ms)
+                    self._sends.append((peer_id, GetBodies(ids)))

@@ -10,6 +10,7 @@ from typing import Literal
 
 from ledger.block import Block
 from p2p import limits
+from p2p.links import Deadline
 from p2p.messages import Message, Status
 from p2p.peer_scores import PeerId
 
@@ -46,6 +47,15 @@ class SyncOutput:
     gap: int | None = None
 
 
+@dataclass(slots=True, eq=False)
+class BodyRequest:
+    """An open request for the bodies of blocks; ``size`` is the size that their headers let expect."""
+
+    block_ids: list[bytes]
+    size: int
+    sent_ms: int
+
+
 @dataclass(slots=True)
 class SyncPeer:
     """The last status of a peer, and the open requests to it."""
@@ -55,13 +65,21 @@ class SyncPeer:
     """Height of the lowest block that it can serve: higher than 1 if it joined by a snapshot."""
     unknown_since_ms: int | None = None
     """Since when this node has not known the latest block of the peer; None if it knows the block."""
+    body_requests_max: int = 1
+    """How many requests for bodies may be open at once."""
     headers_asked: int = 0
     """Number of headers requested and not received yet."""
-    headers_due_ms: int = 0
-    headers_late: bool = False
-    """Whether the answer to a request for headers that was given up may still arrive."""
-    bodies_asked: list[bytes] = field(default_factory=list)
-    bodies_due_ms: int = 0
+    headers_deadline: Deadline | None = None
+    unanswered_header_requests: int = 0
+    """Requests for headers without an answer, including those that were given up. Answers carry no request id, so an
+    answer certainly belongs to the open request only if this is 1."""
+    final_height_when_asked: int = 0
+    """The final height in its status when the open request for headers was sent. A later status may overtake the
+    answer."""
+    body_requests: list[BodyRequest] = field(default_factory=list)
+    """The open requests for bodies, the oldest first."""
+    bodies_deadline: Deadline | None = None
+    """The timeout of the oldest of them."""
     bodies_took_ms: int = 0
     """How long its last answer with bodies took. The next blocks are requested from the fastest peers."""
     cool_until_ms: int = 0
@@ -84,8 +102,15 @@ class SyncPeer:
 
     def cancel_headers_request(self) -> None:
         """Give up the open request for headers, if there is one; a late answer is ignored."""
-        self.headers_late |= self.headers_asked > 0
         self.headers_asked = 0
+        self.headers_deadline = None
+
+    def cancel_body_requests(self) -> list[bytes]:
+        """Give up the open requests for bodies, and return the ids of their blocks."""
+        block_ids = [block_id for request in self.body_requests for block_id in request.block_ids]
+        self.body_requests = []
+        self.bodies_deadline = None
+        return block_ids
 
     def is_ahead(self, own: Status, now_ms: int) -> bool:
         """Return whether the peer has a branch that this node lacks, and that may be better than this node's."""

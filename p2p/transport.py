@@ -1,9 +1,11 @@
 """Connects to peers by WebSocket, and sends and receives messages.
 
-One binary frame is one message. After the handshake, every message is passed to ``on_message``, a few from each peer
-in turn. Messages to send wait in a limited queue; a peer that is too slow is disconnected. If two nodes dial each
-other, they keep only the connection that was dialled by the node with the lower key id. If neither can dial the other,
-``p2p.relays`` connects them through a common peer.
+After the handshake, every message is passed to ``on_message``, a few from each peer in turn. Messages to send wait in a
+limited ``p2p.send_queue``; a peer that is too slow is disconnected. If two nodes dial each other, they keep only the
+connection that was dialled by the node with the lower key id. If neither can dial the other, ``p2p.relays`` connects
+them through a common peer.
+
+Only an invalid frame is reported as the peer's fault. Silence, resets and timeouts just end the connection.
 
 Source: docs/spec/protocol.md, "Peering".
 """
@@ -15,8 +17,10 @@ import random
 import secrets
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from hashlib import sha256
+from itertools import count
 from typing import TypeVar
 
 import aiohttp
@@ -50,6 +54,7 @@ from p2p.handshake import (
     Side,
     accept_no_key,
 )
+from p2p.links import LinkReport, LinkState
 from p2p.messages import (
     Close,
     CloseCode,
@@ -60,10 +65,9 @@ from p2p.messages import (
     Proof,
     Relay,
     Relayed,
-    decode_message,
     encode_message,
 )
-from p2p.peer_scores import PeerId
+from p2p.peer_scores import Ban, PeerId
 from p2p.relays import Relays
 from p2p.traffic import Traffic
 from p2p.tunnel import Tunnel
@@ -100,7 +104,6 @@ def server_socket(kind: type[ServerSocket]) -> ServerSocket:
     """Return a WebSocket of class ``kind`` with the settings for accepting a peer."""
     return kind(
         max_msg_size=limits.FRAME_BYTES_MAX,
-        heartbeat=limits.PING_INTERVAL_MS / 1000,
         timeout=limits.CLOSE_TIMEOUT_MS / 1000,
         autoping=False,
         compress=False,
@@ -159,7 +162,8 @@ class Transport:
         self._may_have_joined = may_have_joined
         self._nonces = NonceMemory()
         self._connections: dict[PeerId, Connection] = {}
-        self._bans: OrderedDict[PeerId, float] = OrderedDict()
+        self._bans: OrderedDict[PeerId, tuple[float, str]] = OrderedDict()
+        """By peer: when its ban ends, by the clock of the event loop, and the reason."""
         self._dials: dict[str, asyncio.Task[None]] = {}
         self._dialled_peers = DialledPeers()
         self._running: set[asyncio.Task[object]] = set()
@@ -181,7 +185,9 @@ class Transport:
 
     async def start(self) -> None:
         """Connect to the configured peers, and reconnect whenever a connection is lost."""
-        self._session = aiohttp.ClientSession()
+        self._session = aiohttp.ClientSession(
+            timeout=aiohttp.ClientTimeout(sock_connect=limits.CONNECT_TIMEOUT_MS / 1000)
+        )
         for url in self._config.peers:
             self._dial(url)
 
@@ -220,6 +226,44 @@ class Transport:
         """The addresses of nodes that were just refused because they have a different genesis."""
         return self.farewells.foreign_addresses(now_s=asyncio.get_running_loop().time())
 
+    @property
+    def bans(self) -> tuple[Ban, ...]:
+        """The peers that are banned now."""
+        bans: list[Ban] = []
+        for key_id, (end_s, reason) in self._bans.items():
+            remaining_ms = int(1000 * (end_s - asyncio.get_running_loop().time()))
+            if remaining_ms > 0:
+                entry = self._node_key(key_id)
+                bans.append(Ban(key_id, entry.member_id if entry else "", reason, remaining_ms))
+        return tuple(bans)
+
+    @property
+    def banned_by(self) -> tuple[str, ...]:
+        """The members whose nodes have banned this one."""
+        return self.farewells.banning_members(now_s=asyncio.get_running_loop().time())
+
+    def link_state(self, peer: PeerId) -> LinkState:
+        """Return the figures by which gossip and sync pace what they send to a peer."""
+        connection = self._connections.get(peer)
+        if connection is None:
+            return LinkState()
+        state = connection.state()
+        relay = self._relays.relay_of(connection.ws) if isinstance(connection.ws, Tunnel) else None
+        if relay is None:
+            return state
+        # Only the first half of a tunnel's way can be measured.
+        first_half = relay.state()
+        return state._replace(
+            round_trip_ms=2 * first_half.round_trip_ms,
+            bytes_per_s=first_half.bytes_per_s,
+            queued_bytes=state.queued_bytes + first_half.queued_bytes,
+            full_ms=max(state.full_ms, first_half.full_ms),
+        )
+
+    def link_report(self, peer: PeerId) -> LinkReport:
+        """Return the figures of the connection to a peer for the operator."""
+        return self._connections[peer].report() if peer in self._connections else LinkReport()
+
     def sole_relay(self, own_member: str) -> str:
         """Return the member whose node alone has an endpoint, and so connects all others; empty if there is none."""
         connections = list(self._connections.values())
@@ -243,7 +287,7 @@ class Transport:
             return False
         frame = self._encode_frame(message)
         self.traffic.count_sent(message, len(frame))
-        waiting = connection.put(frame)
+        waiting = connection.put(message, frame)
         if waiting is not None:
             self._end_connection(connection, CloseReason(f"the peer is too slow: {waiting}", CloseCode.SLOW))
         return waiting is None
@@ -261,7 +305,7 @@ class Transport:
 
     def ban(self, peer: PeerId, reason: str) -> None:
         """Close a peer's connection and refuse it for ``limits.BAN_MS``."""
-        self._bans[peer] = asyncio.get_running_loop().time() + limits.BAN_MS / 1000
+        self._bans[peer] = asyncio.get_running_loop().time() + limits.BAN_MS / 1000, reason
         drop_oldest(self._bans, limits.SCORED_PEERS_MAX)
         connection = self._connections.get(peer)
         if connection is not None:
@@ -358,21 +402,26 @@ class Transport:
             wait_ms = limits.BACKOFF_MIN_MS if lasted else min(2 * wait_ms, limits.BACKOFF_MAX_MS)
             connection = self._connections.get(self._dialled_peers.peer_at(url))
             if not self._stopping and (connection is None or connection.is_relayed):
-                await asyncio.sleep(wait_ms * random.uniform(0.5, 1.5) / 1000)  # noqa: S311 - jitter
+                # An attempt that timed out has waited already.
+                pause_s = wait_ms * random.uniform(0.5, 1.5) / 1000  # noqa: S311 - jitter
+                has_waited = failed and 1000 * (clock() - began) >= limits.CONNECT_TIMEOUT_MS
+                await asyncio.sleep(0 if has_waited else pause_s)
 
     async def _dial_once(self, url: str) -> None:
         """Connect, and run the connection until it ends. Raises PeerError if connecting failed."""
         assert self._session is not None
         try:
-            ws = await self._session.ws_connect(
-                url + PATH,
-                max_msg_size=limits.FRAME_BYTES_MAX,
-                heartbeat=limits.PING_INTERVAL_MS / 1000,
-                timeout=aiohttp.ClientWSTimeout(ws_close=limits.CLOSE_TIMEOUT_MS / 1000),
-                autoping=False,
-                compress=0,
-                ssl=unverified_tls_context() if url.startswith("wss:") else True,
-            )
+            async with asyncio.timeout(limits.DIAL_TIMEOUT_MS / 1000):
+                ws = await self._session.ws_connect(
+                    url + PATH,
+                    max_msg_size=limits.FRAME_BYTES_MAX,
+                    timeout=aiohttp.ClientWSTimeout(ws_close=limits.CLOSE_TIMEOUT_MS / 1000),
+                    autoping=False,
+                    compress=0,
+                    ssl=unverified_tls_context() if url.startswith("wss:") else True,
+                )
+        except TimeoutError:
+            raise PeerError("cannot connect: the attempt timed out", where=url) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise PeerError(f"cannot connect: {error}", where=url) from None
         certificate = None
@@ -416,7 +465,8 @@ class Transport:
         if side is Side.DIALLER and not isinstance(ws, Tunnel):
             self._dialled_peers.set_peer(address, peer.key_id)
         is_open = certificate is None and is_remote(address)
-        peer = replace(peer, host="" if isinstance(ws, Tunnel) else host_in(address))
+        is_direct = not isinstance(ws, Tunnel)
+        peer = replace(peer, host=host_in(address) if is_direct else "", is_direct=is_direct)
         connection = Connection(peer, ws, side, own_key_id, is_open_plaintext=is_open)
         refusal = self._admit(connection)
         if refusal is not None:
@@ -468,8 +518,7 @@ class Transport:
     def _admit(self, connection: Connection) -> CloseReason | None:
         """Register a connection as the only one to its peer; return None, or why it has to be closed instead."""
         peer = connection.peer
-        until = self._bans.get(peer.key_id)
-        if until is not None and asyncio.get_running_loop().time() < until:
+        if peer.key_id in self._bans and asyncio.get_running_loop().time() < self._bans[peer.key_id][0]:
             return CloseReason("this key is temporarily banned", CloseCode.BANNED)
         if self._stopping or self._config.refusal:
             return CloseReason(self._config.refusal or "this node is shutting down", CloseCode.SHUTDOWN)
@@ -508,7 +557,7 @@ class Transport:
 
     async def _run(self, connection: Connection) -> None:
         """Read and write until the connection is to be closed."""
-        tasks = [asyncio.create_task(self._read(connection)), asyncio.create_task(self._write(connection))]
+        tasks = [asyncio.create_task(work(connection)) for work in (self._read, self._write, self._watch)]
         try:
             reason = await connection.end
         finally:
@@ -516,6 +565,8 @@ class Transport:
             for task in tasks:
                 task.cancel()
             results = await asyncio.gather(*tasks, return_exceptions=True)
+        if reason.is_dead:
+            connection.reset()
         await close(connection.ws, reason)
         for result in results:
             # Any other exception is a bug in this program, and must not be hidden.
@@ -524,35 +575,17 @@ class Transport:
 
     async def _read(self, connection: Connection) -> None:
         """Pass the peer's messages to ``on_message``, in turns with those of other peers."""
-        peer, turn = connection.peer.key_id, 0
+        peer = connection.peer.key_id
         reason = CloseReason("internal error", CloseCode.SHUTDOWN)
         try:
-            while True:
-                frame = await receive_frame(connection.ws)
-                message = decode_message(frame)
-                self.traffic.count_received(message, len(frame))
+            for frames in count(1):
+                received = await connection.receive()
                 if connection.end.done():
                     return
-                if isinstance(message, Close):
-                    self.farewells.note_close(peer, message, now_s=asyncio.get_running_loop().time())
-                    reason = CloseReason(f"the peer closed: {message.reason}")
+                if received is not None and (last_words := await self._deliver(connection, *received)) is not None:
+                    reason = last_words
                     return
-                if isinstance(message, Hello | Proof):
-                    # [REJECT] The handshake is over.
-                    reason = CloseReason(f"{type(message).__name__} after the handshake", CloseCode.FAULT)
-                    self._on_fault(peer, reason.text)
-                    return
-                if isinstance(message, Peers):
-                    self._dial_candidates(message, connection.peer)
-                    await asyncio.sleep(limits.ADDRESSES_PAUSE_MS / 1000)
-                elif isinstance(message, Relay | Relayed):
-                    self._relays.receive(message, peer)
-                else:
-                    pending = self._on_message(peer, message, len(frame))
-                    if pending is not None:
-                        await pending
-                turn = (turn + 1) % limits.INBOX_TURN_MESSAGES
-                if turn == 0:
+                if frames % limits.INBOX_TURN_MESSAGES == 0:
                     await asyncio.sleep(0)
         except ConnectionLostError as error:
             reason = CloseReason(error.sentence())
@@ -562,6 +595,34 @@ class Transport:
             self._on_fault(peer, error.sentence())
         finally:
             self._end_connection(connection, reason)
+
+    async def _deliver(self, connection: Connection, message: Message, size: int) -> CloseReason | None:
+        """Process a message or pass it on; return None, or the reason if the peer has closed. Raises PeerError."""
+        peer = connection.peer
+        self.traffic.count_received(message, size)
+        if isinstance(message, Close):
+            now_s = asyncio.get_running_loop().time()
+            self.farewells.note_close(peer.key_id, message, now_s=now_s, member=peer.member_id)
+            return CloseReason(f"the peer closed: {message.reason}")
+        # [REJECT] The handshake is over.
+        if isinstance(message, Hello | Proof):
+            raise PeerError(f"{type(message).__name__} after the handshake")
+        if isinstance(message, Peers):
+            self._dial_candidates(message, peer)
+            await asyncio.sleep(limits.ADDRESSES_PAUSE_MS / 1000)
+        elif isinstance(message, Relay | Relayed):
+            self._relays.receive(message, peer.key_id)
+        elif (pending := self._on_message(peer.key_id, message, size)) is not None:
+            await pending
+        return None
+
+    async def _watch(self, connection: Connection) -> None:
+        """End the connection once it is dead."""
+        with suppress(OSError, aiohttp.ClientError):
+            await connection.watch()
+            peer = connection.peer
+            self.farewells.note_dead_connection(peer.key_id, peer.member_id, now_s=asyncio.get_running_loop().time())
+            self._end_connection(connection, CloseReason("the peer does not respond", is_dead=True))
 
     async def _write(self, connection: Connection) -> None:
         """Send queued messages."""

@@ -30,6 +30,7 @@ from ledgerd.base.schemas.governance import (
 )
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
+from p2p.links import LinkReport
 
 T = TypeVar("T")
 
@@ -57,6 +58,15 @@ class KafkaExportAnswer(msgspec.Struct, frozen=True):
     topic: str
     height: int
     problem: str
+
+
+class BanAnswer(msgspec.Struct, frozen=True):
+    """A banned peer in ``/v1/status``."""
+
+    key_id: str
+    member_id: str
+    reason: str
+    remaining_ms: int
 
 
 class StatusAnswer(msgspec.Struct, frozen=True):
@@ -94,6 +104,11 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     has_second_node: bool = False
     copied_peers: tuple[str, ...] = ()
     foreign_peers: tuple[str, ...] = ()
+    bans: tuple[BanAnswer, ...] = ()
+    banned_by: tuple[str, ...] = ()
+    full_links: tuple[str, ...] = ()
+    is_backlogged: bool = False
+    disk_sync_ms: int = 0
     call_impairments: tuple[str, ...] = ()
     handing_on: KafkaExportAnswer | None = None
 
@@ -104,6 +119,8 @@ class PeerAnswer(msgspec.Struct, frozen=True):
     member_id: str
     agent: str
     is_open_plaintext: bool
+    link: LinkReport | None = None
+    """None from releases up to 1.5."""
 
 
 class ProposalContent(msgspec.Struct, frozen=True):

@@ -28,7 +28,15 @@ def with_known_causes(findings: list[Finding], answers: Answers) -> list[Finding
     ]
     # Anyone can connect with another genesis, so that matters only to a node that lacks a peer.
     foreign = {node.name: node.status.foreign_peers for node in answers.nodes}
-    return causes + [_with_foreign_peers(finding, foreign.get(finding.about, ())) for finding in findings]
+    findings = [_with_foreign_peers(finding, foreign.get(finding.about, ())) for finding in findings]
+    with_bans = {node.name for node in answers.nodes if node.status.bans or node.status.banned_by}
+    return causes + [_with_ban(finding) if finding.about in with_bans else finding for finding in findings]
+
+
+def _with_ban(finding: Finding) -> Finding:
+    if finding.todo not in CONNECTION_ADVICE:
+        return finding
+    return replace(finding, todo="Resolve the ban that the links check reports first")
 
 
 def _with_foreign_peers(finding: Finding, addresses: tuple[str, ...]) -> Finding:

@@ -13,6 +13,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
+from ledgerd.doctor.link_findings import findings_of_links
 from ledgerd.doctor.time_left import check_disk
 from ledgerd.node.calls.impairments import IMPAIRMENTS
 from ledgerd.node.core.monitoring.clock_skew import SUSPEND_SLOT_DIVISOR, WARN_SLOT_DIVISOR
@@ -26,6 +27,10 @@ RECORD_BYTES: Final = 250
 """Disk space of a record, see docs/reference/configuration.md."""
 RECENT_KNOWN_MS: Final = 60_000
 """The number of records in recent blocks must be measured for this long. Shorter times may show a single burst."""
+SLOW_DISK_WARN_DIVISOR: Final = 10
+SLOW_DISK_BAD_DIVISOR: Final = 2
+"""A disk is slow if a write takes more than a tenth of a slot. A vote may wait for two writes, those of the block's
+transactions and its own, so from half a slot on it misses the next block."""
 
 SYNC_TODO: Final = {
     "syncing": (
@@ -78,9 +83,11 @@ def findings_of_nodes(answers: Answers) -> Iterator[Finding]:
         yield from _check_signing(node)
         yield from _check_damage(node)
         yield _check_disk(node, answers)
+        yield from _check_disk_speed(node, answers)
         yield from _check_scrub(node)
         yield from _check_archive(node)
         yield from _check_peers(node)
+        yield from findings_of_links(node)
         yield from _check_calls(node)
         yield from _check_topic(node)
     yield from _check_mutual_peers(answers)
@@ -257,6 +264,18 @@ def _check_disk(node: NodeAnswers, answers: Answers) -> Finding:
     if disk is None:
         return good("disk", node.name, "disk usage has not been measured")
     return check_disk(node.name, disk, todo, _estimate_growth(node, answers))
+
+
+def _check_disk_speed(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
+    sync_ms = node.status.disk_sync_ms
+    what = f"the disk is slow: a durable write takes {duration_text(sync_ms)}"
+    todo = (
+        "Find what else uses the disk, or move the data to a faster one. See docs/operate/runbook.md, The disk is slow"
+    )
+    if sync_ms > answers.slot_ms // SLOW_DISK_BAD_DIVISOR:
+        yield bad("disk", node.name, f"{what}, so the node's blocks and votes come too late", todo)
+    elif sync_ms > answers.slot_ms // SLOW_DISK_WARN_DIVISOR:
+        yield warn("disk", node.name, f"{what}, which delays every block, vote and CDR", todo)
 
 
 def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:

@@ -138,8 +138,8 @@ class BadPeer:
         while True:
             for connection in list(transport._connections.values()):  # noqa: SLF001 - it is misused on purpose
                 while (
-                    connection.outbox_bytes < WAITING_BYTES
-                    and len(connection.outbox) < 1_000
+                    connection.queue.size < WAITING_BYTES
+                    and len(connection.queue) < 1_000
                     and not connection.end.done()
                 ):
                     message = next(messages)

@@ -327,6 +327,10 @@ STANDING: list[tuple[dict[str, Any], str]] = [
     ({"head_ahead_ms": 86_400_000}, "ahead of this node's clock"),
     ({"has_second_node": True}, "A second node is using this node's key."),
     ({"oldest_call_age_ms": 900_000}, "Calls are stuck."),
+    ({"bans": [{"member_id": "beta", "remaining_ms": 540_000}]}, "beta sent invalid messages, and is banned for"),
+    ({"banned_by": ["beta"], "sync": {"state": "alone"}}, "This node is banned by beta"),
+    ({"full_links": ["beta"]}, "A network link is full. Data to or from beta is queued"),
+    ({"disk_sync_ms": 1_500}, "This node's disk is slow."),
 ]
 
 

@@ -18,6 +18,7 @@ from ledgerd.node.calls.service.call_verification import CallVerification
 from ledgerd.node.core.record_packer import RecordRef
 from ledgerd.node.service.node import Node
 from p2p.handshake import AuthenticatedPeer
+from p2p.links import LinkReport, LinkState
 from p2p.traffic import Traffic
 
 NOW_MS = 1_795_250_000_000
@@ -79,6 +80,8 @@ class OnePeer:
     is_key_in_use_elsewhere = False
     copied_peers = ()
     foreign_peers = ()
+    bans = ()
+    banned_by = ()
 
     def __init__(self) -> None:
         self.peers = [AuthenticatedPeer(STRANGER.key_id, "carrier-b", "ws://b.test:9090", 1)]
@@ -87,6 +90,14 @@ class OnePeer:
     def sole_relay(self, _own_member: str) -> str:
         """Return nobody."""
         return ""
+
+    def link_state(self, _peer_id: bytes) -> LinkState:
+        """Return a fast, idle link."""
+        return LinkState()
+
+    def link_report(self, _peer_id: bytes) -> LinkReport:
+        """Return the figures of a distant peer."""
+        return LinkReport(round_trip_ms=150, congestion_control="bbr")
 
     def is_open_plaintext(self, _peer_id: bytes) -> bool:
         """Return whether the peer is reached without TLS over a public network."""

@@ -103,7 +103,7 @@ class Node:
             for block, sender in ready.blocks:
                 assert all(item.tx_id in self.store for item in block.body)
                 self.blocks[block.sealed.header.height] = block
-                self.gossip.block_accepted(block, sender)
+                self.gossip.block_accepted(block, sender, now_ms=now_ms)
             for vote, sender in ready.votes:
                 self.votes.append(vote)
                 self.gossip.vote_accepted(vote, sender, now_ms=now_ms)

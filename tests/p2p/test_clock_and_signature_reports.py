@@ -104,7 +104,10 @@ def test_a_clock_that_was_set_back_shows_after_a_few_messages() -> None:
 
 @given(ahead_ms=st.integers(-(10**6), 10**6), way_ms=st.integers(0, 1_000), back_ms=st.integers(0, 1_000))
 def test_two_sides_agree_on_their_clocks_whatever_the_way_takes(ahead_ms: int, way_ms: int, back_ms: int) -> None:
-    """Half of what the two ways differ by remains: nobody can tell that from a clock that is off."""
+    """Half of what the two ways differ by remains: nobody can tell that from a clock that is off.
+
+    What a long round trip could explain is not attributed to the clock, so a right clock never seems wrong.
+    """
     now_ms = NOON_MS
     near = PeerReportExchange(lambda _peer, skew_ms: seen(now_ms, skew_ms), lambda *_: None)
     far = PeerReportExchange(lambda _peer, skew_ms: seen(now_ms + ahead_ms, skew_ms), lambda *_: None)
@@ -122,5 +125,8 @@ def test_two_sides_agree_on_their_clocks_whatever_the_way_takes(ahead_ms: int, w
         for _, message in sends:
             near.receive(message, B, wall_ms=now_ms)
     rest_ms = abs(way_ms - back_ms) // 2 + 1
-    assert abs(near.skews_ms[0] - ahead_ms) <= rest_ms
-    assert abs(far.skews_ms[0] + ahead_ms) <= rest_ms
+    doubt_ms = max(0, way_ms + back_ms - limits.SYMMETRIC_ROUND_TRIP_MS) // 2
+    for skew_ms in (near.skews_ms[0], -far.skews_ms[0]):
+        assert abs(skew_ms - ahead_ms) <= rest_ms + doubt_ms
+        assert abs(skew_ms) <= abs(ahead_ms) + min(rest_ms, limits.SYMMETRIC_ROUND_TRIP_MS // 2 + 1)
+    assert near.round_trip_ms(B) == way_ms + back_ms

@@ -16,3 +16,15 @@ def test_only_repeated_duplicates_at_one_peer_show_a_second_node():
         farewells.note_close(b"partner", DUPLICATE, now_s=1)
     assert farewells.is_key_in_use_elsewhere(now_s=2)
     assert not farewells.is_key_in_use_elsewhere(now_s=2 + DISPLACED_WITHIN_S)
+
+
+def test_duplicates_after_a_silent_loss_show_no_second_node():
+    """The end that notices first dials again, and is refused until the other end notices too."""
+    farewells = Farewells()
+    for outage_s in range(0, 100, 25):
+        farewells.note_dead_connection(b"partner", "beta", now_s=outage_s)
+        for attempt in range(8):
+            farewells.note_close(b"partner", DUPLICATE, now_s=outage_s + 2 * attempt)
+            farewells.note_repeated("beta", now_s=outage_s + 2 * attempt)
+        assert not farewells.is_key_in_use_elsewhere(now_s=outage_s + 16)
+        assert farewells.copied_members(now_s=outage_s + 16) == ()

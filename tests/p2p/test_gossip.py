@@ -306,7 +306,7 @@ def test_damaged_data_is_not_served_to_peers():
         return bench.store.get(key)
 
     inventory = bench.gossip._inventory
-    inventory._read_transaction = inventory._has_transaction = bench.gossip._read_block = read
+    inventory._sender._read_transaction = inventory._has_transaction = bench.gossip._read_block = read
     bench.receive(GetTransactions([bad[0], good[0]]), A)
     bench.receive(GetBlock(bad[0]), A)
     # What it tells after a while away may be long final here.
@@ -433,9 +433,9 @@ def test_complete_block_is_delivered_and_relayed():
     assert bench.receive(block, A) is Verdict.ACCEPT
     assert bench.receive(block, B) is Verdict.IGNORE
     assert bench.gossip.take_ready().blocks == [(block, A)]
-    bench.gossip.block_accepted(block, A)
+    bench.gossip.block_accepted(block, A, now_ms=0)
     assert bench.sends() == [(C, block)]
-    bench.gossip.block_accepted(block, A)
+    bench.gossip.block_accepted(block, A, now_ms=0)
     assert bench.sends() == []
 
 

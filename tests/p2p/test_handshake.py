@@ -43,8 +43,8 @@ def test_two_members_authenticate_each_other():
     """Each knows the other's key, member, endpoint and version."""
     a, b = pair(endpoint="ws://127.0.0.1:9090")
     run(a, b)
-    assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 4)
-    assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 4)
+    assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 5)
+    assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 5)
 
 
 def test_handshake_succeeds_in_any_frame_order():
@@ -75,10 +75,12 @@ def test_peer_without_a_common_version_is_refused():
     """Versions are listed by both."""
     hello = encode_message(Hello(CHAIN, [7, 9], KEYS["carrier-b"].public_key, bytes(32), ""))
     error = refusal(side(Side.DIALLER), hello)
-    assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2, 3, 4]", "[7, 9]")
+    assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2, 3, 4, 5]", "[7, 9]")
 
 
-@pytest.mark.parametrize(("offered", "spoken"), [([1], 1), ([1, 2], 2), ([1, 2, 3], 3), ([4, 5], 4), ([1, 5], 1)])
+@pytest.mark.parametrize(
+    ("offered", "spoken"), [([1], 1), ([1, 2], 2), ([1, 2, 3], 3), ([1, 2, 3, 4], 4), ([5, 6], 5), ([1, 6], 1)]
+)
 def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -> None:
     """A program of before offers the first alone."""
     key, asked = KEYS["carrier-b"], side(Side.DIALLER)
@@ -206,7 +208,7 @@ def test_unknown_key_is_accepted_only_if_explicitly_allowed():
     )  # fmt: skip
     b = side(Side.ACCEPTOR, STRANGER)
     run(a, b)
-    assert a.peer == AuthenticatedPeer(STRANGER.key_id, "", "", 4)
+    assert a.peer == AuthenticatedPeer(STRANGER.key_id, "", "", 5)
     a = Handshake(
         Side.DIALLER, key=KEYS["carrier-a"], chain_id=CHAIN, nonce=b"\x03" * 32, node_key=known.get,
         nonces=NonceMemory(), accepts_unknown_key=lambda key_id: key_id == STRANGER.key_id,

@@ -97,7 +97,7 @@ def test_an_oversized_frame_is_refused_by_its_length():
 
 def test_too_many_ids_are_refused():
     """A request holds at most its bound."""
-    frame = encode_message(GetTransactions([bytes(32)] * (limits.GET_TRANSACTIONS_MAX + 1)))
+    frame = encode_message(GetTransactions([bytes(32)] * (limits.TRANSACTIONS_MAX + 1)))
     with pytest.raises(FieldError) as raised:
         decode_message(frame)
     assert raised.value.where == "tx_ids"

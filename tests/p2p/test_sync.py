@@ -17,6 +17,7 @@ from ledger.errors import InvalidBlock, LedgerError, PeerError, StoreDamaged
 from p2p import limits
 from p2p.gossip import Gossip
 from p2p.messages import (
+    SLOW_LINKS_SINCE,
     Announce,
     Begins,
     BlockBody,
@@ -244,7 +245,6 @@ def lie(name, blocks):
         "too many": headers_of(chain_of(limits.HEADERS_MAX + 1)),
         "another body": Bodies([BlockBody(id_of(blocks[0]), [BodyItem(bytes(32), b"")])]),
         "a longer body": Bodies([BlockBody(id_of(blocks[0]), [])]),
-        "a body not asked for": bodies_of(other[:1]),
     }[name]
 
 
@@ -260,7 +260,7 @@ def test_invalid_headers_are_rejected_and_requested_elsewhere(name):
     assert bench.sends() == [(A if leader == B else B, GetHeaders(1, limits.HEADERS_MAX))]
 
 
-@pytest.mark.parametrize("name", ["another body", "a longer body", "a body not asked for"])
+@pytest.mark.parametrize("name", ["another body", "a longer body"])
 def test_invalid_bodies_are_rejected_and_requested_elsewhere(name):
     """[REJECT] Each is raised, and the bodies are asked of another peer."""
     blocks = chain_of(4, transactions=1)
@@ -272,6 +272,56 @@ def test_invalid_bodies_are_rejected_and_requested_elsewhere(name):
     with pytest.raises(PeerError):
         bench.receive(lie(name, blocks), A)
     assert (B, GetBodies([id_of(block) for block in blocks])) in bench.sends()
+
+
+def test_a_late_answer_with_bodies_is_used_and_is_no_fault():
+    """The peer has got another request meanwhile, which stays open."""
+    blocks = chain_of(2 * limits.BODIES_MAX)
+    first, second = blocks[: limits.BODIES_MAX], blocks[limits.BODIES_MAX :]
+    bench = Bench(Chain(), A)
+    bench.hear(blocks, A)
+    bench.receive(headers_of(blocks), A)
+    bench.timer(limits.SYNC_TIMEOUT_MS)
+    bench.receive(bodies_of(first), A)
+    assert bench.sends()[-1] == (A, GetBodies([id_of(block) for block in second]))
+    assert bench.receive(bodies_of(first), A) is Verdict.IGNORE
+    assert bench.receive(bodies_of(chain_of(1, salt=1)), A) is Verdict.IGNORE
+    assert bench.sends() == []
+    assert bench.receive(bodies_of(second), A) is Verdict.ACCEPT
+
+
+@pytest.mark.parametrize("late", ["empty", "another height", "another branch"])
+def test_late_answers_with_headers_are_no_fault_however_many_are_missing(late):
+    blocks = chain_of(9)
+    bench = Bench(Chain(blocks[:3], unfinal=0), A)
+    bench.hear(blocks, A)
+    requests = bench.sends()
+    while sum(isinstance(message, GetHeaders) for _, message in requests) < 3:
+        now_ms = bench.sync.next_timer_ms()
+        bench.timer(now_ms)
+        requests += bench.sends()
+    answers = {"empty": [], "another height": blocks, "another branch": chain_of(9, salt=1)[3:]}
+    for _ in range(2):
+        bench.receive(headers_of(answers[late]), A, now_ms)
+    assert not bench.sync.take_ready().blocks
+
+
+def test_a_status_that_overtakes_the_answer_is_not_held_against_the_peer():
+    ours = chain_of(3)
+    bench = Bench(Chain(ours, unfinal=0), A)
+    bench.receive(Chain(chain_of(9, salt=1), unfinal=9).status(), A)
+    bench.hear(chain_of(12), A)
+    assert bench.receive(headers_of(chain_of(9, salt=1)[3:]), A) is Verdict.ACCEPT
+
+
+def test_a_current_peer_has_several_requests_for_bodies_open():
+    blocks = chain_of(4 * limits.BODIES_MAX)
+    bench = Bench(Chain())
+    bench.sync.peer_up(A, now_ms=0, version=SLOW_LINKS_SINCE)
+    bench.hear(blocks, A)
+    bench.sends()
+    bench.receive(headers_of(blocks), A)
+    assert [type(message) for _, message in bench.sends()] == [GetBodies] * limits.SYNC_BODY_REQUESTS_MAX
 
 
 def test_a_header_without_a_producers_signature():
@@ -796,7 +846,7 @@ def damaged(monkeypatch):
     def damage(node, kind, number=150):
         block = node.chain.blocks[number]
         key = block.body[0].tx_id if kind == "read_transaction" else id_of(block)
-        part = node.gossip._inventory if kind == "read_transaction" else node.chain
+        part = node.gossip._inventory._sender if kind == "read_transaction" else node.chain
         name = "_read_transaction" if kind == "read_transaction" else kind
         read = getattr(part, name)
         if kind == "block":

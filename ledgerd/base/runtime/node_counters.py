@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
+import math
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from statistics import median_low
 from typing import Final
 
 from consensus.engine import Engine
@@ -21,6 +23,9 @@ from ledgerd.base.runtime.ticks import until_tick_s
 
 VOTERS_MAX: Final = 4 * VOTING_SET_MAX
 """Maximum number of keys whose votes are counted. Beyond it, the key that was counted first is dropped."""
+RECENT_SYNCS: Final = 9
+RECENT_SYNCS_MS: Final = 120_000
+"""The speed of the disk is judged by this many of the latest writes, if they are no older than this."""
 
 
 def _histogram_factory(bounds: tuple[float, ...]) -> Callable[[], Histogram]:
@@ -43,6 +48,7 @@ class NodeCounters:
         finality_s: time from the slot of a block until it was final here, for blocks with transactions.
         block_records, block_bytes: number of records and size of transactions in new blocks.
         loop_lag_s: how late the event loop runs.
+        disk_sync_s: duration of the store's durable writes.
         ingest_s: duration of successful submissions, by route.
         ingest_requests: number of submissions, by route and HTTP status.
         flagged: suspicious new records that were submitted here, by flag.
@@ -70,6 +76,8 @@ class NodeCounters:
     block_records: Histogram = field(default_factory=_histogram_factory(BLOCK_RECORDS))
     block_bytes: Histogram = field(default_factory=_histogram_factory(BLOCK_BYTES))
     loop_lag_s: Histogram = field(default_factory=_histogram_factory(LAG_S))
+    disk_sync_s: Histogram = field(default_factory=_histogram_factory(INGEST_S))
+    _recent_syncs: deque[tuple[int, float]] = field(default_factory=lambda: deque(maxlen=RECENT_SYNCS))
     ingest_s: dict[str, Histogram] = field(default_factory=dict)
     ingest_requests: dict[tuple[str, int], int] = field(default_factory=dict)
     flagged: dict[str, int] = field(default_factory=lambda: dict.fromkeys(FLAGS, 0))
@@ -81,6 +89,16 @@ class NodeCounters:
         seen.count += 1
         seen.height = max(seen.height, vote.t_height)
         drop_oldest(self.votes, VOTERS_MAX)
+
+    def count_disk_sync(self, seconds: float, *, now_ms: int) -> None:
+        """Record the duration of a durable write. now_ms: by the monotonic clock."""
+        self.disk_sync_s.observe(seconds)
+        self._recent_syncs.append((now_ms, seconds))
+
+    def recent_disk_sync_ms(self, *, now_ms: int) -> int:
+        """Return the median duration of the latest durable writes, rounded up; 0 if there were none."""
+        durations_s = [seconds for at_ms, seconds in self._recent_syncs if now_ms - at_ms < RECENT_SYNCS_MS]
+        return math.ceil(1000 * median_low(durations_s)) if durations_s else 0
 
     def count_flags(self, record: CallRecord) -> None:
         """Count a new record that was submitted here under each of its flags, which mark suspicious calls."""

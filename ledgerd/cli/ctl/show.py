@@ -168,7 +168,20 @@ show_app.command(hidden=True)(members.producers)
 @expand_option_classes
 def peers(node: NodeQueryOptions) -> None:
     """Show connected peers."""
-    print_rows(node.get("/v1/peers")["peers"], empty="no peers")
+    rows = [peer | {"link": _describe_link(peer.get("link"))} for peer in node.get("/v1/peers")["peers"]]
+    print_rows(rows, empty="no peers")
+
+
+def _describe_link(link: dict[str, Any] | None) -> str:
+    """Return the round trip of a connection, and what is unusual about it. Releases up to 1.5 report no link."""
+    if link is None:
+        return ""
+    parts = [f"{link['round_trip_ms']:,} ms"]
+    if link["send_full_ms"] or link["receive_full_ms"]:
+        parts.append("full")
+    if link["loss_milli"]:
+        parts.append(f"{link['loss_milli'] / 10:.1f} % loss")
+    return ", ".join(parts)
 
 
 @show_app.command()

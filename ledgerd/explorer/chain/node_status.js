@@ -31,11 +31,35 @@ function hasJustResumed({ slot, head, final, pool_records: waiting }) {
 const RECORDS_ARE_SAFE = "Submitted records are stored and will become final once the chain resumes.";
 
 const CALL_STUCK_MS = 300_000;
+/** A vote misses the next block if a write takes more than half a slot. */
+const SLOW_DISK_DIVISOR = 2;
 
 /** Return the problem of a node whose chain advances without some of its calls; null if it has none. */
 function describeLateCalls({ oldest_call_age_ms: ageMs, unrecordable_records: refused }) {
   if (ageMs > CALL_STUCK_MS) return ["bad", "Calls are stuck.", `The oldest call that is not final arrived ${f.duration(ageMs)} ago. The node keeps it, and retries.`];
   if (refused) return ["warn", `${f.plural(refused, "call")} could not be recorded.`, "The node has kept the records, and its log gives the reason for each."];
+  return null;
+}
+
+/** Return a sentence about the bans by and of this node; empty if there are none. */
+function describeBans({ bans = [], banned_by: bannedBy = [] }) {
+  const sentences = bans.map((ban) => `${ban.member_id || "A peer"} sent invalid messages, and is banned for another ${f.duration(ban.remaining_ms)}.`);
+  if (bannedBy.length) sentences.push(`This node is banned by ${bannedBy.join(", ")} for up to ten minutes.`);
+  return sentences.join(" ");
+}
+
+/** Return the problem of a node whose chain advances; null if it has none. */
+function describeLesserFault(status) {
+  const lateCalls = describeLateCalls(status);
+  if (lateCalls) return lateCalls;
+  const bans = describeBans(status);
+  if (bans) return ["warn", "A connection is banned.", bans];
+  if (status.full_links?.length) {
+    return ["warn", "A network link is full.", `Data to or from ${status.full_links.join(", ")} is queued, so some records become final later.`];
+  }
+  if (status.disk_sync_ms > parameters?.slot_ms / SLOW_DISK_DIVISOR) {
+    return ["warn", "This node's disk is slow.", `A write takes ${status.disk_sync_ms} ms, so the node's blocks and votes come too late.`];
+  }
   return null;
 }
 
@@ -59,11 +83,11 @@ async function describeFault(status) {
     return ["bad", "This node has stalled.", `The latest block is dated ${f.duration(status.head_ahead_ms)} ahead of this node's clock, and no block can follow until then. ${RECORDS_ARE_SAFE}`];
   }
   if (state === "alone") {
-    return ["bad", "This node has stalled.", `${since}${wait}: too few producers are connected to finalise blocks. ${RECORDS_ARE_SAFE}`];
+    return ["bad", "This node has stalled.", `${since}${wait}: too few producers are connected to finalise blocks. ${describeBans(status)} ${RECORDS_ARE_SAFE}`];
   }
   // A chain that has not begun has no block to be late.
-  if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return describeLateCalls(status);
-  if (state === "in-step" && hasJustResumed(status)) return describeLateCalls(status);
+  if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return describeLesserFault(status);
+  if (state === "in-step" && hasJustResumed(status)) return describeLesserFault(status);
   return ["bad", "This node has stalled.", `${since}${wait}. ${RECORDS_ARE_SAFE}`];
 }
 

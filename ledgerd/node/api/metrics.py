@@ -7,7 +7,7 @@ generated from the help texts: run ``./scripts/make-reference`` after a change.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from prometheus_client import CollectorRegistry, PlatformCollector, ProcessCollector
@@ -40,6 +40,8 @@ from ledgerd.node.api.backend import Backend
 from ledgerd.node.calls.impairments import Impairment
 from ledgerd.node.core.monitoring.node_status import SYNC_STATES, ArchiveStatus, NodeStatus, ScrubStatus
 from ledgerd.node.core.monitoring.signing_monitor import STATES as SIGNING_STATES
+from p2p.links import LinkReport
+from p2p.tcp import BBR
 
 MS_PER_S: Final = 1000
 
@@ -88,6 +90,7 @@ class _NodeCollector(Collector):
         yield from self._signing_metrics(status)
         yield from self._producer_metrics()
         yield from self._peer_metrics()
+        yield from self._link_metrics(status)
         yield from self._counter_metrics()
         yield from self._histogram_metrics()
         yield from self._call_metrics()
@@ -342,6 +345,35 @@ class _NodeCollector(Collector):
             octets.add_metric([direction, kind], flow.octets)
         yield from (messages, octets)
 
+    def _link_metrics(self, status: NodeStatus) -> Iterator[Metric]:
+        """Yield bans, and the measurements of the connection to each peer."""
+        yield _gauge("ledgerd_peers_banned", "Number of peers that this node has banned.", len(status.bans))
+        yield _gauge(
+            "ledgerd_banned_by_members", "Number of members that have banned this node.", len(status.banned_by)
+        )
+        yield _gauge(
+            "ledgerd_backlogged",
+            "1 while large submissions are refused, because earlier records wait for full links.",
+            status.is_backlogged,
+        )
+        gauges: dict[str, tuple[str, Callable[[LinkReport], float]]] = {
+            "round_trip_seconds": ("Smoothed round trip", lambda link: link.round_trip_ms / MS_PER_S),
+            "queue_bytes": ("Size of the messages that wait to be sent", lambda link: link.queued_bytes),
+            "link_full_seconds": (
+                "For how long the link has been full in either direction",
+                lambda link: max(link.send_full_ms, link.receive_full_ms) / MS_PER_S,
+            ),
+            "loss_ratio": ("Share of the recent packets that were sent again", lambda link: link.loss_milli / 1000),
+            "bbr": ("1 if the connection uses BBR", lambda link: link.congestion_control == BBR),
+        }
+        peers = self._node.peers()
+        for name, (text, value_of) in gauges.items():
+            help_text = f"{text}, for each connected peer, by `member` and node `key`."
+            gauge = GaugeMetricFamily(f"ledgerd_peer_{name}", help_text, labels=["member", "key"])
+            for peer in peers:
+                gauge.add_metric([peer.member_id, peer.key_id.hex()], value_of(peer.link))
+            yield gauge
+
     def _counter_metrics(self) -> Iterator[Metric]:
         counters = self._node.counters
         records = CounterMetricFamily(
@@ -420,6 +452,11 @@ class _NodeCollector(Collector):
                 "ledgerd_event_loop_lag_seconds",
                 "Event loop lag, sampled every second; high values delay blocks and votes.",
                 counters.loop_lag_s,
+            ),
+            (
+                "ledgerd_disk_sync_seconds",
+                "Duration of a durable write to the chain's store. Every block and vote waits for one.",
+                counters.disk_sync_s,
             ),
         ):
             yield HistogramMetricFamily(name, text, buckets=histogram.buckets(), sum_value=histogram.sum)

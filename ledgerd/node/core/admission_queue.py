@@ -36,6 +36,7 @@ from ledgerd.base.runtime.clock import format_time, now_ms, steady_ms
 from ledgerd.base.runtime.logs import log_refusal
 from ledgerd.node.core.record_packer import Overloaded, Submission
 from ledgerd.node.core.transaction_checks import BYTES_MIN
+from p2p import limits
 from p2p.gossip import Gossip
 from p2p.inventory_entries import ReceivedTransaction
 from p2p.peer_scores import PeerId
@@ -65,6 +66,7 @@ SIGNATURE_US = 100
 CHECKED_BYTES_PER_US = 100
 """Bytes checked in a microsecond, to estimate how much time a peer has wasted with unusable transactions."""
 NO_ROOM = "too many of this member's records are waiting for finality"
+LINKS_FULL = "the links to the other members are full, and earlier records are still being sent"
 PREPARED_MAX = 6
 """Number of transactions in each queue whose checks are started on other cores before it is their turn."""
 LAG_BLOCKS = 20
@@ -366,6 +368,9 @@ class AdmissionQueue:
         self._check_governance_payload(tx)
         if not engine.pool.has_room_for(tx):
             raise Overloaded(NO_ROOM, hint="Keep the transaction and retry")
+        is_ordinary = tx.payload is None and not tx.is_urgent
+        if is_ordinary and self._gossip.is_backlogged(is_short=tx.size <= limits.SHORT_BYTES_MAX):
+            raise Overloaded(LINKS_FULL, hint="Keep the records and retry")
         self._allowances.check(tx, now_ms=self._time_ms)
         return tx
 

@@ -9,6 +9,7 @@ Source: docs/develop/architecture.md, "Pure cores, one driver".
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -34,6 +35,7 @@ from p2p import limits
 from p2p.clock_and_signature_reports import PeerReportExchange
 from p2p.decisions import DecisionExchange
 from p2p.gossip import Gossip
+from p2p.links import LinkState
 from p2p.messages import Decisions, Message, Seen
 from p2p.peer_scores import PeerId
 from p2p.sync import Sync, is_for_sync
@@ -142,6 +144,7 @@ class Driver:
             self._log.warning(
                 "invalid stored block discarded", height=height, id=block_id.hex(), error=error.sentence()
             )
+        engine.pending.new_spread_check = lambda: gossip.seal_filter(now_ms=steady_ms()).admits
         latest, producers = engine.signing.latest, engine.head.chain.state.voting.producers
         gossip.votes_restored(vote for producer in producers if (vote := latest.vote_of(producer.key_id)) is not None)
         self.signing_monitor = SigningMonitor(engine, lambda: seen.skews_ms, self._log)
@@ -168,7 +171,7 @@ class Driver:
     @property
     def is_busy(self) -> bool:
         """Return whether ``submit`` refuses transactions at the moment."""
-        return self._admission_queue.is_overloaded
+        return self._admission_queue.is_overloaded or self.gossip.is_backlogged()
 
     def wake(self) -> None:
         """Start the next turn at once, because there is something to send."""
@@ -178,6 +181,10 @@ class Driver:
         """Send a message to a peer, if it is connected."""
         if self.transport is not None:
             self.transport.send(peer_id, message)
+
+    def link_state(self, peer_id: PeerId) -> LinkState:
+        """Return the state of the connection to a peer."""
+        return LinkState() if self.transport is None else self.transport.link_state(peer_id)
 
     async def write_rows(self, rows: Sequence[tuple[bytes, bytes]]) -> None:
         """Write rows to the store, between the driver's own writes. Raises StoreError."""
@@ -197,9 +204,9 @@ class Driver:
         self._wake.set()
         return self._inbox.put(message, peer_id, octets)
 
-    def peer_up(self, peer_id: PeerId, version: int = 1) -> None:
+    def peer_up(self, peer_id: PeerId, version: int = 1, *, is_direct: bool = True) -> None:
         """Add a peer that has connected, with the negotiated protocol version; a peer's id is its key id."""
-        self.gossip.peer_up(peer_id, peer_id, now_ms=steady_ms())
+        self.gossip.peer_up(peer_id, peer_id, now_ms=steady_ms(), version=version, is_direct=is_direct)
         self.engine.note_message_from(peer_id, now_ms=self._clock())
         self.engine.set_supported_decisions(peer_id, ())  # it may have another program now
         self.sync.peer_up(peer_id, now_ms=steady_ms(), version=version)
@@ -355,6 +362,8 @@ class Driver:
             self._admission_queue.receive(received)
         for tx_id in ready.accepted:
             self._remember(self.accepted, tx_id, None)
+        if ready.is_confirmed:
+            self.engine.note_sealable_transactions()
         for block, sender in ready.blocks:
             with self._inbox.measure(sender, block) as work:
                 work.is_useful = self._receive_block(block, sender)
@@ -367,7 +376,7 @@ class Driver:
         try:
             if self.engine.receive_block(block, now_ms=self._clock()) is Verdict.ACCEPT:
                 log_block("block accepted", block)
-                self.gossip.block_accepted(block, sender)
+                self.gossip.block_accepted(block, sender, now_ms=steady_ms())
                 return True
             if block.sealed.header.slot > self.engine.slot_at(self._clock()):
                 # Its slot has not begun yet: another copy may be accepted later.
@@ -420,7 +429,7 @@ class Driver:
 
     async def _write_batch(self, batch: WriteBatch, *, is_urgent: bool) -> None:
         """Write a batch in a thread; meanwhile check transactions, unless a block or vote waits for the write."""
-        writing = asyncio.get_running_loop().run_in_executor(self._writer, self._store.write, batch)
+        writing = asyncio.get_running_loop().run_in_executor(self._writer, self._timed_write, batch)
         if not is_urgent:
             writing.add_done_callback(lambda _: self._wake.set())
             while not writing.done():
@@ -429,8 +438,14 @@ class Driver:
                     await self._wake.wait()
             # A message may have arrived meanwhile.
             self._wake.set()
-        await writing
+        self.counters.count_disk_sync(await writing, now_ms=steady_ms())
         self.is_disk_full = False
+
+    def _timed_write(self, batch: WriteBatch) -> float:
+        """Write a batch, and return the seconds that it took. This runs in the thread that writes to the store."""
+        began_s = time.perf_counter()
+        self._store.write(batch)
+        return time.perf_counter() - began_s
 
     async def _write_until_done(self, puts: list[tuple[bytes, bytes | None]]) -> None:
         """Write rows of the engine, and retry while the disk is full: nothing may be sent before they are on disk."""

@@ -17,6 +17,7 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.base.runtime.threads import RunInThread, run_in_thread
 from ledgerd.node.core.store_with_archive import StoreWithArchive
+from p2p import limits
 from p2p.messages import GetBodies, GetPart, GetSnapshot, GetTransactions, Message, Snapshot
 from p2p.peer_scores import PeerId
 from p2p.snapshot_server import SnapshotServer
@@ -84,6 +85,7 @@ class ArchivedBlockRequestHandler:
         self._receive_again = receive_again
         self._run_in_thread = run_in_thread
         self._reading: dict[PeerId, asyncio.Task[None]] = {}
+        self._waiting: dict[PeerId, list[Message]] = {}
         self._unreadable: set[PeerId] = set()
 
     def intercept(self, message: Message, peer_id: PeerId) -> bool:
@@ -97,9 +99,15 @@ class ArchivedBlockRequestHandler:
         ids: Sequence[bytes] = message.block_ids if isinstance(message, GetBodies) else message.tx_ids
         heights = [self._store.height_to_load(one, is_block=is_block) for one in ids]
         first = next((index for index, height in enumerate(heights) if height is not None), None)
-        # One read per peer: further requests are answered with NotFound meanwhile.
-        if first is None or peer_id in self._reading:
+        if first is None:
             return False
+        if peer_id in self._reading:
+            # One read per peer. Further requests wait for it, and those beyond the limit are answered with NotFound.
+            waiting = self._waiting.setdefault(peer_id, [])
+            has_room = len(waiting) < limits.REQUESTS_WAITING_MAX
+            if has_room:
+                waiting.append(message)
+            return has_room
         if first:
             part = {"block_ids" if is_block else "tx_ids": [*ids[:first]]}
             self._receive_again(peer_id, msgspec.structs.replace(message, **part))
@@ -116,4 +124,6 @@ class ArchivedBlockRequestHandler:
             self._unreadable.add(peer_id)
         finally:
             del self._reading[peer_id]
-        self._receive_again(peer_id, message)
+            waiting = self._waiting.pop(peer_id, [])
+        for request in (message, *waiting):
+            self._receive_again(peer_id, request)

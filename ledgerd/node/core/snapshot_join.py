@@ -19,6 +19,7 @@ from ledger.storage.store import Store
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.tasks import wait_for_event
+from p2p.links import LinkState
 from p2p.messages import Message, NoSnapshot, Snapshot, SnapshotPart, Status
 from p2p.peer_scores import PeerId
 from p2p.snapshot_client import NO_PEER, SnapshotClient
@@ -77,12 +78,16 @@ class SnapshotJoin:
         self._genesis = genesis
         self._store = store
         self._rulebook = RuleSetCache()
-        self._client = SnapshotClient(self._make_receiver)
+        self._client = SnapshotClient(self._make_receiver, self._link_state)
+        self._transport: Transport | None = None
         self._inbox: deque[tuple[PeerId, Message]] = deque()
         self._wake = asyncio.Event()
         self._drained = asyncio.Event()
         self._log = get_log("snapshot")
         self._log_due_ms = steady_ms() + LOG_MS
+
+    def _link_state(self, peer_id: PeerId) -> LinkState:
+        return LinkState() if self._transport is None else self._transport.link_state(peer_id)
 
     def _make_receiver(self, message: Snapshot) -> SnapshotReceiver:
         return SnapshotReceiver(
@@ -130,6 +135,7 @@ class SnapshotJoin:
 
     async def run(self, transport: Transport) -> None:
         """Run until the snapshot is complete. Raises StoreError, ProgramTooOld."""
+        self._transport = transport
         client = self._client
         while not client.is_complete:
             await self._wait()

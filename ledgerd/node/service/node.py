@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from consensus.engine import STALL_SLOTS, Engine
 from consensus.rows import read_joined_snapshot
@@ -41,6 +41,7 @@ from ledgerd.node.core.evidence import due_accusations
 from ledgerd.node.core.governance_turns import submit_due_transactions
 from ledgerd.node.core.monitoring.clock_skew import median_skew
 from ledgerd.node.core.monitoring.node_status import (
+    LINK_FULL_MS,
     BlockPosition,
     KafkaExportStatus,
     NodeStatus,
@@ -60,6 +61,7 @@ from p2p.decisions import DecisionExchange
 from p2p.gossip import Gossip
 from p2p.handshake import AuthenticatedPeer
 from p2p.inventory_entries import raw_transaction_id
+from p2p.links import LinkReport, LinkState
 from p2p.messages import DecisionConsents
 from p2p.sync import Sync
 from p2p.traffic import Traffic
@@ -187,13 +189,18 @@ class Node:
             read_transaction=self.store.body,
             read_block=self.engine.block,
             check_header=self.engine.check_header,
+            link_of=self._link_state,
         )
+
+    def _link_state(self, peer_id: bytes) -> LinkState:
+        return self.driver.link_state(peer_id)
 
     def _make_sync(self) -> Sync:
         return Sync(
             LocalChainView(self.engine, self.store, lambda: self.member_id, self.gossip.has_transaction),
             request_transactions=self.gossip.request_transactions,
             first_height=self.start_snapshot.height + 1 if self.start_snapshot is not None else 1,
+            link_of=self._link_state,
         )
 
     def _check_submit_key(self) -> None:
@@ -436,7 +443,23 @@ class Node:
             has_second_node=transport is not None and transport.is_key_in_use_elsewhere,
             copied_peers=transport.copied_peers if transport is not None else (),
             foreign_peers=transport.foreign_peers if transport is not None else (),
+            bans=transport.bans if transport is not None else (),
+            banned_by=transport.banned_by if transport is not None else (),
+            full_links=self._members_with_full_links(),
+            is_backlogged=self.gossip.is_backlogged(),
+            disk_sync_ms=self.counters.recent_disk_sync_ms(now_ms=steady_ms()),
         )
+
+    def _members_with_full_links(self) -> tuple[str, ...]:
+        links = [(peer.member_id, self._link_report(peer.key_id)) for peer in self._connected_peers()]
+        full = {member for member, link in links if max(link.send_full_ms, link.receive_full_ms) >= LINK_FULL_MS}
+        return tuple(sorted(full))
+
+    def _link_report(self, peer_id: bytes) -> LinkReport:
+        assert self.driver.transport is not None
+        report = self.driver.transport.link_report(peer_id)
+        # The kernel does not see the whole way through a relay.
+        return replace(report, round_trip_ms=report.round_trip_ms or self.driver.seen.round_trip_ms(peer_id))
 
     def _oldest_call_age_ms(self, time_ms: int) -> int:
         age_ms = self.agent_age_ms() if self.agent_age_ms is not None else 0
@@ -486,6 +509,7 @@ class Node:
             last_status.final_height if last_status else None,
             last_status.agent if last_status else "",
             self.driver.transport is not None and self.driver.transport.is_open_plaintext(peer.key_id),
+            self._link_report(peer.key_id),
         )
 
     @property

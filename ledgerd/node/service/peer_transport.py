@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 
-from ledgerd.base.runtime.clock import steady_ms
+from ledger.errors import PeerError
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.config.options import NodeConfig
 from ledgerd.node.service.node import Node
@@ -30,7 +30,7 @@ def make_transport(
 
     def on_peer_up(peer: AuthenticatedPeer) -> None:
         log.info("peer up", peer=peer.key_id.hex(), member=peer.member_id, endpoint=peer.endpoint)
-        node.driver.peer_up(peer.key_id, peer.version)
+        node.driver.peer_up(peer.key_id, peer.version, is_direct=peer.is_direct)
         node.calls.peer_up(peer.key_id, peer.version, peer.host)
 
     def on_peer_down(peer_id: bytes, reason: str) -> None:
@@ -60,7 +60,7 @@ def make_transport(
         on_message=on_message,
         on_peer_up=on_peer_up,
         on_peer_down=on_peer_down,
-        on_fault=lambda peer_id, reason: node.gossip.penalise(peer_id, reason, now_ms=steady_ms()),
+        on_fault=lambda peer_id, reason: node.driver.reject(peer_id, PeerError(reason)),
         on_refused=on_refused,
         is_producer_or_candidate=node.identity.is_producer_or_candidate,
         may_have_joined=node.identity.may_have_joined,

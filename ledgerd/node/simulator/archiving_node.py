@@ -284,7 +284,7 @@ class ArchivingNode(PeeringNode):
         """Yield the background tasks of a node, as in ``ledgerd/node/service/maintenance.py``."""
         fetcher = PeerFetcher(
             key_of=engine.key_entry,
-            peers=lambda: [self._key_id_of(number) for number in self.arrival_ms],
+            peers=lambda: [self._key_id_of(number) for number in self.connections],
             send=lambda key_id, message: self._send_all([(key_id, message)]),
             clock=self.loop.time,
         )

@@ -31,7 +31,9 @@ from ledgerd.node.simulator.plan_events import (
     Duplicate,
     GovernanceEvent,
     GrantNumberRange,
+    LoseConnections,
     Loss,
+    NarrowLink,
     OneWay,
     Partition,
     Propose,
@@ -62,6 +64,7 @@ from ledgerd.node.simulator.sim_chain import (
     rotated_producer_key,
 )
 from ledgerd.node.simulator.transcript import Transcript
+from p2p.messages import SLOW_LINKS_SINCE
 
 __all__ = ["ALL_FAULTS", "Fault", "Report", "Simulation", "run_plan"]
 
@@ -157,6 +160,8 @@ class Simulation:
             if node.number in plan.old:
                 node.program = SimProgram(OLD_VERSION)
             node.next_key = None if node.number in plan.unready else rotated_producer_key(node.number)
+            if isinstance(node, PeeringNode) and node.number in plan.earlier_peers:
+                node.peering_version = SLOW_LINKS_SINCE - 1
             if isinstance(node, ByzantineNode):
                 node.lies = frozenset(plan.lies)
                 node.governance = self.governance
@@ -217,6 +222,11 @@ class Simulation:
                 network.cut = set(event.links)
             case SlowLink():
                 network.slow = set(event.links)
+            case NarrowLink():
+                network.limit(event.node, kbit_per_s=event.kbit_per_s, queue_ms=event.queue_ms)
+                self.watch.seen["narrow link"] += 1
+            case LoseConnections():
+                self._lose_connections(event)
             case Crash():
                 self._plan_crash(event)
             case ChangeClock():
@@ -263,6 +273,12 @@ class Simulation:
             )
         )
         self.watch.seen["decision submitted"] += 1
+
+    def _lose_connections(self, event: LoseConnections) -> None:
+        node = self.nodes[event.node]
+        if isinstance(node, PeeringNode):
+            node.lose_connections(event.peers)
+            self.watch.seen["connections lost silently"] += 1
 
     def _damage(self, event: DamageData) -> None:
         node = self.nodes[event.node]

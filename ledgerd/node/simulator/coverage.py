@@ -29,6 +29,8 @@ STATES: Mapping[str, str] = {
     **{f"nothing final for {band} slots": "gap between final blocks on an honest node" for band in _BANDS[1:]},
     "partition with a quorum": "one side can make progress",
     "partition without a quorum": "neither side can make progress",
+    "narrow link": "a node's bandwidth was limited, so that its messages queued",
+    "connections lost silently": "they stayed open until their ends noticed",
     "crash: write lost": "none of the batch reached the disk",
     "crash: write torn": "part of the batch was written, and truncated on restart",
     "crash: write kept": "the batch was written, but the write was not confirmed",

@@ -26,6 +26,7 @@ from ledgerd.node.simulator.archiving_node import ArchivingNode
 from ledgerd.node.simulator.clock import SimClock
 from ledgerd.node.simulator.consensus_checks import RuleChangeChecker, Violation, VotingChecker, check_quorum_supports
 from ledgerd.node.simulator.node import SimNode
+from ledgerd.node.simulator.peering_node import PeeringNode
 from ledgerd.node.simulator.rule_change import NEW_VERSION
 from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS, STRICT_RULES_ID, SimChain, number_of_key
 from ledgerd.node.simulator.transcript import Transcript
@@ -59,6 +60,7 @@ class Invariants:
         self.rule_change_checker = RuleChangeChecker(sim_chain.chain_id, sim_chain.founding)
         self.archive_checker = ArchiveChecker(sim_chain)
         self._chain = sim_chain
+        self._liars = liars
         self._keys: dict[bytes, list[bytes]] = {}
         self._checked_height = 0
         self._waiting_final: dict[int, tuple[SimNode, BlockFinal]] = {}
@@ -130,9 +132,11 @@ class Invariants:
             raise Violation(f"n{node.number} stopped although it runs the latest version")
 
     def on_reject(self, node: SimNode, sender: int, reason: str) -> None:
-        """Count a rejected message."""
+        """Count a rejected message, and check that no honest node penalises another, whatever the network does."""
         self.seen["lie refused"] += 1
         self._log(node, "rejects what n{} sent: {}", sender, reason)
+        if isinstance(node, PeeringNode) and node.is_honest and sender not in self._liars:
+            raise Violation(f"n{node.number} penalises honest n{sender}: {reason}")
 
     def on_invalid_block(self, node: SimNode, block: Block, reason: str) -> None:
         """Check that no honest node rejects a block that an honest producer sealed."""

@@ -5,6 +5,7 @@ The message types at the end of this module are for ``SimNode``, which uses a si
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
@@ -12,6 +13,7 @@ from typing import Any
 
 from ledger.block import Block, Vote
 from ledgerd.node.simulator.clock import SimClock
+from ledgerd.node.simulator.links import AccessLink
 
 RESEND_MS = 300
 """Delay until a lost packet is sent again."""
@@ -39,6 +41,7 @@ class SimNetwork:
         groups: during a partition, the group of each node; groups are not connected.
         cut: links (from, to) that lose all messages in this direction.
         slow: links (from, to) with long delays.
+        uplinks, downlinks: the access link of each node, which limits the connections of ``PeeringNode``.
         sent: number of messages.
         lost: number of lost messages.
     """
@@ -48,6 +51,8 @@ class SimNetwork:
         self.groups: dict[int, int] = {}
         self.cut: set[tuple[int, int]] = set()
         self.slow: set[tuple[int, int]] = set()
+        self.uplinks: defaultdict[int, AccessLink] = defaultdict(AccessLink)
+        self.downlinks: defaultdict[int, AccessLink] = defaultdict(AccessLink)
         self.sent = 0
         self.lost = 0
         self._clock = clock
@@ -57,6 +62,14 @@ class SimNetwork:
         """End all faults; messages under way keep their delay."""
         self.faults = NetworkFaults()
         self.groups, self.cut, self.slow = {}, set(), set()
+        for node in list(self.uplinks):
+            self.limit(node, kbit_per_s=0, queue_ms=0)
+
+    def limit(self, node: int, *, kbit_per_s: int, queue_ms: int) -> None:
+        """Set the bandwidth of a node's link in each direction; 0 for no limit."""
+        for link in (self.uplinks[node], self.downlinks[node]):
+            link.bytes_per_s = kbit_per_s * 1_000 // 8
+            link.queue_ms = queue_ms
 
     def send(self, source: int, target: int, deliver: Callable[..., Any], *arguments: Any) -> None:
         """Send a message: call ``deliver(*arguments)`` after a delay; with faults perhaps twice, or never."""

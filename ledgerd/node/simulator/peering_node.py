@@ -1,13 +1,16 @@
 """A simulated node with the gossip and sync of real nodes, over simulated TCP connections.
 
-Messages on a connection stay in order, and lost ones are delayed. A partition closes connections; they are opened again
-after it. A node works in turns: it processes messages, writes to disk, then sends, in the same order as the driver of a
+Lost packets are delayed. A partition closes connections, and they are opened again after it; a connection that dies
+silently stays open for as long as a real node takes to notice.
+
+A node works in turns: it processes messages, writes to disk, then sends, in the same order as the driver of a
 real node (``ledgerd/node/core/driver.py``).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from consensus.engine import Engine
@@ -26,12 +29,15 @@ from ledger.state.validation import CheckedTransaction
 from ledger.storage.store import KeySpace, Store, WriteBatch
 from ledgerd.node.core.status_messages import LocalChainView, SignatureReports
 from ledgerd.node.simulator.byzantine import ByzantineNode
+from ledgerd.node.simulator.links import SimConnection
 from ledgerd.node.simulator.network import SupportedDecisions
 from ledgerd.node.simulator.node import SimNode
 from ledgerd.node.simulator.sim_chain import member_name
+from p2p import limits
 from p2p.clock_and_signature_reports import PeerReportExchange
 from p2p.gossip import Gossip
-from p2p.messages import Seen, Votes
+from p2p.links import LinkState
+from p2p.messages import VERSIONS, Seen, Votes
 from p2p.sync import Sync, is_for_sync
 
 
@@ -44,6 +50,7 @@ class PeeringNode(SimNode):
     is_cautious = True
     interceptors: list[Callable[[Any, bytes], bool]]
     """Functions that get each message first. They return whether they have processed it."""
+    peering_version = max(VERSIONS)
     _planned_ms = 0
 
     @property
@@ -53,10 +60,8 @@ class PeeringNode(SimNode):
 
     def start(self) -> None:
         """Start with the contents of the store."""
-        self.arrival_ms: dict[int, int] = {}
-        """Earliest time at which the next message can arrive, by number of the connected peer."""
-        self.connection_counts: dict[int, int] = {}
-        """Number of connections so far, by number of the peer: messages on earlier connections are dropped."""
+        self.connections: dict[int, SimConnection] = {}
+        """The direction from this node to each connected peer, by the peer's number."""
         self._received: list[tuple[bytes, bytes, bytes]] = []
         self._own: list[bytes] = []
         self._planned_ms = 2**62
@@ -73,10 +78,14 @@ class PeeringNode(SimNode):
             read_transaction=self.readable_store.body,
             read_block=engine.block,
             check_header=engine.check_header,
+            link_of=self._link_state,
         )
+        self.gossip.transactions_restored([tx.tx_id for tx in engine.pool])
+        engine.pending.new_spread_check = lambda: self.gossip.seal_filter(now_ms=self.now_ms).admits
         self.sync = Sync(
             LocalChainView(engine, self.readable_store, lambda: member_name(self.number), self.gossip.has_transaction),
             request_transactions=self.gossip.request_transactions,
+            link_of=self._link_state,
         )
         seen = SignatureReports(engine, lambda: self.now_ms)
         self.seen = PeerReportExchange(seen.make_report, seen.receive_report)
@@ -93,7 +102,7 @@ class PeeringNode(SimNode):
 
     def _disconnect_all(self) -> None:
         for peer in self._peering_nodes():
-            if peer.number in self.arrival_ms:
+            if peer.number in self.connections:
                 self._disconnect(peer)
 
     def _peering_nodes(self) -> list[PeeringNode]:
@@ -110,11 +119,11 @@ class PeeringNode(SimNode):
             reachable = self._network.reaches(self.number, peer.number) and self._network.reaches(
                 peer.number, self.number
             )
-            if peer.number in self.arrival_ms and not reachable:
+            if peer.number in self.connections and not reachable:
                 self._disconnect(peer)
-            elif peer.number not in self.arrival_ms and reachable and peer.engine is not None:
+            elif peer.number not in self.connections and reachable and peer.engine is not None:
                 self._connect(peer)
-        for number in self.arrival_ms:
+        for number in self.connections:
             engine.note_message_from(self._key_id_of(number), now_ms=self.now_ms)
         self.send_supported_decisions(engine)
 
@@ -122,37 +131,57 @@ class PeeringNode(SimNode):
         return next(peer.key.key_id for peer in self.peers if peer.number == number)
 
     def _connect(self, peer: PeeringNode) -> None:
+        version = min(self.peering_version, peer.peering_version)
+        for sender, receiver in ((self, peer), (peer, self)):
+            sender.connections[receiver.number] = SimConnection(
+                self._clock,
+                (self._network.uplinks[sender.number], self._network.downlinks[receiver.number]),
+                version=version,
+                delay_ms=partial(self._network.delay_ms, sender.number, receiver.number),
+                deliver=partial(receiver.deliver_on_connection, sender.key.key_id),
+            )
         for one, other in ((self, peer), (peer, self)):
-            one.arrival_ms[other.number] = self._clock.now_ms
-            one.connection_counts[other.number] = one.connection_counts.get(other.number, 0) + 1
-            one.gossip.peer_up(other.key.key_id, other.key.key_id, now_ms=one.now_ms)
-            one.sync.peer_up(other.key.key_id, now_ms=one.now_ms)
+            one.gossip.peer_up(other.key.key_id, other.key.key_id, now_ms=one.now_ms, version=version)
+            one.sync.peer_up(other.key.key_id, now_ms=one.now_ms, version=version)
             one.seen.peer_up(other.key.key_id, now_ms=one.now_ms)
         self._clock.call_later(1, peer.run_turn)
 
     def _disconnect(self, peer: PeeringNode) -> None:
         for one, other in ((self, peer), (peer, self)):
-            one.arrival_ms.pop(other.number, None)
+            one.connections.pop(other.number).close()
+        for one, other in ((self, peer), (peer, self)):
             if one.engine is not None:
                 one.gossip.peer_down(other.key.key_id, now_ms=one.now_ms)
                 one.sync.peer_down(other.key.key_id, now_ms=one.now_ms)
                 one.seen.peer_down(other.key.key_id)
 
+    def lose_connections(self, numbers: list[int]) -> None:
+        """Let the connections to these peers die silently, as when a firewall forgets them. New ones work."""
+        for peer in self._peering_nodes():
+            if peer.number in numbers and peer.number in self.connections:
+                connection = self.connections[peer.number]
+                connection.close()
+                peer.connections[self.number].close()
+                self._clock.call_later(limits.PING_AFTER_MS + limits.PING_TIMEOUT_MS, self._notice, peer, connection)
+
+    def _notice(self, peer: PeeringNode, dead: SimConnection) -> None:
+        if self.connections.get(peer.number) is dead:
+            self._disconnect(peer)
+
+    def _link_state(self, key_id: bytes) -> LinkState:
+        peer = self._peer_with_key(key_id)
+        if peer is None or peer.number not in self.connections:
+            return LinkState()
+        return self.connections[peer.number].state(peer.connections[self.number])
+
     def send(self, peer: SimNode, message: Any) -> None:
         """Send on the connection to a peer, if there is one."""
-        if peer.number not in self.arrival_ms or not isinstance(peer, PeeringNode):
-            return
-        body = Votes([message]) if isinstance(message, Vote) else message
-        delay_ms = self._network.delay_ms(self.number, peer.number)
-        due_ms = max(self._clock.now_ms + delay_ms, self.arrival_ms[peer.number])
-        self.arrival_ms[peer.number] = due_ms
-        connection_id = (peer.starts, peer.connection_counts[self.number])
-        self._clock.call_at(due_ms, peer.deliver_on_connection, body, self, connection_id)
+        if peer.number in self.connections:
+            self.connections[peer.number].send(Votes([message]) if isinstance(message, Vote) else message)
 
-    def deliver_on_connection(self, message: Any, sender: PeeringNode, connection_id: tuple[int, int]) -> None:
-        """Process a message, unless its connection was closed."""
-        if sender.number in self.arrival_ms and connection_id == (self.starts, self.connection_counts[sender.number]):
-            self.step(self._receive_message, message, sender.key.key_id)
+    def deliver_on_connection(self, sender: bytes, message: Any) -> None:
+        """Process a message from the peer with the key id ``sender``."""
+        self.step(self._receive_message, message, sender)
 
     def _receive_message(self, engine: Engine, message: Any, sender: bytes) -> None:
         try:
@@ -285,6 +314,8 @@ class PeeringNode(SimNode):
         self._received.extend((r.raw, r.sender, r.tx_id) for r in ready.transactions)
         for tx_id in ready.accepted:
             self._observer.on_accepted(self, tx_id)
+        if ready.is_confirmed:
+            engine.note_sealable_transactions()
         for block, sender in ready.blocks:
             self._receive_gossiped_block(engine, block, sender)
         for vote, sender in ready.votes:
@@ -310,7 +341,7 @@ class PeeringNode(SimNode):
     def _receive_gossiped_block(self, engine: Engine, block: Block, sender: bytes) -> None:
         try:
             if engine.receive_block(block, now_ms=self.now_ms) is Verdict.ACCEPT:
-                self.gossip.block_accepted(block, sender)
+                self.gossip.block_accepted(block, sender, now_ms=self.now_ms)
         except UnknownParent:
             self.gossip.forget_block(block)
             self.sync.note_unknown_parent(block, sender, now_ms=self.now_ms)

@@ -28,7 +28,9 @@ from ledgerd.node.simulator.plan_events import (
     Delay,
     Duplicate,
     GrantNumberRange,
+    LoseConnections,
     Loss,
+    NarrowLink,
     NodeNumber,
     OneWay,
     Partition,
@@ -68,6 +70,8 @@ AGEING_FAULTS_PER_SLOT_MILLI = 400
 
 These plans have more transactions and fewer faults than others, because they need many final blocks.
 """
+NARROW_KBIT_PER_S = (16, 64)
+"""Bandwidths that the few short transactions of a plan can fill."""
 CLAIMS_PER_SLOT_MILLI = 300
 NUMBER_RANGES = ("", "4", "44", "442")
 """Number ranges that members claim; they overlap."""
@@ -127,6 +131,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         old: nodes whose program does not support the newest rules at the start.
         keepers: nodes that archive old blocks.
         is_one_archive: whether all nodes share one archive.
+        earlier_peers: nodes that speak the peering of an earlier release.
         allowances: whether a few transactions use up the daily allowance of a member.
     """
 
@@ -146,6 +151,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     keepers: list[NodeNumber] = msgspec.field(default_factory=list)
     is_one_archive: bool = False
     allowances: bool = False
+    earlier_peers: list[NodeNumber] = msgspec.field(default_factory=list)
 
 
 def draw_plan(
@@ -198,6 +204,9 @@ def draw_plan(
     events += age.events
     events += _draw_number_grants(Random(f"claim {seed}"), nodes, slots) if archiving else []  # noqa: S311 - the same
     lies += [Attack.ALTERED] if liars and archiving else []
+    link_random = Random(f"links {seed}")  # noqa: S311 - the same
+    events += _draw_link_faults(link_random, nodes, slots, kinds) if peering else []
+    earlier_peers = [n for n in range(nodes) if link_random.randrange(5) == 0] if peering else []
     events.sort(key=lambda event: event.at_ms)
     epoch_slots = SHORT_EPOCH_SLOTS if extra_members or rule_change or allowances else EPOCH_SLOTS
     return Plan(
@@ -217,6 +226,7 @@ def draw_plan(
         age.keepers,
         age.is_one_archive,
         allowances,
+        earlier_peers,
     )
 
 
@@ -242,6 +252,19 @@ def _draw_storage_faults(
         if random.randrange(4):
             events.append(ReplaceDisk(random.randrange(slots * SLOT_MS // 3, slots * SLOT_MS), node))
     return StorageFaults(keepers, is_one_archive, events)
+
+
+def _draw_link_faults(random: Random, nodes: int, slots: int, kinds: frozenset[Fault]) -> list[AnyEvent]:
+    """Return random faults of TCP connections: narrow links with SLOW_LINK, and silent losses with PARTITION."""
+    events: list[AnyEvent] = []
+    for _ in range(random.randrange(3) if Fault.SLOW_LINK in kinds else 0):
+        kbit_per_s = random.choice(NARROW_KBIT_PER_S)
+        queue_ms = random.choice([50, 1_000])
+        events.append(NarrowLink(random.randrange(slots * SLOT_MS), random.randrange(nodes), kbit_per_s, queue_ms))
+    for _ in range(random.randrange(3) if Fault.PARTITION in kinds else 0):
+        peers = sorted(random.sample(range(nodes), random.randint(1, nodes)))
+        events.append(LoseConnections(random.randrange(slots * SLOT_MS), random.randrange(nodes), peers))
+    return events
 
 
 def _draw_number_grants(random: Random, nodes: int, slots: int) -> list[AnyEvent]:

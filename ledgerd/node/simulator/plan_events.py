@@ -69,6 +69,19 @@ class SlowLink(Event, tag="slow-link", frozen=True):
     links: list[tuple[int, int]]
 
 
+class NarrowLink(NodeEvent, tag="narrow-link", frozen=True):
+    """Sets the bandwidth of a node's link, 0 for no limit, and how much its queue holds. Only with real gossip."""
+
+    kbit_per_s: int
+    queue_ms: int
+
+
+class LoseConnections(NodeEvent, tag="lose-connections", frozen=True):
+    """Lets a node's connections to ``peers`` die silently. Only with real gossip."""
+
+    peers: list[NodeNumber]
+
+
 class Crash(NodeEvent, tag="crash", frozen=True):
     """Makes a node crash after some steps, and restart later.
 
@@ -210,7 +223,9 @@ class GrantNumberRange(NodeEvent, tag="claim", frozen=True):
 GovernanceEvent = (
     Delegate | BecomeCandidate | WithdrawCandidacy | RotateKey | RevokeKey | Propose | Approve | SubmitEvidence
 )
-FaultEvent = Loss | Delay | Duplicate | Partition | OneWay | SlowLink | Crash | ChangeClock
+FaultEvent = (
+    Loss | Delay | Duplicate | Partition | OneWay | SlowLink | NarrowLink | LoseConnections | Crash | ChangeClock
+)
 AnyEvent = (
     FaultEvent
     | SubmitRecords

@@ -60,7 +60,8 @@ async def test_messages_arrive_in_order_and_the_relay_cannot_read_them(make):
     relay, left, right = await three(make)
     seen = []
     intercept(relay, left, lambda message: seen.append(message.data) or [message])
-    messages = [Transactions([b"call record %d" % number * (1 + number % 5 * 8_000)]) for number in range(20)]
+    # All are too large to overtake one another, and most are split.
+    messages = [Transactions([b"call record %d" % number * (700 + number % 5 * 8_000)]) for number in range(20)]
     for message in messages:
         assert left.transport.send(HIGH.key_id, message)
     assert right.transport.send(LOW.key_id, messages[0])
@@ -68,7 +69,7 @@ async def test_messages_arrive_in_order_and_the_relay_cannot_read_them(make):
     assert right.messages == [(LOW.key_id, message) for message in messages]
     assert left.messages == [(HIGH.key_id, messages[0])]
     assert relay.messages == []
-    assert len(seen) == 21
+    assert sum(map(len, seen)) > sum(len(message.raws[0]) for message in [*messages, messages[0]])
     assert not any(b"call record" in data for data in seen)
 
 

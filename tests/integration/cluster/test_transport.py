@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import ssl
 from datetime import UTC, datetime, timedelta
 
@@ -23,7 +24,7 @@ from ledger.state_entries import KeyEntry
 from ledgerd.setup.free_ports import free_ports
 from p2p import limits
 from p2p.addresses import check_url, is_loopback
-from p2p.connection import HandshakeLimiter
+from p2p.connection import ConnectionLostError, HandshakeLimiter, receive_frame
 from p2p.handshake import AuthenticatedPeer, Handshake, NonceMemory, Side
 from p2p.messages import (
     Announce,
@@ -31,6 +32,7 @@ from p2p.messages import (
     CloseCode,
     PeerAddress,
     Peers,
+    Piece,
     Transactions,
     decode_message,
     encode_message,
@@ -166,7 +168,7 @@ async def last_words(ws):
 
 
 async def test_two_members_exchange_messages(make):
-    """In order, both ways, large and small."""
+    """Both ways, and short reports in order, ahead of the bulk that was queued before them."""
     a = await make(LOW)
     b = await make(HIGH, peers=[a.url])
     await until(lambda: a.connected and b.connected)
@@ -177,7 +179,7 @@ async def test_two_members_exchange_messages(make):
         assert b.transport.send(a.key_id, message)
     assert a.transport.send(b.key_id, sent[0])
     await until(lambda: len(a.messages) == 101 and len(b.messages) == 1)
-    assert a.messages == [(b.key_id, message) for message in [large, *sent]]
+    assert a.messages == [(b.key_id, message) for message in [*sent, large]]
     assert b.messages == [(a.key_id, sent[0])]
 
 
@@ -350,6 +352,7 @@ async def test_large_frames_right_behind_the_proof_are_read(make):
         (encode_message(Announce([bytes(32)]))[:-1], "invalid MessagePack"),
         (bytes.fromhex("2191dd00000001c420") + bytes(32), "non-canonical encoding"),
         (b"\x02\x91\xc4\x40" + bytes(64), "Proof after the handshake"),
+        (encode_message(Piece(encode_message(Piece(b"x", 1, 0)), 1, 0)), "piece within a piece"),
     ],
 )
 async def test_malformed_message_closes_the_connection(make, frame, reason):
@@ -392,6 +395,88 @@ async def test_a_dropped_connection_comes_back(make):
         ws._req.transport.abort()
     await until(lambda: [event[0] for event in b.events] == ["up", "down", "up"])
     await until(lambda: [event[0] for event in a.events] == ["up", "down", "up"])
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    monkeypatch.setattr(limits, "PING_AFTER_MS", 200)
+    monkeypatch.setattr(limits, "PING_TIMEOUT_MS", 400)
+
+
+async def test_a_silent_connection_is_closed_without_a_fault(make, impatient):
+    a = await make(LOW)
+    async with raw_peer(a):
+        await until(lambda: a.events[-1][0] == "down")
+    assert a.events[-1] == ("down", HIGH.key_id, "the peer does not respond")
+    assert a.faults == []
+
+
+async def test_an_idle_connection_stays_open(make, impatient):
+    a = await make(LOW)
+    b = await make(HIGH, peers=[a.url])
+    await until(lambda: a.connected and b.connected)
+    await asyncio.sleep(1.5)
+    assert [event[0] for event in a.events + b.events] == ["up", "up"]
+
+
+async def test_a_node_that_does_not_read_does_not_blame_its_peer(make, impatient):
+    """Its driver waits for a slow disk."""
+    a = await make(LOW)
+    a.gate = asyncio.Event()
+    async with raw_peer(a) as ws:
+        await ws.send_bytes(encode_message(Announce([bytes(32)])))
+        await until(lambda: a.messages)
+        await asyncio.sleep(1)
+        assert a.connected == [HIGH.key_id]
+
+
+@pytest.mark.parametrize("error", [TimeoutError(), ConnectionResetError(), aiohttp.ServerTimeoutError("no pong")])
+async def test_network_errors_that_aiohttp_reports_as_messages_are_no_fault(error):
+    class Failing:
+        async def receive(self):
+            return aiohttp.WSMessage(aiohttp.WSMsgType.ERROR, error, None)
+
+    with pytest.raises(ConnectionLostError):
+        await receive_frame(Failing())
+
+
+async def test_dialling_times_out_and_is_repeated(make, monkeypatch):
+    """The server accepts connections and never answers."""
+    monkeypatch.setattr(limits, "DIAL_TIMEOUT_MS", 50)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        a = await make(LOW, peers=[f"ws://127.0.0.1:{server.getsockname()[1]}"])
+        await until(lambda: len(a.refused) >= 2)
+    assert "cannot connect: the attempt timed out" in a.refused[0]
+
+
+async def test_bulk_waits_in_the_queue_and_not_in_the_buffers(make):
+    """A peer that reads nothing has little ahead of a later report, although megabytes were queued before it."""
+    a = await make(LOW)
+    async with raw_peer(a) as ws:
+        ws._conn.transport.pause_reading()
+        for _ in range(24):
+            a.transport.send(HIGH.key_id, Transactions([bytes(500_000)] * 2))
+        await until(lambda: a.transport.link_report(HIGH.key_id).send_full_ms)
+        assert a.transport.link_report(HIGH.key_id).queued_bytes > 12_000_000
+        a.transport.send(HIGH.key_id, Announce([bytes(32)]))
+        ws._conn.transport.resume_reading()
+        ahead = 0
+        while not isinstance(decode_message(frame := (await ws.receive()).data), Announce):
+            ahead += len(frame)
+    assert ahead < 12_000_000
+
+
+async def test_connections_use_bbr_where_the_kernel_allows_it(make):
+    with socket.socket() as probe:
+        with contextlib.suppress(OSError):
+            probe.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"bbr")
+        expected = probe.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16).rstrip(b"\0").decode()
+    a = await make(LOW)
+    b = await make(HIGH, peers=[a.url])
+    await until(lambda: a.connected and b.connected)
+    for report in (a.transport.link_report(b.key_id), b.transport.link_report(a.key_id)):
+        assert report.congestion_control == expected
+        assert report.round_trip_ms >= 1
 
 
 async def test_peer_lost_during_the_handshake_is_dialled_again(make):
@@ -456,6 +541,8 @@ async def test_a_banned_peer_is_refused(make):
     await until(lambda: a.refused)
     assert "banned" in a.refused[0]
     await until(lambda: any("banned" in str(event) for event in b.events))
+    assert [(ban.member_id, ban.reason) for ban in a.transport.bans] == [(ENTRIES[HIGH.key_id].member_id, "four lies")]
+    assert b.transport.banned_by == (ENTRIES[LOW.key_id].member_id,)
 
 
 async def test_candidate_displaces_another_peer_at_the_peer_limit(make, monkeypatch):

@@ -37,6 +37,7 @@ from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.answers import (
     AgentAnswers,
     Answers,
+    BanAnswer,
     BlockPoint,
     CdrSourceAnswer,
     ClockOffset,
@@ -60,12 +61,14 @@ from ledgerd.doctor.examine import examine, findings_of_agent
 from ledgerd.doctor.findings import CHECKS, Finding, Level, bytes_text, duration_text, worst_level
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
+from p2p.links import LinkReport
 from tests.manual import read_page, read_section
 
 
 def answer_of(kind, **fields):
     """Return an answer of the API with these fields. The doctor must not need the others, which are None."""
     return kind(**dict.fromkeys(kind.__struct_fields__) | fields)
+
 
 
 NAMES = ("alpha", "beta", "gamma", "delta")
@@ -129,6 +132,11 @@ def node(name: str, **changes: Any) -> NodeAnswers:
         recent=RecentBlocks(128, 10_000, {}),
     )
     return replace(answers, **changes)
+
+
+def lossy_peers(algorithm: str, loss_milli: int) -> list[PeerAnswer]:
+    link = LinkReport(round_trip_ms=150, loss_milli=loss_milli, congestion_control=algorithm)
+    return [PeerAnswer(name, "ledgerd/0.1.0", is_open_plaintext=False, link=link) for name in NAMES[:3]]
 
 
 def four(**of_delta: Any) -> list[NodeAnswers]:
@@ -278,6 +286,18 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Level, str, str]]]] = {
         {"peers": [PeerAnswer(n, "ledgerd/0.1.0", is_open_plaintext=n == "beta") for n in NAMES[:3]]},
         [(Level.WARN, "peers", "delta")],
     ),
+    "a disk that takes a tenth of a slot": ({"status": {"disk_sync_ms": 100}}, []),
+    "a slow disk": ({"status": {"disk_sync_ms": 101}}, [(Level.WARN, "disk", "delta")]),
+    "a disk that makes votes late": ({"status": {"disk_sync_ms": 501}}, [(Level.BAD, "disk", "delta")]),
+    "has banned a peer": (
+        {"status": {"bans": (BanAnswer("ab" * 20, "beta", "invalid signature", 540_000),)}},
+        [(Level.WARN, "links", "delta")],
+    ),
+    "is banned": ({"status": {"banned_by": ("beta",)}}, [(Level.WARN, "links", "delta")]),
+    "a full link": ({"status": {"full_links": ("beta",)}}, [(Level.WARN, "links", "delta")]),
+    "loss with cubic": ({"peers": lossy_peers("cubic", 20)}, [(Level.WARN, "links", "delta")]),
+    "little loss with cubic": ({"peers": lossy_peers("cubic", 4)}, []),
+    "loss with BBR": ({"peers": lossy_peers("bbr", 20)}, []),
     "another version": ({"status": {"version": "0.2.0"}}, [(Level.WARN, "versions", "all")]),
     "other rules": ({"status": {"rule_set": "ee" * 32}}, [(Level.BAD, "versions", "all")]),
     "another chain": ({"status": {"chain_id": "ef" * 32}}, [(Level.BAD, "chain", "all")]),

@@ -11,10 +11,14 @@ from typing import Annotated, Final
 from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.schemas.types import choices
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
+from p2p.links import LinkReport
+from p2p.peer_scores import Ban
 
 CALL_LATE_MS: Final = 60_000
 CALL_STUCK_MS: Final = 300_000
 """Ages of the oldest acknowledged call that are unusual, and urgent. The alerts and the explorer repeat the second."""
+LINK_FULL_MS: Final = 5_000
+"""A link that has been full for less than this has only carried a burst."""
 SYNC_STATES: Final = ("in-step", "syncing", "joining", "alone", "stalled")
 """Values of ``SyncState.state``, in API, commands, metrics and docs."""
 
@@ -51,6 +55,7 @@ class PeerInfo:
         head_height, final_height: from its last status message; None before that.
         agent: its program and version.
         is_open_plaintext: it is on another machine, and connected without TLS.
+        link: the measurements of the connection.
     """
 
     key_id: bytes
@@ -61,6 +66,7 @@ class PeerInfo:
     final_height: int | None
     agent: str
     is_open_plaintext: bool
+    link: LinkReport
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +151,11 @@ class NodeStatus:
         has_second_node: whether another process connects to the peers with the same node key.
         copied_peers: the members from which two nodes keep connecting with one key.
         foreign_peers: the addresses of nodes that were just refused because they have a different genesis.
+        bans: the peers that this node refuses because they sent invalid messages.
+        banned_by: the members whose nodes have banned this one.
+        full_links: the members to or from which data has been queued for five seconds or more.
+        is_backlogged: whether large submissions are refused, because earlier records wait for full links.
+        disk_sync_ms: the median duration of the latest durable writes; 0 if there were none in two minutes.
     """
 
     version: str
@@ -182,3 +193,8 @@ class NodeStatus:
     has_second_node: bool = False
     copied_peers: tuple[str, ...] = ()
     foreign_peers: tuple[str, ...] = ()
+    bans: tuple[Ban, ...] = ()
+    banned_by: tuple[str, ...] = ()
+    full_links: tuple[str, ...] = ()
+    is_backlogged: bool = False
+    disk_sync_ms: int = 0

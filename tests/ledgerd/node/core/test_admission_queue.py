@@ -11,9 +11,12 @@ from ledger.codec import decode, encode
 from ledger.errors import BadSignature
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.node.core import admission_queue
+from ledgerd.node.core.record_packer import Overloaded
 from ledgerd.node.service.node import Node
 from ledgerd.node.simulator.sim_chain import producer_key
+from p2p import limits
 from p2p.inventory_entries import ReceivedTransaction
+from p2p.links import LinkState
 from p2p.messages import Transactions
 from tests.ledgerd.node.core.driver_kit import Place
 from tests.waiting import WAIT_S, until
@@ -48,6 +51,25 @@ async def test_bad_signature_in_a_batch_affects_no_other_submitter(raws: list[by
     assert isinstance(answers.pop(SPOILT), BadSignature)
     assert answers == [True] * (COUNT - 1)
     assert len(node.engine.pool) == COUNT - 1
+
+
+async def test_submissions_are_refused_while_earlier_ones_wait_for_full_links(raws, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "BACKLOG_BYTES_MAX", 0)
+    monkeypatch.setattr(limits, "BACKLOG_SHORT_BYTES_MAX", len(raws[0]))
+    node = node_of(raws)
+    link = LinkState(full_ms=2_000)
+    monkeypatch.setattr(node.driver, "link_state", lambda _peer: link)
+    node.driver.peer_up(producer_key(1).key_id)
+    node.start()
+    assert [await node.driver.submit(raw) for raw in raws[:2]] == [True, True]
+    assert node.is_busy
+    with pytest.raises(Overloaded, match="links to the other members are full"):
+        await node.driver.submit(raws[2])
+    # A repeated submission is still acknowledged.
+    assert not await node.driver.submit(raws[0])
+    link = LinkState()
+    assert await node.driver.submit(raws[2])
+    await node.stop()
 
 
 async def test_peer_is_penalised_for_the_forged_transaction(raws: list[bytes]) -> None:

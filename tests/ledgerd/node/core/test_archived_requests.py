@@ -16,6 +16,7 @@ from ledger.storage.store import read_if_available
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.node.core.snapshot_and_archive_requests import ArchivedBlockRequestHandler
 from ledgerd.node.core.store_with_archive import StoreWithArchive
+from p2p import limits
 from p2p.messages import GetBodies, GetTransactions, Message, Status
 from tests.ledgerd.audit.archive.archive_kit import HEIGHTS
 from tests.ledgerd.node.core.test_block_archiver import FLOOR, all_steps, filled, genesis, keeper, place, store, tx_ids
@@ -69,7 +70,7 @@ async def test_archived_blocks_are_served_one_file_per_request(
     assert all(read_if_available(whole.body, tx_id) for tx_id in transactions)
 
 
-async def test_further_requests_during_a_read_are_answered_at_once(
+async def test_further_requests_wait_for_a_read_up_to_a_limit(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, ids: list[tuple[bytes, bytes]]
 ) -> None:
     """So nobody makes a node read without end."""
@@ -77,10 +78,12 @@ async def test_further_requests_during_a_read_are_answered_at_once(
     inbox = Inbox(whole)
     question = GetTransactions([ids[0][1]])
     assert inbox.archive.intercept(question, PEER)
+    for _ in range(limits.REQUESTS_WAITING_MAX):
+        assert inbox.archive.intercept(GetTransactions([ids[5][1]]), PEER)
     assert not inbox.archive.intercept(GetTransactions([ids[5][1]]), PEER)
     assert read_if_available(whole.body, ids[5][1]) is None
     assert inbox.archive.intercept(GetTransactions([ids[5][1]]), OTHER)
-    for _ in range(2):
+    for _ in range(2 + limits.REQUESTS_WAITING_MAX):
         await asyncio.wait_for(inbox.messages.get(), WAIT_S)
     assert read_if_available(whole.body, ids[5][1]) is not None
 

@@ -1,0 +1,251 @@
+"""Real gossip and sync over distant, narrow and failing links. The times are virtual, so the bounds are exact."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.engine_output import BlockFinal
+from ledger.codec import encode
+from ledgerd.node.simulator import sim_chain
+from ledgerd.node.simulator.cluster import Simulation
+from ledgerd.node.simulator.network import NetworkFaults
+from ledgerd.node.simulator.plan import draw_plan
+from ledgerd.node.simulator.plan_events import LoseConnections, NarrowLink
+from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS, make_record
+from p2p import limits
+from p2p.inventory_entries import raw_transaction_id
+from p2p.messages import SLOW_LINKS_SINCE, Transactions
+
+EARLIER = SLOW_LINKS_SINCE - 1
+NARROW_KBIT_PER_S = 1_000
+WARM_SLOTS = 4
+
+
+@pytest.fixture(autouse=True)
+def large_blocks(monkeypatch):
+    """Make room for many transactions of 1,000 records in a block, so that only the links limit the chain."""
+    make_genesis = sim_chain.make_genesis
+
+    def with_large_blocks(*arguments):
+        genesis = make_genesis(*arguments)
+        return replace(genesis, parameters=replace(genesis.parameters, block_records_max=50_000, block_bytes_max=10**7))
+
+    monkeypatch.setattr(sim_chain, "make_genesis", with_large_blocks)
+    monkeypatch.setattr(sim_chain, "_founding_state", sim_chain._founding_state.__wrapped__)
+
+
+class Cluster:
+    """Producers with round trips of 80 to 250 ms, which records when each transaction is submitted and final."""
+
+    def __init__(self, producers=4, *, earlier=(), cut=(), one_way_ms=(40, 125)):
+        self.simulation = Simulation(draw_plan(1, producers, frozenset(), slots=200, peering=True))
+        self.nodes = self.simulation.nodes
+        self.clock = self.simulation.clock
+        self.network = self.simulation.network
+        self.network.faults = NetworkFaults(*one_way_ms)
+        self.submitted_ms = {}
+        self.final_ms = {}
+        self.received = Counter()
+        """Messages by receiver and type."""
+        self.copies = Counter()
+        """Transactions by receiver and content."""
+        self._calls = itertools.count(1)
+        self._watch_finality()
+        for node in self.nodes:
+            node.peering_version = EARLIER if node.number in earlier else SLOW_LINKS_SINCE
+            self._watch_messages(node)
+        self.simulation.start()
+        self.simulation.schedule_transactions(1, 1)
+        self.run(WARM_SLOTS)
+        # Only now, because a node that has just started needs the reports of a quorum.
+        self.network.cut = set(cut)
+
+    def _watch_finality(self):
+        on_event = self.simulation.watch.on_event
+
+        def note(node, event):
+            if isinstance(event, BlockFinal):
+                self.final_ms.update({(node.number, item.tx_id): self.clock.now_ms for item in event.block.body})
+            on_event(node, event)
+
+        self.simulation.watch.on_event = note
+
+    def _watch_messages(self, node):
+        deliver = node.deliver_on_connection
+
+        def note(sender, message):
+            self.received[node.number, type(message).__name__] += 1
+            if isinstance(message, Transactions):
+                self.copies.update((node.number, raw) for raw in message.raws)
+            deliver(sender, message)
+
+        node.deliver_on_connection = note
+
+    def run(self, seconds):
+        self.simulation.run_until((self.clock.now_ms - GENESIS_MS) // SLOT_MS + seconds)
+
+    def narrow(self, number, *, kbit_per_s=NARROW_KBIT_PER_S, queue_ms=100):
+        self.simulation.apply(NarrowLink(0, number, kbit_per_s, queue_ms))
+
+    def submit(self, number, records=1):
+        """Submit a transaction at a node, and return it."""
+        now_ms = self.clock.now_ms
+        record = make_record(1, now_ms)
+        items = [encode(replace(record, call_commitment=next(self._calls).to_bytes(16))) for _ in range(records)]
+        raw = self.simulation.sim_chain.pack(number, items, now_ms)
+        self.submitted_ms[number, raw_transaction_id(raw)] = now_ms
+        self.nodes[number].submit(raw)
+        return raw
+
+    def submit_live_calls(self, numbers, seconds):
+        """Have each of the nodes submit a call every second, at a different moment in each slot."""
+        for second, number in itertools.product(range(seconds), numbers):
+            self.clock.call_later(1_000 * second + 137 * (second + 3 * number) % 1_000, self.submit, number)
+
+    def waits_ms(self, numbers):
+        """Return the sorted times from submission to finality at these nodes. Fails if a transaction is not final."""
+        return sorted(self.final_ms[key] - at_ms for key, at_ms in self.submitted_ms.items() if key[0] in numbers)
+
+
+@pytest.mark.parametrize("importer", [3, 1], ids=["the slow member imports", "a fast member imports"])
+def test_an_import_over_a_needed_slow_link_delays_no_other_member(importer):
+    cluster = Cluster()
+    cluster.nodes[2].stop()
+    cluster.narrow(3)
+    imported = [cluster.submit(importer, 1_000) for _ in range(16)]
+    assert sum(map(len, imported)) > 12 * NARROW_KBIT_PER_S * 1_000 // 8
+    cluster.submit_live_calls([0], 20)
+    cluster.run(40)
+    assert cluster.waits_ms([0])[-1] <= 6_000
+    assert cluster.waits_ms([importer])[-1] > 12_000
+
+
+def test_a_live_call_overtakes_its_own_members_import():
+    cluster = Cluster()
+    cluster.narrow(3)
+    for _ in range(12):
+        cluster.submit(3, 1_000)
+    cluster.run(2)
+    live = raw_transaction_id(cluster.submit(3))
+    cluster.run(5)
+    assert (3, live) in cluster.final_ms
+    assert sum(key in cluster.final_ms for key in cluster.submitted_ms) < 8
+
+
+def test_full_links_cause_back_pressure_and_an_outage_does_not(monkeypatch):
+    monkeypatch.setattr(limits, "BACKLOG_BYTES_MAX", 300_000)
+    cluster = Cluster()
+    gossip = cluster.nodes[3].gossip
+    cluster.narrow(3)
+    cluster.network.groups = {3: 1}
+    cluster.run(2)
+    for _ in range(8):
+        cluster.submit(3, 1_000)
+    cluster.run(5)
+    assert not gossip.is_backlogged()
+    cluster.network.groups = {}
+    cluster.run(4)
+    assert gossip.is_backlogged()
+    assert not gossip.is_backlogged(is_short=True)
+    cluster.run(30)
+    assert not gossip.is_backlogged()
+    assert len(cluster.waits_ms([3])) == 8
+
+
+@pytest.mark.parametrize("earlier", [(), (0, 1, 2)], ids=["current peers", "earlier peers"])
+def test_catching_up_over_a_narrow_link_downloads_everything_once(earlier):
+    cluster = Cluster(earlier=earlier)
+    cluster.nodes[3].stop()
+    size = sum(len(cluster.submit(0, 1_000)) for _ in range(9))
+    cluster.run(6)
+    # Each transaction takes longer than the timeout while three peers share the link.
+    cluster.narrow(3, kbit_per_s=500)
+    cluster.nodes[3].start()
+    cluster.run(int(1.2 * size * 8 / 500_000) + 4)
+    assert all((3, tx_id) in cluster.final_ms for _, tx_id in cluster.submitted_ms)
+    assert cluster.network.downlinks[3].carried_bytes < 1.2 * size
+
+
+def test_catching_up_on_small_transactions_takes_few_round_trips():
+    cluster = Cluster(one_way_ms=(75, 75))
+    cluster.nodes[3].stop()
+    for _ in range(1_200):
+        cluster.submit(0)
+    cluster.run(6)
+    cluster.network.cut = {(3, 1), (3, 2)}
+    cluster.nodes[3].start()
+    cluster.run(4)
+    assert all((3, tx_id) in cluster.final_ms for _, tx_id in cluster.submitted_ms)
+    assert cluster.received[0, "GetTransactions"] <= 8
+
+
+def test_silent_losses_of_connections_stall_the_chain_briefly_and_penalise_nobody():
+    cluster = Cluster()
+    cluster.submit_live_calls([0, 3], 45)
+    for _ in range(2):
+        cluster.run(2)
+        cluster.simulation.apply(LoseConnections(0, 2, [0, 1, 3]))
+        cluster.simulation.apply(LoseConnections(0, 3, [0, 1]))
+        cluster.run(23)
+    assert 8_000 < cluster.waits_ms([0, 3])[-1] <= 15_000
+    assert not cluster.simulation.watch.seen["lie refused"]
+
+
+def test_a_connection_that_dies_unnoticed_does_not_stall_a_bare_quorum():
+    """Both ends still count as connected, so only the offers of the third node bring the blocks and votes across."""
+    cluster = Cluster(one_way_ms=(40, 60))
+    cluster.nodes[2].stop()
+    cluster.run(1)
+    cluster.simulation.apply(LoseConnections(0, 0, [3]))
+    cluster.submit_live_calls([0, 3], 3)
+    cluster.run(8)
+    assert len(cluster.waits_ms([0, 3])) == 6
+    assert cluster.received[1, "Want"]
+
+
+def test_a_full_mesh_forwards_nothing():
+    cluster = Cluster(7)
+    cluster.received.clear()
+    sealed_before = cluster.nodes[0].engine.head.height
+    cluster.submit_live_calls(range(7), 5)
+    cluster.run(9)
+    blocks = cluster.nodes[0].engine.head.height - sealed_before
+    totals = Counter()
+    for (_, kind), count in cluster.received.items():
+        totals[kind] += count
+    assert totals["Block"] == 6 * blocks
+    assert totals["Announce"] == totals["Want"] == totals["GetTransactions"] == 0
+    assert set(cluster.copies.values()) == {1}
+
+
+@pytest.mark.parametrize("records", [1, 300])
+def test_a_ring_is_as_quick_as_with_the_earlier_peering(records):
+    """No node hears from a quorum that it has stored a transaction."""
+    chords = [(a, b) for a in range(5) for b in range(5) if (a - b) % 5 in {2, 3}]
+    medians_ms = {}
+    for earlier in ((), range(5)):
+        cluster = Cluster(5, earlier=earlier, cut=chords, one_way_ms=(20, 60))
+        if earlier:
+            for node in cluster.nodes:
+                node.engine.pending.new_spread_check = lambda: lambda _tx_id, _size: True
+        for step in range(9):
+            cluster.clock.call_later(1_111 * step, cluster.submit, step % 5, records)
+        cluster.run(14)
+        medians_ms[bool(earlier)] = cluster.waits_ms(range(5))[4]
+    assert medians_ms[False] <= medians_ms[True] + 250
+
+
+@pytest.mark.parametrize("earlier", [(), (0, 1, 2)], ids=["current peers", "earlier peers"])
+def test_a_full_link_with_a_deep_queue_is_not_taken_for_a_wrong_clock(earlier):
+    cluster = Cluster(earlier=earlier)
+    cluster.narrow(3, queue_ms=2_000)
+    for _ in range(24):
+        cluster.submit(3, 1_000)
+    cluster.run(24)
+    slow = cluster.nodes[3]
+    assert max(slow.seen.round_trip_ms(node.key.key_id) for node in cluster.nodes[:3]) > 2 * SLOT_MS // 3
+    assert max(map(abs, slow.seen.skews_ms)) <= SLOT_MS // 4
