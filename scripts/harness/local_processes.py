@@ -131,6 +131,10 @@ class LocalNode(LocalProcess):
         """Return whether the API answers."""
         return self.client.is_ready()
 
+    def new_client(self, timeout_s: float) -> Client:
+        """Return another API client with the node's token, for example for another thread."""
+        return Client(self.url, self.place.token, timeout_s=timeout_s)
+
 
 class LocalAgent(LocalProcess):
     """A ``ledger-agent`` process.

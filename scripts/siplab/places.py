@@ -6,20 +6,16 @@ network of this machine is not touched.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import socket
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from pathlib import Path
+
+from harness.namespaces import TEST_NETWORK, create_namespace, entered, run_ip
 
 LOOPBACK = "127.0.0.1"
-NETWORK = "198.18.0"
-"""Set aside for tests of networks (RFC 2544)."""
-_NEW_NETWORK = 0x40000000
-_OWN = "/proc/thread-self/ns/net"
 
 
 @dataclass(frozen=True)
@@ -43,19 +39,14 @@ class Place:
         if self.namespace is None:
             yield
             return
-        home = os.open(_OWN, os.O_RDONLY | os.O_CLOEXEC)
-        _call("setns", self.namespace, _NEW_NETWORK)
-        try:
+        with entered(self.namespace):
             yield
-        finally:
-            _call("setns", home, _NEW_NETWORK)
-            os.close(home)
 
     def set_connected(self, *, is_connected: bool) -> None:
         """Cut a namespace off from the others, or connect it again."""
         assert self.namespace is not None
         with self.inside():
-            _ip(f"link set eth0 {'up' if is_connected else 'down'}")
+            run_ip(f"link set eth0 {'up' if is_connected else 'down'}")
 
     def udp(self, port: int = 0) -> socket.socket:
         """Return a socket with this address. Raises OSError where the port is taken."""
@@ -91,42 +82,16 @@ def own_addresses(count: int) -> list[Place]:
 
 def _namespaces(count: int, stack: ExitStack) -> list[Place]:
     """Make namespaces that a bridge connects, which has one of its own. Raises OSError, SubprocessError."""
-    home = _opened(_OWN, stack)
-    try:
-        _call("unshare", _NEW_NETWORK)
-        bridge = _opened(_OWN, stack)
-        _ip("link add bridge type bridge")
-        _ip("link set bridge up")
-        places = []
+    places = []
+    with entered(create_namespace(stack)):
+        run_ip("link add bridge type bridge")
+        run_ip("link set bridge up")
         for number in range(1, count + 1):
-            _call("unshare", _NEW_NETWORK)
-            place = Place(f"{NETWORK}.{number}", _opened(_OWN, stack))
-            _ip("link set lo up")
-            _call("setns", bridge, _NEW_NETWORK)
-            _ip(f"link add to-{number} type veth peer name eth0 netns /proc/{os.getpid()}/fd/{place.namespace}")
-            _ip(f"link set to-{number} master bridge up")
+            place = Place(f"{TEST_NETWORK}.{number}", create_namespace(stack))
+            run_ip(f"link add to-{number} type veth peer name eth0 netns /proc/{os.getpid()}/fd/{place.namespace}")
+            run_ip(f"link set to-{number} master bridge up")
             with place.inside():
-                _ip(f"address add {place.host}/24 dev eth0")
-                _ip("link set eth0 up")
+                run_ip(f"address add {place.host}/24 dev eth0")
+                run_ip("link set eth0 up")
             places.append(place)
-        return places
-    finally:
-        _call("setns", home, _NEW_NETWORK)
-
-
-def _opened(path: str, stack: ExitStack) -> int:
-    opened = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    stack.callback(os.close, opened)
-    return opened
-
-
-def _ip(arguments: str) -> None:
-    program = next((path for path in ("/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip") if Path(path).exists()), "ip")
-    subprocess.run([program, *arguments.split()], check=True, capture_output=True, timeout=10)
-
-
-def _call(name: str, *arguments: int) -> None:
-    """Call a function of the C library that Python has from 3.12 on. Raises OSError."""
-    if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments):
-        error = ctypes.get_errno()
-        raise OSError(error, os.strerror(error), name)
+    return places
