@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import json
 import subprocess
+import time
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
 
 from demos.day.chain import differences, export_of
+from harness.local_processes import LocalNode
 from harness.stage import held
 from harness.warm_start import run_program
 
-from chaoslab.machines import Machine
 from ledger.block import BodyItem, is_void
 from ledger.cdr import read_records, record_key_of
 from ledger.codec import decode
@@ -32,6 +33,7 @@ NEVER: Final = {
 }
 """Events that no fault of a machine or a network excuses."""
 AUDIT_S: Final = 1800.0
+POLL_INTERVAL_S: Final = 0.1
 
 
 class Logs:
@@ -45,8 +47,8 @@ class Logs:
         self.counts: Counter[str] = Counter()
         self._read: dict[Path, int] = {}
 
-    def look(self, machines: Iterable[Machine]) -> list[str]:
-        """Return a sentence for each new line that should not be there."""
+    def look(self, machines: Iterable[LocalNode], *, excused: Collection[str] = ()) -> list[str]:
+        """Return a sentence for each new line that should not be there. excused: events that are allowed this time."""
         found = []
         for machine in machines:
             if not machine.log.exists():
@@ -56,10 +58,11 @@ class Logs:
                 data = file.read()
             whole = data[: data.rfind(b"\n") + 1]
             self._read[machine.log] = self._read.get(machine.log, 0) + len(whole)
-            found += [f"{machine.name}: {said}" for line in whole.splitlines() if (said := self._fault_in(line))]
+            faults = [self._fault_in(line, excused) for line in whole.splitlines()]
+            found += [f"{machine.name}: {fault}" for fault in faults if fault]
         return found
 
-    def _fault_in(self, line: bytes) -> str:
+    def _fault_in(self, line: bytes, excused: Collection[str]) -> str:
         try:
             event = json.loads(line)
         except ValueError:
@@ -67,12 +70,12 @@ class Logs:
             return line.decode("utf-8", "replace") if b"Traceback" in line or b"Error" in line else ""
         name = event.get("event", "")
         self.counts[name] += 1
-        if name in NEVER:
+        if name in NEVER and name not in excused:
             return f"{NEVER[name]}: {line.decode()}"
         return line.decode() if b"Traceback" in line else ""
 
 
-def final_points(machines: Sequence[Machine]) -> dict[str, dict[str, Any]]:
+def final_points(machines: Sequence[LocalNode]) -> dict[str, dict[str, Any]]:
     """Return the final block of each node that answers."""
     found = {}
     for machine in machines:
@@ -83,7 +86,7 @@ def final_points(machines: Sequence[Machine]) -> dict[str, dict[str, Any]]:
     return found
 
 
-def is_final(machine: Machine, tx_id: str) -> bool:
+def is_final(machine: LocalNode, tx_id: str) -> bool:
     """Return whether a transaction is final on a node, which may not have heard of it yet."""
     try:
         return bool(machine.client.get(f"/v1/transactions/{tx_id}")["promise"]["state"] == "final")
@@ -93,7 +96,17 @@ def is_final(machine: Machine, tx_id: str) -> bool:
         raise
 
 
-def check_history(machines: Sequence[Machine]) -> int:
+def wait_final(machines: Sequence[LocalNode], tx_ids: Sequence[str], seconds: float) -> None:
+    """Wait until the transactions are final on every node. Raises NotHeld."""
+    deadline_s = time.monotonic() + seconds
+    for machine in machines:
+        for tx_id in reversed(tx_ids):
+            while not is_final(machine, tx_id):
+                held(f"transaction {tx_id} becomes final on {machine.name}", time.monotonic() < deadline_s)
+                time.sleep(POLL_INTERVAL_S)
+
+
+def check_history(machines: Sequence[LocalNode]) -> int:
     """Hold the final blocks of all nodes against one another; return the height that all have."""
     points = final_points(machines)
     height = min(point["height"] for point in points.values())
@@ -139,7 +152,7 @@ def _count(reader: ExportReader, counted: Counter[bytes]) -> int:
     return height
 
 
-def audit(machine: Machine, genesis: Path) -> str:
+def audit(machine: LocalNode, genesis: Path) -> str:
     """Have ``ledger-verify`` go through what a stopped node has on its disk; return what it says in the end."""
     done: subprocess.CompletedProcess[str] = run_program(
         "ledgerd.cli.verify.verify", "chain", machine.place.data, "--genesis", genesis, timeout=AUDIT_S

@@ -10,16 +10,16 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
+from harness.local_processes import LocalNode
 from harness.synthetic_records import Traffic, generate_records
 
-from chaoslab.machines import Machine
 from ledger.cdr import record_key_of
 from ledger.codec import encode
 from ledger.genesis import chain_id_of
 from ledger.transaction import make_transaction, tx_id_of
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.keyfile import read_key
-from ledgerd.remote import ApiFault, Client
+from ledgerd.remote import ApiFault
 from ledgerd.setup.cluster import Cluster
 
 RECORDS: Final = 5
@@ -37,7 +37,7 @@ class Sender:
         refusals: how often it was refused for its own sake, by reason. A node whose clock is wrong may do so.
     """
 
-    def __init__(self, cluster: Cluster, member: int, machines: Sequence[Machine], seed: int, every_s: float) -> None:
+    def __init__(self, cluster: Cluster, member: int, machines: Sequence[LocalNode], seed: int, every_s: float) -> None:
         place = cluster.nodes[member]
         self.promised: dict[str, list[bytes]] = {}
         self.asked_again = 0
@@ -45,7 +45,7 @@ class Sender:
         self._member_id = place.member_id
         self._chain_id = chain_id_of(cluster.genesis)
         self._key = read_key(place.home / "submit.pem", is_dev=False)
-        self._clients = [Client(machine.url, machine.place.token, timeout_s=ANSWER_S) for machine in machines]
+        self._clients = [machine.new_client(ANSWER_S) for machine in machines]
         self._turn = member
         self._every_s = every_s
         self._chance = Random(seed)  # noqa: S311 - moments, no secret

@@ -76,6 +76,10 @@ class Release:
             start_new_session=True,
         )
 
+    def node_command(self, arguments: Sequence[str]) -> list[str]:
+        """Return the command that runs its ``ledgerd`` on the machine's own clock."""
+        return [self._python, "-P", self._command("ledgerd"), *arguments]
+
     def _command(self, name: str) -> str:
         """Return the file of a command: the modules behind it have other names in each release."""
         return str(Path(self._python).with_name(name))

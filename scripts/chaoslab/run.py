@@ -18,7 +18,7 @@ from harness.local_processes import stop_all
 from harness.stage import NotHeld, Screen, held
 
 from chaoslab import plan
-from chaoslab.judge import Logs, audit, check_history, check_promises, final_points, is_final
+from chaoslab.judge import Logs, audit, check_history, check_promises, final_points, wait_final
 from chaoslab.links import HOST, Links, Way
 from chaoslab.load import Sender
 from chaoslab.long_partition import LongPartitions
@@ -73,6 +73,20 @@ class Figures:
     """What restarts did to the release that a node runs."""
 
 
+def found_network(directory: Path, nodes: int, slot_ms: int, earlier: Release | None) -> Cluster:
+    """Write the files of a network, with an earlier release if one is given."""
+    names = NAMES[:nodes]
+    if earlier is not None:
+        return earlier.found(directory, names, slot_ms=slot_ms, epoch_slots=EPOCH_SLOTS)
+    return make_cluster(
+        directory,
+        names,
+        genesis_time_ms=time.time_ns() // 1_000_000,
+        parameters=msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=slot_ms, epoch_slots=EPOCH_SLOTS),
+        name="chaos",
+    )
+
+
 class Chaos:
     """The run. Raises NotHeld where something does not hold."""
 
@@ -84,7 +98,7 @@ class Chaos:
         self.logs = Logs()
         self.links = Links(options.seed)
         self._earlier = None if options.upgrade_from is None else Release(options.upgrade_from)
-        self.cluster = self._found(folder / "network")
+        self.cluster = found_network(folder / "network", options.nodes, options.slot_ms, self._earlier)
         self._nowhere = self.links.open_nowhere()
         for place in self.cluster.nodes:
             self._lead_through_links(place)
@@ -102,19 +116,6 @@ class Chaos:
         self._mover = ThreadPoolExecutor(1, thread_name_prefix="members")
         self._actions: list[tuple[float, int, Callable[[], None]]] = []
         self._wave: list[Fault] = []
-
-    def _found(self, directory: Path) -> Cluster:
-        options = self.options
-        names = NAMES[: options.nodes]
-        if self._earlier is not None:
-            return self._earlier.found(directory, names, slot_ms=options.slot_ms, epoch_slots=EPOCH_SLOTS)
-        return make_cluster(
-            directory,
-            names,
-            genesis_time_ms=time.time_ns() // 1_000_000,
-            parameters=msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=options.slot_ms, epoch_slots=EPOCH_SLOTS),
-            name="chaos",
-        )
 
     def run(self) -> None:
         """Play it."""
@@ -328,7 +329,7 @@ class Chaos:
         """See that every promise was kept, on every node."""
         self.screen.title("Comparing the chain with the acknowledged records")
         promised = {tx_id: keys for sender in self.senders for tx_id, keys in sender.promised.items()}
-        self._wait_final(list(promised))
+        wait_final(self.nodes, list(promised), LEVEL_S)
         promised |= self._play_long_partitions()
         check_history(self.nodes)
         for node in self.nodes:
@@ -349,19 +350,10 @@ class Chaos:
         if upgraded := [node for node in self.nodes[: self.options.nodes] if node.release is None]:
             for _ in range(self.options.long_partitions):
                 self.screen.say(partitions.play(upgraded))
-        self._wait_final(list(partitions.promised))
+        wait_final(self.nodes, list(partitions.promised), LEVEL_S)
         faults = self.logs.look(self.nodes)
         held(f"no internal errors are logged:\n{chr(10).join(faults[:5])}", not faults)
         return partitions.promised
-
-    def _wait_final(self, tx_ids: list[str]) -> None:
-        """Wait until all that was promised is final on every node."""
-        deadline_s = time.monotonic() + LEVEL_S
-        for node in self.nodes:
-            for tx_id in reversed(tx_ids):
-                while not is_final(node, tx_id):
-                    held(f"transaction {tx_id} becomes final on {node.name}", time.monotonic() < deadline_s)
-                    time.sleep(LOOK_S)
 
     def _tell_figures(self) -> None:
         figures = self.figures
