@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 from harness.local_processes import LocalNode, stop_all
 
-from benchmarks.processes import pid_of
+from benchmarks.processes import main_thread_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from benchmarks.solo import SoloChain, fill_chain
@@ -82,13 +82,13 @@ def _start(node: LocalNode, core: int) -> None:
 def _come_back(ahead: LocalNode, behind: LocalNode, core: int) -> Round:
     """Let a node begin with nothing and catch up; it is stopped and its data gone afterwards."""
     _start(behind, core)
-    began_s, before, other_before = time.monotonic(), _main_thread(behind), _main_thread(ahead)
+    began_s, before, other_before = time.monotonic(), main_thread_s(behind), main_thread_s(ahead)
     _until_level(ahead, behind)
     wall_s = time.monotonic() - began_s
-    worked_s, queued_s = (now - then for now, then in zip(_main_thread(behind), before, strict=True))
+    worked_s, queued_s = (now - then for now, then in zip(main_thread_s(behind), before, strict=True))
     # While it waited for an answer, the other may have waited for a core. Both may have waited at the same time: of two
     # such times only the longer one is surely the machine's.
-    other_queued_s = _main_thread(ahead)[1] - other_before[1]
+    other_queued_s = main_thread_s(ahead)[1] - other_before[1]
     stop_all([behind])
     shutil.rmtree(behind.place.data)
     return Round(worked_s, max(0.0, wall_s - worked_s - max(queued_s, other_queued_s)), wall_s)
@@ -105,13 +105,6 @@ def _chain_of(cluster: Cluster, place: ClusterNode) -> SoloChain:
         PrivateKey.from_pem((place.home / name).read_bytes(), where=name) for name in ("node.pem", "submit.pem")
     )
     return SoloChain(cluster.genesis, node_key, submit_key)
-
-
-def _main_thread(node: LocalNode) -> tuple[float, float]:
-    """Return for how many seconds the main thread of a node has had a core, and for how many it has waited for one."""
-    pid = pid_of(node)
-    worked_ns, queued_ns, _ = map(int, Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split())
-    return worked_ns / 1e9, queued_ns / 1e9
 
 
 def _until_level(ahead: LocalNode, behind: LocalNode) -> None:

@@ -135,6 +135,13 @@ def tree_cpu_s(pid: int) -> float:
     return total_s
 
 
+def main_thread_s(node: LocalNode) -> tuple[float, float]:
+    """Return for how many seconds the main thread of a node has had a core, and for how many it has waited for one."""
+    pid = pid_of(node)
+    worked_ns, queued_ns, _ = map(int, Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split())
+    return worked_ns / 1e9, queued_ns / 1e9
+
+
 def pid_of(node: LocalNode) -> int:
     """Return the id of a node's process. Raises RuntimeError where it was never started."""
     if node.process is None:
