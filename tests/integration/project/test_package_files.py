@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import tomllib
@@ -59,11 +60,59 @@ def headers_of(file: Path) -> set[Path]:
     return found.union(*map(headers_of, found))
 
 
-@pytest.mark.parametrize("name", ["postinst", "prerm", "postrm"])
+@pytest.mark.parametrize("name", ["postinst", "prerm", "postrm", "allow-bbr"])
 def test_maintainer_scripts_have_valid_sh_syntax(name: str) -> None:
     """Debian's ``sh`` is dash; where it is another, that one judges."""
     done = subprocess.run(["sh", "-n", PACKAGING / name], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+def allow_bbr(settings: Path, modprobe: str) -> None:
+    """Run the script on a directory that stands in for the kernel's settings, with shell code in place of modprobe."""
+    stand_in = settings / "modprobe"
+    stand_in.write_text(f"#!/bin/sh\n{modprobe}\n")
+    stand_in.chmod(0o755)
+    environment = {"PATH": f"{settings}:{os.defpath}"}
+    command = [PACKAGING / "allow-bbr", settings]
+    done = subprocess.run(command, cwd=settings, env=environment, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+
+
+LOADS_BBR = "echo reno cubic bbr >tcp_available_congestion_control"
+FAILS = "echo 'Module not found' >&2; exit 1"
+
+
+@pytest.mark.parametrize(
+    ("available", "allowed", "modprobe", "expected"),
+    [
+        ("reno cubic", "reno cubic", LOADS_BBR, "reno cubic bbr"),
+        ("reno cubic vegas bbr", "vegas", FAILS, "vegas bbr"),
+        ("reno bbr cubic", "reno bbr cubic", FAILS, "reno bbr cubic"),
+        ("reno bbr2 bbr", "reno bbr2", FAILS, "reno bbr2 bbr"),
+        ("reno cubic bbr2", "reno cubic", FAILS, "reno cubic"),
+    ],
+    ids=["module", "administrator's list", "already allowed", "similar name", "no BBR"],
+)
+def test_bbr_is_added_to_the_allowed_algorithms(tmp_path, available, allowed, modprobe, expected):
+    (tmp_path / "tcp_available_congestion_control").write_text(f"{available}\n")
+    (tmp_path / "tcp_allowed_congestion_control").write_text(f"{allowed}\n")
+    (tmp_path / "tcp_congestion_control").write_text("cubic\n")
+    allow_bbr(tmp_path, modprobe)
+    assert (tmp_path / "tcp_allowed_congestion_control").read_text() == f"{expected}\n"
+    assert (tmp_path / "tcp_congestion_control").read_text() == "cubic\n"
+
+
+def test_allowing_bbr_does_nothing_where_the_settings_are_hidden(tmp_path):
+    allow_bbr(tmp_path, LOADS_BBR)
+    assert [path.name for path in tmp_path.iterdir()] == ["modprobe"]
+
+
+def test_allowing_bbr_is_quiet_if_the_setting_cannot_be_written(tmp_path):
+    allowed = tmp_path / "tcp_allowed_congestion_control"
+    allowed.write_text("reno cubic\n")
+    # Root can write to a read-only file, but not to a directory.
+    allow_bbr(tmp_path, f"{LOADS_BBR}; rm {allowed.name}; mkdir {allowed.name}")
+    assert allowed.is_dir()
 
 
 def test_invalid_command_line_is_reported_and_builds_nothing() -> None:
