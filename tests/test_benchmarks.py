@@ -23,6 +23,9 @@ ROOT = Path(__file__).parent.parent
 KEYS = {
     *("live_bytes_per_record", "archived_bytes_per_record", "archive_records_per_s", "aged_rss_mb", "aged_start_s"),
     "snapshot_join_s",
+    *("wan_good_final_s", "wan_outages_bans", "wan_outages_final_s", "wan_import_others_final_s", "wan_import_s"),
+    *("wan_loss_final_s", "wan_full_link_skew_s", "wan_full_link_stopped_s", "wan_download_ratio", "wan_round_trips"),
+    *("wan_small_transactions_s", "wan_notice_s", "wan_reconnect_s", "wan_record_bytes"),
     *("carrier_audit_s", "carrier_audit_leg_us", "carrier_audit_mb"),
     *("traffic_view_ms", "traffic_slowest_view_ms", "traffic_view_kb", "traffic_call_us", "traffic_call_bytes"),
     *("traffic_live_call_us", "traffic_today_ms"),
@@ -284,7 +287,7 @@ def test_every_key_is_measured_by_a_part_and_explained() -> None:
         key
         for source in sources
         for key in re.findall(
-            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|call_us|percent|slots|mb|2_jobs|million_s|month_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|wholesale_\w+|workers_\w+|rates_\w+|traffic_(?:view|call)_\w+|fraud_\w+|carrier_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
+            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|call_us|percent|slots|mb|2_jobs|million_s|month_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|wholesale_\w+|workers_\w+|wan_\w+|rates_\w+|traffic_(?:view|call)_\w+|fraud_\w+|carrier_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
             source,
         )
     }

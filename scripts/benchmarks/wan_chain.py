@@ -85,7 +85,7 @@ def running_chain(conditions: Conditions, *, observers: Collection[int] = ()) ->
             for node in producers:
                 node.wait_ready(START_S)
             wait_for("the producers to connect", lambda: are_connected(producers), START_S)
-            wait_for("the producers to sign", lambda: all(map(_is_signing, producers)), START_S)
+            wait_for("the producers to sign", lambda: {*map(signing_state, producers)} == {"clear"}, START_S)
             yield WanChain(network, cluster, nodes)
         finally:
             stop_all(nodes)
@@ -127,9 +127,14 @@ def peer_count(node: WanNode) -> int:
     return int(node.client.get("/v1/status")["peers"])
 
 
+def reported_clock_error_s(node: WanNode) -> float:
+    """Return by how much a node believes its clock to be wrong."""
+    return float(abs(node.client.get("/v1/status")["clock_skew_ms"] or 0)) / 1000
+
+
+def signing_state(node: WanNode) -> str:
+    return str(node.client.get("/v1/status")["signing"]["state"])
+
+
 def final_height(node: WanNode) -> int:
     return int(node.client.get("/v1/head")["final"]["height"])
-
-
-def _is_signing(node: WanNode) -> bool:
-    return bool(node.client.get("/v1/status")["signing"]["state"] == "clear")

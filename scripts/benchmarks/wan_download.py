@@ -8,11 +8,7 @@ from harness.wan.links import Conditions
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.wan_chain import (
-    catch_up,
-    needs_namespaces,
-    running_chain,
-)
+from benchmarks.wan_chain import catch_up, needs_namespaces, running_chain
 from benchmarks.wan_load import Member, fill
 
 RECORDS: Final = scaled(50_000, 1_000)

@@ -9,10 +9,7 @@ from harness.wan.links import Conditions
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.wan_chain import (
-    needs_namespaces,
-    running_chain,
-)
+from benchmarks.wan_chain import needs_namespaces, running_chain
 from benchmarks.wan_load import members_of, settle, steady_load
 
 RECORDS_PER_MEMBER_S: Final = 25

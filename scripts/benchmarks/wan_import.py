@@ -10,10 +10,7 @@ from harness.wan.links import Conditions
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.wan_chain import (
-    needs_namespaces,
-    running_chain,
-)
+from benchmarks.wan_chain import needs_namespaces, running_chain
 from benchmarks.wan_load import Member, members_of, settle, steady_load
 
 RECORDS: Final = scaled(40_000, 1_000)

@@ -9,14 +9,7 @@ from harness.wan.links import Conditions
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.wan_chain import (
-    WanChain,
-    are_connected,
-    needs_namespaces,
-    peer_count,
-    running_chain,
-    wait_for,
-)
+from benchmarks.wan_chain import WanChain, are_connected, needs_namespaces, peer_count, running_chain, wait_for
 
 DIALLING_S: Final = scaled((12, 21), (1,))
 """How long each partition continues after the nodes have noticed it. The kernel repeats a SYN at growing intervals, so

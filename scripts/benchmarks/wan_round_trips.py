@@ -8,11 +8,7 @@ from harness.wan.links import Conditions
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.wan_chain import (
-    catch_up,
-    needs_namespaces,
-    running_chain,
-)
+from benchmarks.wan_chain import catch_up, needs_namespaces, running_chain
 from benchmarks.wan_load import Member, fill
 
 TRANSACTIONS: Final = scaled(12_000, 100)

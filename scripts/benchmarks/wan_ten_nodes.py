@@ -11,11 +11,7 @@ from harness.wan.nodes import WanNode
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.wan_chain import (
-    WanChain,
-    needs_namespaces,
-    running_chain,
-)
+from benchmarks.wan_chain import WanChain, needs_namespaces, running_chain
 
 NODES: Final = scaled(10, 4)
 WARM_UP_S: Final = scaled(5, 1)

@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -104,7 +105,7 @@ class WanChaos:
             self._check_logs([node], excused=("peer banned",))
             node.start()
             node.wait_ready(RECOVERY_S)
-            until(lambda node=node: _is_signing(node), f"{node.name} to sign again")
+            until(partial(_is_signing, node), f"{node.name} to sign again")
             self._screen.say(f"{node.name} is upgraded")
             time.sleep(MIXED_S)
         self._check_logs(self.nodes)
@@ -113,7 +114,7 @@ class WanChaos:
         self._screen.title("Network faults")
         random = Random(self._options.seed)  # noqa: S311 - not a secret
         counts: Counter[Kind] = Counter()
-        recoveries_s = []
+        recoveries_s: list[float] = []
         deadline_s = time.monotonic() + 60 * self._options.minutes
         while not recoveries_s or time.monotonic() < deadline_s:
             wave = draw_wave(random, len(self.nodes))

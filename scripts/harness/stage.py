@@ -73,7 +73,9 @@ class Screen:
 class Play(Protocol):
     """Something with nodes of its own, to be played once."""
 
-    nodes: Sequence[LocalProcess]
+    @property
+    def nodes(self) -> Sequence[LocalProcess]:
+        """Return the processes to stop at the end."""
 
     def run(self) -> None:
         """Play it. Raises NotHeld at the first step that does not hold."""

@@ -53,6 +53,15 @@ def test_unit_passes_systemd_analyze_verify(unit: Path, tmp_path: Path) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 
 
+def test_node_unit_is_valid_with_the_packages_addition_for_bbr(tmp_path: Path) -> None:
+    unit = next(path for path in UNITS if path.stem == "ledgerd")
+    drop_in = tmp_path / "ledgerd.service.d" / "bbr.conf"
+    drop_in.parent.mkdir()
+    drop_in.write_text((PACKAGING / "bbr.conf").read_text().replace("/usr/lib/ledgerd", str(PACKAGING)))
+    done = systemd_analyze(unit, tmp_path, "verify")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+
+
 @each_unit
 def test_unit_exposure_level_is_within_the_limit(unit: Path, tmp_path: Path) -> None:
     done = systemd_analyze(unit, tmp_path, "security", "--offline=true", "--no-pager")
