@@ -13,7 +13,7 @@ from benchmarks.wan_chain import needs_namespaces, reported_clock_error_s, runni
 from benchmarks.wan_load import Member, steady_load
 
 RECORDS_PER_S: Final = 1_200
-LOAD_S: Final = scaled(38, 2)
+LOAD_S: Final = scaled(35, 2)
 SLOW: Final = 3
 
 
@@ -24,7 +24,8 @@ def run() -> list[Figure]:
     with running_chain(Conditions.between(4).with_limit(SLOW, 2)) as chain:
         member = Member(chain, SLOW)
         with steady_load([member], RECORDS_PER_S, interval_s=0.5):
-            for _ in range(LOAD_S):
+            deadline_s = time.monotonic() + LOAD_S
+            while time.monotonic() < deadline_s:
                 time.sleep(1)
                 skew_s = max(skew_s, reported_clock_error_s(member.node))
                 stopped_s += signing_state(member.node) == "clock-off"
