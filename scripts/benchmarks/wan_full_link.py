@@ -13,7 +13,8 @@ from benchmarks.wan_chain import needs_namespaces, reported_clock_error_s, runni
 from benchmarks.wan_load import Member, steady_load
 
 RECORDS_PER_S: Final = 1_200
-LOAD_S: Final = scaled(35, 2)
+LOAD_S: Final = scaled(70, 2)
+RECORDS_MAX: Final = scaled(100_000, 10_000)
 SLOW: Final = 3
 
 
@@ -22,7 +23,7 @@ def run() -> list[Figure]:
     skew_s = 0.0
     stopped_s = 0
     with running_chain(Conditions.between(4).with_limit(SLOW, 2)) as chain:
-        member = Member(chain, SLOW)
+        member = Member(chain, SLOW, records_max=RECORDS_MAX)
         with steady_load([member], RECORDS_PER_S, interval_s=0.5):
             deadline_s = time.monotonic() + LOAD_S
             while time.monotonic() < deadline_s:

@@ -57,9 +57,9 @@ class Finality:
 
 
 @cache
-def sample_records() -> list[bytes]:
+def sample_records(count: int) -> list[bytes]:
     """Return encoded records. Each member may submit all of them once, because a record's key includes its member."""
-    return [record for batch in read_batches(prepare_records(CHUNK_RECORDS), CHUNK_RECORDS) for record in batch]
+    return [record for batch in read_batches(prepare_records(count), count) for record in batch]
 
 
 class Member:
@@ -69,13 +69,13 @@ class Member:
         record_bytes: the size of the records that it has signed.
     """
 
-    def __init__(self, chain: WanChain, index: int) -> None:
+    def __init__(self, chain: WanChain, index: int, *, records_max: int = CHUNK_RECORDS) -> None:
         self.node = chain.nodes[index]
         self.record_bytes = 0
         self._client = self.node.new_client(ACKNOWLEDGE_S)
         self._chain_id = chain_id_of(chain.cluster.genesis)
         self._key = read_key(self.node.place.home / "submit.pem", is_dev=False)
-        self._records = iter(sample_records())
+        self._records = iter(sample_records(records_max))
         self._submitted_s: dict[str, float] = {}
         self._heights: dict[str, int] = {}
         self._final_events: list[tuple[int, float]] = []
@@ -120,7 +120,7 @@ class Member:
     def _sign(self, count: int) -> tuple[str, bytes]:
         records = list(itertools.islice(self._records, count))
         if len(records) < count:
-            raise RuntimeError(f"a member can submit at most {CHUNK_RECORDS:,} records")
+            raise RuntimeError(f"{self.node.name} has submitted all of its sample records")
         self.record_bytes += sum(map(len, records))
         created_ms = now_ms()
         transaction = make_transaction(

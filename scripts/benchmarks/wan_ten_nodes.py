@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import secrets
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from harness.wan.links import Conditions
-from harness.wan.nodes import WanNode
+from harness.wan.nodes import API_TIMEOUT_S, WanNode
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
@@ -41,11 +42,16 @@ def run() -> list[Figure]:
 
 
 def _post_cdrs(chain: WanChain, seconds: int) -> float:
-    """Post a CDR to each node in turn, one a second for each; return the time that this took."""
+    """Post one CDR a second to each node, evenly staggered; return the time that this took."""
     began_s = time.monotonic()
-    for count, node in enumerate(chain.nodes * seconds, 1):
-        _post_cdr(node)
-        time.sleep(max(0.0, began_s + count / NODES - time.monotonic()))
+    # Responses take longer than the interval between two posts, so the posts must not wait for each other.
+    with ThreadPoolExecutor(4 * NODES) as pool:
+        posts = []
+        for count, node in enumerate(chain.nodes * seconds, 1):
+            posts.append(pool.submit(_post_cdr, node))
+            time.sleep(max(0.0, began_s + count / NODES - time.monotonic()))
+    for post in posts:
+        post.result()
     return time.monotonic() - began_s
 
 
@@ -58,6 +64,6 @@ def _post_cdr(node: WanNode) -> None:
         "start_time": str(end_s - 60),
         "end_time": str(end_s),
     }
-    (result,) = node.client.submit([cdr], path="/v1/ingest/kamailio")
+    (result,) = node.new_client(API_TIMEOUT_S).submit([cdr], path="/v1/ingest/kamailio")
     if not result.is_kept:
         raise RuntimeError(f"{node.name} rejected a CDR: {result.problem}")
