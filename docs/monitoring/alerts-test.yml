@@ -494,6 +494,69 @@ tests:
           - labels: '{alertname="LedgerPeerLies", instance="ill"}'
             value: 1
 
+  # LedgerPeerBanned: in either direction
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_peers_banned{job="ledgerd",instance="ill"}'
+        values: "0x8"
+      - series: 'ledgerd_banned_by_members{job="ledgerd",instance="ill"}'
+        values: "0 0 0 1x5"
+      - series: 'ledgerd_peers_banned{job="ledgerd",instance="well"}'
+        values: "0x8"
+      - series: 'ledgerd_banned_by_members{job="ledgerd",instance="well"}'
+        values: "0x8"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples:
+          - labels: '{alertname="LedgerPeerBanned", instance="ill"}'
+            value: 1
+
+  # LedgerLinkFull: for a quarter of an hour
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_peer_link_full_seconds{job="ledgerd",instance="ill",member="beta"}'
+        values: "0+60x20"
+      - series: 'ledgerd_peer_link_full_seconds{job="ledgerd",instance="well",member="beta"}'
+        values: "0+60x10 0x10"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 17m
+        exp_samples:
+          - labels: '{alertname="LedgerLinkFull", instance="ill"}'
+            value: 1
+
+  # LedgerDiskSlow: a tenth of a slot on average
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_disk_sync_seconds_sum{job="ledgerd",instance="ill"}'
+        values: "0+20x20"
+      - series: 'ledgerd_disk_sync_seconds_count{job="ledgerd",instance="ill"}'
+        values: "0+100x20"
+      - series: 'ledgerd_slot_length_seconds{job="ledgerd",instance="ill"}'
+        values: "1x20"
+      - series: 'ledgerd_disk_sync_seconds_sum{job="ledgerd",instance="well"}'
+        values: "0+5x20"
+      - series: 'ledgerd_disk_sync_seconds_count{job="ledgerd",instance="well"}'
+        values: "0+100x20"
+      - series: 'ledgerd_slot_length_seconds{job="ledgerd",instance="well"}'
+        values: "1x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 8m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="LedgerDiskSlow", instance="ill"}'
+            value: 1
+
   # LedgerPlaintextPeer: for an hour
   - interval: 1m
     input_series:

@@ -246,6 +246,34 @@ groups:
           description: "Search the log for 'rejected' to identify the peer, and notify its operator. See docs/operate/runbook.md, A peer sends false or useless data."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-peer-sends-false-or-useless-data"
 
+      - alert: LedgerPeerBanned
+        expr: ledgerd_peers_banned + ledgerd_banned_by_members > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} has banned a peer, or is banned by one"
+          description: "The doctor names the member and the reason. See docs/operate/runbook.md, A peer sends false or useless data."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-peer-sends-false-or-useless-data"
+
+      - alert: LedgerLinkFull
+        expr: ledgerd_peer_link_full_seconds > 900
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The link between {{ $labels.instance }} and {{ $labels.member }} has been full for {{ $value | humanizeDuration }}"
+          description: "Unless a node is importing or catching up, one of them needs more bandwidth. See docs/operate/runbook.md, A link is full or loses packets."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-link-is-full-or-loses-packets"
+
+      - alert: LedgerDiskSlow
+        expr: rate(ledgerd_disk_sync_seconds_sum[5m]) / rate(ledgerd_disk_sync_seconds_count[5m]) > ledgerd_slot_length_seconds / 10
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "A durable write on {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
+          description: "Find what else uses the disk, or move the data to a faster one. See docs/operate/runbook.md, The disk is slow."
+          runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-slow"
+
       - alert: LedgerPlaintextPeer
         expr: ledgerd_peers_plaintext > 0
         for: 1h

@@ -27,7 +27,8 @@ from ledgerd.node.core.driver import Driver
 from ledgerd.node.service import node as node_module
 from ledgerd.node.service.node import Node
 from p2p.handshake import AuthenticatedPeer
-from p2p.messages import Message, decode_message, encode_message
+from p2p.links import LinkState
+from p2p.messages import VERSIONS, Message, decode_message, encode_message
 
 
 class Clock:
@@ -117,6 +118,10 @@ class VirtualNode:
         self.network.carry(self.peer.key_id, peer, self._encoded[1])
         return True
 
+    def link_state(self, _peer_id: bytes) -> LinkState:
+        """Return a fast, idle link."""
+        return LinkState()
+
     def close_connections_with_old_keys(self) -> None:
         """Keep every connection: no key ends here."""
 
@@ -170,7 +175,7 @@ class Network:
             self._plan(here, float(start_ms))
         for one, other in itertools.permutations(self.nodes, 2):
             one.peers.append(other.peer)
-            one.driver.peer_up(other.peer.key_id)
+            one.driver.peer_up(other.peer.key_id, max(VERSIONS))
 
     def carry(self, sender: bytes, to: bytes, frame: bytes) -> None:
         """Take a frame along, to arrive later."""

@@ -70,7 +70,6 @@ def answer_of(kind, **fields):
     return kind(**dict.fromkeys(kind.__struct_fields__) | fields)
 
 
-
 NAMES = ("alpha", "beta", "gamma", "delta")
 HEIGHT, NOW_MS, GIB = 1_000, 1_795_250_000_000, 1 << 30
 DAY = 86_400_000
@@ -118,7 +117,8 @@ CANDIDATES = [answer_of(RankedCandidate, member_id=name, weight=100, is_struck=F
 def node(name: str, **changes: Any) -> NodeAnswers:
     """Return the answers of a node that is well; ``status`` names fields of its status that differ."""
     status = changed(STATUS, member_id=name, **changes.pop("status", {}))
-    peers = [PeerAnswer(other, "ledgerd/0.1.0", is_open_plaintext=False) for other in NAMES if other != name]
+    link = LinkReport(round_trip_ms=150, congestion_control="cubic")
+    peers = [PeerAnswer(other, "ledgerd/0.1.0", is_open_plaintext=False, link=link) for other in NAMES if other != name]
     answers = NodeAnswers(
         url=f"http://{name}:8080",
         asked_ms=NOW_MS,

@@ -18,6 +18,7 @@ from ledger.storage.store import MemoryStore, Store
 from ledgerd.node.service import node as node_module
 from ledgerd.node.service.node import Node
 from ledgerd.node.simulator.sim_chain import is_stand_in_signature, producer_key
+from p2p.links import LinkState
 from p2p.messages import Message, decode_message, encode_message
 from tests.ledgerd.node.core.key_chain import MEMBERS, Chain
 from tests.waiting import until
@@ -67,6 +68,10 @@ class Links:
         if peer_id not in self.banned:
             self.nodes[peer_id].driver.receive(self.own, self.twist(message))
         return True
+
+    def link_state(self, _peer_id: bytes) -> LinkState:
+        """Return a fast, idle link."""
+        return LinkState()
 
     def close_connections_with_old_keys(self) -> None:
         """Whoever is connected may stay."""

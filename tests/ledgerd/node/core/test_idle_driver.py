@@ -14,6 +14,7 @@ from ledgerd.node.core import driver as driver_module
 from ledgerd.node.service.node import Node
 from ledgerd.node.simulator.sim_chain import SimChain
 from p2p.clock_and_signature_reports import PeerReportExchange
+from p2p.links import ideal_link
 from p2p.messages import Votes
 
 SLOTS = 200
@@ -38,7 +39,10 @@ async def play(patch: pytest.MonkeyPatch) -> tuple[list[tuple[int, int, int, int
             nodes[to].driver.receive(keys[not to].key_id, message)
 
     for node, other in zip(nodes, reversed(keys), strict=True):
-        node.driver.attach(SimpleNamespace(send=send, peers=[other], close_connections_with_old_keys=lambda: None))
+        transport = SimpleNamespace(
+            send=send, peers=[other], link_state=ideal_link, close_connections_with_old_keys=lambda: None
+        )
+        node.driver.attach(transport)
         node.driver.peer_up(other.key_id)
     submissions = [first_ms + round(slot * parameters.slot_ms) for slot in SUBMITTED_SLOTS]
     due_ms = [time_ms, time_ms]

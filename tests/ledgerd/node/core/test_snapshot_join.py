@@ -10,6 +10,7 @@ from consensus.rows import read_final_point
 from ledger.storage.store import MemoryStore, Store
 from ledgerd.node.core.snapshot_and_archive_requests import SnapshotService
 from ledgerd.node.core.snapshot_join import QUEUE_MAX, SnapshotJoin, has_partial_snapshot, is_empty
+from p2p.links import LinkState
 from p2p.messages import Message, SnapshotPart
 from p2p.peer_scores import PeerId
 from tests.p2p.snapshot_kit import GENESIS, governed_rows, status_of, store_of
@@ -32,6 +33,10 @@ class Wires:
 
     def send(self, peer: PeerId, message: Message) -> bool:
         return self.desks[peer].intercept(message, NEW)
+
+    def link_state(self, _peer_id: bytes) -> LinkState:
+        """Return a fast, idle link."""
+        return LinkState()
 
     def ban(self, peer: PeerId, _reason: str) -> None:
         self.banned.append(peer)

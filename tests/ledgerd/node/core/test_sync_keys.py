@@ -22,6 +22,7 @@ from ledgerd.node.simulator.sim_chain import (
     producer_key,
 )
 from p2p import limits
+from p2p.links import LinkState
 from p2p.messages import Message
 from tests.ledgerd.node.core.key_chain import MEMBERS, Chain
 from tests.waiting import until
@@ -48,6 +49,10 @@ class Link:
         assert peer_id == self.key_id
         self.other().driver.receive(self.own, message)
         return True
+
+    def link_state(self, _peer_id: bytes) -> LinkState:
+        """Return a fast, idle link."""
+        return LinkState()
 
     def close_connections_with_old_keys(self) -> None:
         """Whoever is connected may stay."""
