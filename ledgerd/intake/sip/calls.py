@@ -95,6 +95,8 @@ class Call(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     caller_audio: tuple[Audio, ...] = ()
     """The addresses at which the caller's side asked to receive audio, the caller's own first."""
     callee_audio: tuple[Audio, ...] = ()
+    late_codec: str = ""
+    """The codec that the caller chose, if it was the callee who made the offer."""
     payload_types: tuple[tuple[int, str], ...] = ()
     """The dynamic payload types in the call's SDP, each with its codec."""
     reports: tuple[bytes, ...] = ()
@@ -123,6 +125,11 @@ class Call(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def has_end(self) -> bool:
         """Return whether a message showed the end of the call."""
         return Doubt.NO_BYE not in self.doubts and Doubt.NO_FINAL_RESPONSE not in self.doubts
+
+    @property
+    def chosen_codec(self) -> str:
+        """Return the codec in the SDP answer; empty if no answer was seen."""
+        return self.late_codec or (self.callee_audio[0].codec if self.callee_audio else "")
 
     @property
     def is_brief(self) -> bool:

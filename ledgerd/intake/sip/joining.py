@@ -104,6 +104,7 @@ def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
         is_sent=True,
         callee_audio=tuple(dict.fromkeys(inbound.callee_audio + first.callee_audio)),
         caller_audio=tuple(dict.fromkeys(inbound.caller_audio + first.caller_audio)),
+        late_codec=inbound.late_codec if inbound.callee_audio else first.late_codec,
         payload_types=inbound.payload_types + first.payload_types,
         receptions=inbound.receptions + first.receptions,
         pauses=inbound.pauses + first.pauses,

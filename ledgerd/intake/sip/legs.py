@@ -88,6 +88,8 @@ class Dialog(msgspec.Struct, array_like=True, gc=False):
     media_changes: list[MediaChange] = []
     offered: MediaChange | None = None
     """The change that the latest request asks for."""
+    late_codec: str = ""
+    """The codec in the caller's answer, if the INVITE had no offer (RFC 3261, 13.2.1)."""
 
 
 class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
@@ -290,6 +292,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         change = MediaChange(time_ms, pauses_audio(message.body), is_moved)
         if audio is not None and is_callers:
             dialog.caller_audio = tuple(dict.fromkeys([*dialog.caller_audio, audio]))[-AUDIO_MAX:]
+            if self._is_late_answer(message):
+                dialog.late_codec = dialog.late_codec or audio.codec
         elif audio is not None:
             dialog.callee_audio = tuple(dict.fromkeys([*dialog.callee_audio, audio]))[-AUDIO_MAX:]
         offered, changes = dialog.offered or MediaChange(0, is_paused=False, is_moved=False), dialog.media_changes
@@ -307,6 +311,15 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
                 changes[-1].is_paused = True
             elif not changes or change.is_moved or change.is_paused != changes[-1].is_paused:
                 changes.append(change)
+
+    def _is_late_answer(self, message: Message) -> bool:
+        """Return whether the caller's SDP in a message answers an offer in the response to the initial INVITE."""
+        if message.code:
+            return False
+        if message.method == "ACK":
+            return any(invite.cseq == message.cseq and invite.offer is None for invite in self.invites)
+        # After an INVITE with an offer, the SDP in a PRACK is another offer (RFC 3262, 5).
+        return message.method == "PRACK" and any(invite.has_request and invite.offer is None for invite in self.invites)
 
     def _find_or_add_dialog(self, tag: str) -> Dialog:
         dialog = self.dialog(tag)

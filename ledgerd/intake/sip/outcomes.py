@@ -292,6 +292,7 @@ def _answered_call(leg: Leg, answer: _Answer, hangup: Hangup) -> Call:
         headers=call.headers + tuple(("Refer-To", dialog.refer_to) for dialog in dialogs if dialog.refer_to),
         caller_audio=caller_audio,
         callee_audio=callee_audio,
+        late_codec=next((dialog.late_codec for dialog in dialogs if dialog.late_codec), ""),
         payload_types=leg.payload_types,
         pauses=find_pauses(changes, begins_paused=begins_paused) if changes or begins_paused else (),
         moves_ms=tuple([change.time_ms for change in changes if change.is_moved]),

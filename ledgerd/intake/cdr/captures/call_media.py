@@ -78,7 +78,8 @@ def _find_codec(call: Call, tracks: Sequence[Track]) -> str:
     payload_type = max(seconds, key=seconds.__getitem__, default=stream.payload_type)
     if known := PAYLOAD_TYPES.get(payload_type):
         return f"{known[0]}/{known[1]}"
-    listed = [audio.codec for audio in (*call.callee_audio, *call.caller_audio) if audio.codec]
+    in_sdp = [call.chosen_codec, *(audio.codec for audio in (*call.callee_audio, *call.caller_audio))]
+    listed = [codec for codec in in_sdp if codec]
     # Each side and leg numbers its codecs itself, so a payload type may have several names.
     named = [codec for number, codec in call.payload_types if number == payload_type]
     listed = sorted(named, key=lambda codec: codec not in listed) or listed

@@ -134,13 +134,13 @@ def _fields_of(call: Call, measured: Mapping[str, str] | None = None) -> dict[st
     if call.failed_attempts and call.post_dial_ms is not None:
         values[CALLER_POST_DIAL_FIELD] = str(max(call.progress_ms - call.setup_ms, call.post_dial_ms))
     if call.answer_ms:
-        offered, chosen = (audio[0].codec if audio else "" for audio in (call.caller_audio, call.callee_audio))
-        values |= {"codec_a": chosen or offered, "codec_b": chosen}
+        codec = call.chosen_codec or (call.caller_audio[0].codec if call.caller_audio else "")
+        values |= {"codec_a": codec, "codec_b": call.chosen_codec}
         if call.silence is not None:
             values |= dict(zip(("audio_end_time", "bye_time"), map(_format_seconds, call.silence), strict=True))
         if call.reports or call.receptions:
             # Of several figures for one side, the last one remains.
-            for heard in sorted(_reported_audio(call, chosen or offered), key=lambda heard: heard.missing_ppm):
+            for heard in sorted(_reported_audio(call, codec), key=lambda heard: heard.missing_ppm):
                 values[_REPORTED_FIELDS[heard.observer]] = format_figures(heard)
         values |= measured or {}
     return values
