@@ -93,12 +93,7 @@ def _read_pages(reader: TableReader, table: CallTable, days: tuple[date, date]) 
     """Yield the rows of a period, extended by TIME_MARGIN on both sides."""
     if not table.time:
         raise ConfigError("no call time column found", where=table.name, expected="a date and time column")
-    place = table.columns.index(table.time)
-    after = (days[1] + 2 * TIME_MARGIN).isoformat()
-    for page in reader.pages_since((days[0] - TIME_MARGIN).isoformat()):
-        yield page
-        if all((row.cells[place] or "") >= after for row in page):
-            return
+    yield from reader.pages_of_days((days[0] - TIME_MARGIN).isoformat(), (days[1] + 2 * TIME_MARGIN).isoformat())
 
 
 def _parse_rows(

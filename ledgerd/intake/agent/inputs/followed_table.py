@@ -16,11 +16,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from types import MappingProxyType
 from typing import Final
 
-from ledgerd.intake.agent.inputs.table_progress import MARK_INTERVAL_S, ReadPosition, RowTally, TableProgress
+from ledgerd.intake.agent.inputs.table_progress import MARK_INTERVAL_S, History, ReadPosition, RowTally, TableProgress
 from ledgerd.intake.agent.inputs.table_reconciliation import Reconciliation, TableReconciler
 from ledgerd.intake.cdr.databases.call_table import PAGE_ROWS, CallTable, KeyedRow, TableReader
 from ledgerd.intake.cdr.databases.session import Row
@@ -97,6 +97,7 @@ class TableFollower:
         self._state = state
         self._begin = begin
         self._ends = [place for place, name in enumerate(table.columns) if name in table.ends]
+        self._time_place = table.columns.index(table.time) if table.time in table.columns else None
         self._delay_s = delay_s
         self._choose = choose
         self._parts_s = REREAD_BY_NUMBER_S if table.key.is_numbered else REREAD_BY_TIME_S
@@ -201,15 +202,30 @@ class TableFollower:
         back = recent[0].key if len(recent) == RECENT_ROWS else ""
         # It is unknown which row is at this position.
         mark = ReadPosition(now_s - 2 * max(REREAD_BY_NUMBER_S), max(first, back, key=self._order), b"")
-        self._state.begin_at_key(first, mark)
+        self._state.begin_at_key(first, mark, History(self._start_day(now_s), recent[-1].key if recent else ""))
 
     def _start_key(self, now_s: int) -> str:
+        day = self._start_day(now_s)
+        return self._reader.first_key_since(day) if day else ""
+
+    def _start_day(self, now_s: int) -> str:
+        """Return the first day whose calls are wanted; empty if all are."""
         if self._begin == "start":
             return ""
+        if self._begin not in {"", "end"}:
+            return date.fromisoformat(self._begin).isoformat()
         today = datetime.fromtimestamp(now_s, UTC).date()
         # With ``end``, the day is only needed if the table is empty or was replaced.
         day = today - timedelta(days=1 if self._begin == "end" else BEGIN_DAYS)
-        return self._reader.first_key_since(day.isoformat() if self._begin in {"", "end"} else self._begin)
+        return day.isoformat()
+
+    def _is_history(self, row: KeyedRow) -> bool:
+        """Return whether a row is from before the first day, although its number is higher than a wanted row's."""
+        before_day, last_key = self._state.history
+        if self._time_place is None or not self.table.key.is_numbered or self._order(row.key) > self._order(last_key):
+            return False
+        call_time = row.cells[self._time_place]
+        return call_time is not None and call_time < before_day
 
     def _is_last_row_unchanged(self, first: Sequence[KeyedRow]) -> bool:
         """Return whether the newest row that was read is still in the table, unchanged; True if none was read."""
@@ -250,6 +266,10 @@ class TableFollower:
             if row not in unread:
                 continue
             since_s = self._state.waiting_since(row)
+            if since_s is None and self._is_history(found):
+                batch.read.append(row)
+                batch.passed.append(found.key)
+                continue
             waited_s = now_s - since_s if since_s is not None else 0
             if self._delay_s:
                 is_over, next_s = waited_s >= self._delay_s, now_s - waited_s + self._delay_s
@@ -261,10 +281,10 @@ class TableFollower:
             elif since_s is None or is_due:
                 batch.waiting.append((row, found.key, next_s))
         if due:
-            batch.read = [row for row, _ in due]
+            batch.read += [row for row, _ in due]
             batch.rows = self._choose([found for _, found in due])
             chosen = set(batch.rows)
-            batch.passed = [found.key for _, found in due if found not in chosen]
+            batch.passed += [found.key for _, found in due if found not in chosen]
         return batch
 
     def _checksum(self, cells: Row) -> bytes:

@@ -63,12 +63,24 @@ class ReadPosition(NamedTuple):
     """The checksum of the row at this position; empty if unknown."""
 
 
+class History(NamedTuple):
+    """The rows that are not wanted: those that were there when reading began, and are from before its first day."""
+
+    before_day: str = ""
+    last_key: str = ""
+    """The highest key when reading began."""
+
+
+NO_HISTORY: Final = History()
+
+
 class TableProgress:
     """Stores which rows of one table were read.
 
     Attributes:
         key: the key of the newest row that was read; empty if there is none.
         first: the key before which nothing is read.
+        history: the rows after ``first`` that are skipped.
         has_read: at least one row was read since reading began at ``first``.
         counted_from: the key before which nothing is reconciled, because it is no longer known which rows were read.
         is_new: it is not decided yet where reading begins.
@@ -90,6 +102,7 @@ class TableProgress:
         self._salt = bytes.fromhex(kept["salt"])
         self.key = self.first = ""
         self.has_read = False
+        self.history = History(kept.get("before_day", ""), kept.get("last_key", ""))
         self._apply_position(kept)
         self.is_new = "first" not in kept
         self._purged_s = 0
@@ -184,14 +197,16 @@ class TableProgress:
                 self._purged_s = now_s
                 self._purge(now_s)
 
-    def begin_at_key(self, key: str, mark: ReadPosition) -> None:
+    def begin_at_key(self, key: str, mark: ReadPosition, history: History = NO_HISTORY) -> None:
         """Begin reading at a key; earlier rows are never read. mark: the oldest position for ``return_to``."""
         with self._transaction():
             self._set_position(key=key, first=key, has_read="")
             self._db.execute("DELETE FROM mark")
-            self._set_position(counted_from="")
+            self._set_position(counted_from="", before_day=history.before_day, last_key=history.last_key)
             self._db.execute("INSERT INTO mark VALUES (?, ?, ?)", mark)
-        self.is_new, self.counted_from = False, ""
+        self.is_new = False
+        self.counted_from = ""
+        self.history = history
 
     def return_to(self, mark: ReadPosition) -> None:
         """Go back to an earlier position, one of ``positions``, and delete the positions after it."""

@@ -35,7 +35,7 @@ class Reconciliation:
     recorded: int = 0
     """Rows that were stored in the spool as calls or parts of calls."""
     skipped: int = 0
-    """Rows that are not calls, such as a second leg."""
+    """Rows that are not calls, such as a second leg, and calls from before the day on which reading began."""
     refused: int = 0
     """Rows that could not be read, and became dead letters."""
     waiting: int = 0

@@ -20,6 +20,8 @@ from ledgerd.intake.cdr.platforms.mapping.adapter import read_mapping
 from ledgerd.intake.cdr.platforms.mapping.mapping_file import CdrMapping
 
 PAGE_ROWS: Final = 1000
+SEARCH_ROWS: Final = 100_000
+"""The most rows that one query searches for a time, so that it ends soon even without an index on the time."""
 COUNT_MAX: Final = 100_000
 TABLES_NAMED_MAX: Final = 20
 MOMENTS: Final = ("timestamp with time zone", "timestamp")
@@ -288,6 +290,7 @@ class TableReader:
             self._source += f" FORCE INDEX ({session.quote(table.key.index_name)})"
         # Without the table's name, ORDER BY would refer to the text expression of the column, which has no index.
         self._key = f"t.{session.quote(table.key.column)}"
+        self._time = f"t.{session.quote(table.time)}"
         cells = ", ".join(session.text_expression(column) for column in (table.key.column, *table.columns))
         self._select = f"SELECT {cells} FROM {self._source} WHERE {self._key}"  # noqa: S608 - quoted names
 
@@ -302,12 +305,29 @@ class TableReader:
                 return [_to_keyed_row(row) for row in rows]
             limit *= 4
 
-    def pages_since(self, day: str) -> Iterator[list[KeyedRow]]:
-        """Yield the rows from a day on, page by page."""
-        first, before = self.first_key_since(day), set[Row]()
+    def pages_of_days(self, first_day: str, end_day: str) -> Iterator[list[KeyedRow]]:
+        """Yield the rows whose time is from one day up to, but without, another, page by page."""
+        if self._table.key.is_numbered:
+            return self._numbered_pages_of_days(first_day, end_day)
+        return self._timed_pages_of_days(first_day, end_day)
+
+    def _numbered_pages_of_days(self, first_day: str, end_day: str) -> Iterator[list[KeyedRow]]:
+        sql = (
+            f"{self._select} >= %s AND {self._key} < %s AND {self._time} >= %s AND {self._time} < %s"
+            f" ORDER BY {self._key} LIMIT {PAGE_ROWS}"
+        )
+        for start, end in self._number_ranges():
+            first = start
+            while page := list(map(_to_keyed_row, self._session.query(sql, [first, end, first_day, end_day]))):
+                yield page
+                first = int(page[-1].key) + 1
+
+    def _timed_pages_of_days(self, first_day: str, end_day: str) -> Iterator[list[KeyedRow]]:
+        first = first_day
+        before: set[Row] = set()
         while True:
             page = self.read_page(first)
-            rows = [row for row in page if row.key != first or row.cells not in before]
+            rows = [row for row in page if row.key < end_day and (row.key != first or row.cells not in before)]
             if not rows:
                 return
             yield rows
@@ -355,24 +375,30 @@ class TableReader:
         return int(count or 0)
 
     def first_key_since(self, day: str) -> str:
-        """Return the key of the first row from a day on, ``2026-12-01``; empty if the table has no times.
+        """Return the lowest key of the rows from a day on, ``2026-12-01``; empty if the table has no times.
 
-        Numbered rows are roughly in the order of their times, so a binary search finds the key with a few queries.
+        Numbers need not be in the order of times, for example after old calls were copied in from another server, so
+        every row before that key has to be looked at.
         """
-        table, session = self._table, self._session
-        if not table.key.is_numbered:
+        if not self._table.key.is_numbered:
             return day
-        if not table.time:
+        if not self._table.time:
             return ""
-        time, key = session.text_expression(table.time), self._key
-        ((least, most),) = session.query(f"SELECT MIN({key}), MAX({key}) FROM {self._source}")  # noqa: S608
-        low, high = int(least or 0), int(most or -1) + 1
-        while low < high:
-            middle = (low + high) // 2
-            sql = f"SELECT {time} FROM {self._source} WHERE {key} >= %s ORDER BY {key} LIMIT 1"  # noqa: S608
-            ((at,),) = session.query(sql, [middle])
-            if (at or "") < day:
-                low = middle + 1
-            else:
-                high = middle
-        return str(low)
+        sql = (
+            f"SELECT MIN({self._key}) FROM {self._source}"  # noqa: S608 - quoted names
+            f" WHERE {self._key} >= %s AND {self._key} < %s AND {self._time} >= %s"
+        )
+        after_last = 0
+        for first, after_last in self._number_ranges():
+            ((key,),) = self._session.query(sql, [first, after_last, day])
+            if key is not None:
+                return key
+        return str(after_last)
+
+    def _number_ranges(self) -> Iterator[tuple[int, int]]:
+        """Divide the numbers of all present rows into ranges that one query can search; each is without its end."""
+        ((least, most),) = self._session.query(f"SELECT MIN({self._key}), MAX({self._key}) FROM {self._source}")  # noqa: S608
+        while least is not None and most is not None and int(least) <= int(most):
+            end = min(int(least) + SEARCH_ROWS, int(most) + 1)
+            yield int(least), end
+            least = self.next_key(str(end)) if end <= int(most) else None

@@ -7,8 +7,10 @@ All values are text, as the server writes them. Columns whose type has a time zo
 from __future__ import annotations
 
 import os
+import socket
+import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +23,8 @@ from ledgerd.intake.cdr.databases.address import DatabaseAddress
 CONNECT_S: Final = 10
 QUERY_TIMEOUT_S: Final = 60
 """The longest time for a query, in seconds. Each query reads a thousand rows by an index, so it should be fast."""
+SILENCE_S: Final = QUERY_TIMEOUT_S + 5
+"""How long the client waits for a response. It is longer, so that a server that still works reports its own timeout."""
 MYSQL_TIMESTAMP: Final = 7
 """The number of the column type TIMESTAMP in MySQL's protocol. Its values are moments, which are read in UTC."""
 MYSQL_OPTIONS: Final = "~/.my.cnf"
@@ -49,10 +53,12 @@ class Session:
         self.is_mysql = address.kind == "mysql"
         with self._translate_errors():
             self._connection = _connect_mysql(address) if self.is_mysql else _connect_postgresql(address)
+            # A copy, because the library may close its own descriptor, whose number is then reused.
+            self._socket = None if self.is_mysql else socket.socket(fileno=os.dup(self._connection.fileno()))
             try:
                 self._configure()
             except BaseException:
-                self._connection.close()
+                self.close()
                 raise
 
     def _configure(self) -> None:
@@ -70,13 +76,13 @@ class Session:
                 "SET enable_seqscan = off",
                 "SET enable_bitmapscan = off",
             )
-        with self._connection.cursor() as cursor:
+        with self._deadline(), self._connection.cursor() as cursor:
             for setting in settings:
                 cursor.execute(setting)
 
     def query(self, sql: str, values: Sequence[object] = ()) -> list[Row]:
         """Return the rows of a query. Raises DatabaseFailed, after which the session cannot be used any more."""
-        with self._translate_errors(), self._connection.cursor() as cursor:
+        with self._translate_errors(), self._deadline(), self._connection.cursor() as cursor:
             cursor.execute(sql, tuple(values))
             moments = {
                 place
@@ -98,7 +104,40 @@ class Session:
 
     def close(self) -> None:
         """Close the connection."""
+        if self._socket is not None:
+            self._socket.close()
         self._connection.close()
+
+    @contextmanager
+    def _deadline(self) -> Iterator[None]:
+        """Raise DatabaseFailed if PostgreSQL does not respond in time. MySQL's library has such a timeout of its own.
+
+        The server enforces ``statement_timeout``, and a pooler or load balancer answers TCP's keep-alives, so neither
+        helps when the server behind it is gone. Shutting the socket down ends the library's wait.
+        """
+        link = self._socket
+        if link is None:
+            yield
+            return
+        expired = threading.Event()
+
+        def disconnect() -> None:
+            expired.set()
+            with suppress(OSError):
+                link.shutdown(socket.SHUT_RDWR)
+
+        timer = threading.Timer(SILENCE_S, disconnect)
+        timer.daemon = True
+        timer.start()
+        try:
+            yield
+        except Exception as error:
+            if expired.is_set():
+                what = f"the database did not respond within {SILENCE_S} s"
+                raise DatabaseFailed(what, where=str(self.address)) from error
+            raise
+        finally:
+            timer.cancel()
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:
@@ -173,7 +212,8 @@ def _connect_mysql(address: DatabaseAddress) -> Any:
         database=address.database,
         autocommit=True,
         connect_timeout=CONNECT_S,
-        read_timeout=QUERY_TIMEOUT_S,
+        read_timeout=SILENCE_S,
+        write_timeout=SILENCE_S,
         charset="utf8mb4",
         program_name="ledger-agent",
         ssl=context,

@@ -8,7 +8,7 @@ import random
 import signal
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import chdir, closing
+from contextlib import chdir, closing, suppress
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -25,6 +25,7 @@ from ledgerd.intake.agent.inputs import followed_table, table_reconciliation, wa
 from ledgerd.intake.agent.inputs.database_cdrs import preview_database
 from ledgerd.intake.agent.inputs.intake import find_fault
 from ledgerd.intake.agent.inputs.watched_database import DatabaseWatch, parse_database_settings
+from ledgerd.intake.cdr.databases import call_table
 from ledgerd.intake.cdr.databases.address import parse_database_address
 from ledgerd.intake.cdr.databases.session import DatabaseFailed, Row, Session
 from ledgerd.intake.cdr.joining import merge_call, merge_groups
@@ -281,6 +282,101 @@ async def test_a_backlog_of_any_age_is_found_and_every_row_is_accounted_for(
     assert await reconciled() == expected
     assert sorted(name.partition(".")[2] for name in reader.stored) == ["1", "2", "3", "4", "5"]
     await reader.watch.close()
+
+
+def unordered_calls(server: Server, database: str, seed: int) -> dict[str, int]:
+    """Make a numbered table whose calls are in no order of time; return the age of each in days, by its Call-ID."""
+    rng = random.Random(seed)
+    is_postgresql = isinstance(server, PostgreSQL)
+    create = _cdr("TIMESTAMP" if is_postgresql else "DATETIME")[0]
+    number = "SERIAL PRIMARY KEY" if is_postgresql else "INT AUTO_INCREMENT PRIMARY KEY"
+    runs = [60, *rng.sample([1, 5, 12, 45, 60, 90] * 2, 12), 60]
+    ages = {}
+    rows = []
+    key = 0
+    for age in (age for age in runs for _ in range(rng.randint(1, 9))):
+        key += rng.choice([1, 1, 1, 5000])
+        began = DAY - timedelta(days=age)
+        call_id = f"{int(began.timestamp())}.{key}"
+        ages[call_id] = age
+        rows.append(f"({key}, '{began:%F %T}', '1', '2', 'x', 9, 9, 'ANSWERED', '{call_id}', '{call_id}')")
+    names = "id, calldate, src, dst, channel, duration, billsec, disposition, uniqueid, linkedid"
+    insert = f"INSERT INTO cdr ({names}) VALUES {', '.join(rows)}"
+    server.make_database(database, create.replace("cdr (", f"cdr (id {number}, ", 1), insert)
+    return ages
+
+
+@KINDS
+@pytest.mark.parametrize(("seed", "days"), [(1, None), (2, 8), (3, 50)])
+async def test_first_run_reads_exactly_the_wanted_days_whatever_the_order_of_ids(
+    kind: type[Server], seed: int, days: int | None, servers: dict[str, Server], tmp_path: Path, monkeypatch
+) -> None:
+    monkeypatch.setattr(call_table, "SEARCH_ROWS", 7)
+    server = server_of(kind, servers)
+    ages = unordered_calls(server, f"unordered_{seed}", seed)
+    begin = {"begin": f"{DAY - timedelta(days=days):%Y%m%d}"} if days else {}
+    reader = Reader(server, f"unordered_{seed}", tmp_path, timezone="UTC", **begin)
+    wanted = sorted(call_id for call_id, age in ages.items() if age < (days or 30))
+    assert await reader.read() == wanted
+    await reader.restart()
+    while reader.watch.counters.tables.get("cdr") is None:
+        await reader.watch.poll()
+    result = reader.watch.counters.tables["cdr"]
+    assert (result.recorded, result.skipped) == (len(wanted), result.rows - len(wanted))
+    assert sorted(reader.stored) == wanted
+    await reader.watch.close()
+
+
+@KINDS
+def test_a_period_is_read_whatever_the_order_of_ids(kind: type[Server], servers: dict[str, Server], monkeypatch):
+    monkeypatch.setattr(call_table, "SEARCH_ROWS", 7)
+    monkeypatch.setattr(call_table, "PAGE_ROWS", 3)
+    server = server_of(kind, servers)
+    ages = unordered_calls(server, "period", 4)
+    address = parse_database_address(server.address("period", timezone="UTC"), where="test")
+    with closing(Session(address)) as session:
+        reader = call_table.TableReader(session, call_table.find_table(session))
+        pages = reader.pages_of_days(*(f"{DAY - timedelta(days=days):%F}" for days in (50, 8)))
+        keys = [row.key for page in pages for row in page]
+    assert keys == [call_id.partition(".")[2] for call_id, age in ages.items() if age in {12, 45}]
+
+
+@KINDS
+async def test_a_silent_connection_fails_and_is_replaced(
+    kind: type[Server], servers: dict[str, Server], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A pooler whose server is gone keeps the connection open, and answers nothing."""
+    monkeypatch.setattr("ledgerd.intake.cdr.databases.session.SILENCE_S", 3)
+    server = server_of(kind, servers)
+    server.make_database("silent", numbered(kind), call("one"))
+    is_silent = False
+    relays = []
+
+    async def forward(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+        with closing(target), suppress(ConnectionError):
+            while data := await source.read(65_536):
+                if not is_silent:
+                    target.write(data)
+
+    async def relay(from_agent: asyncio.StreamReader, to_agent: asyncio.StreamWriter) -> None:
+        relays.append(asyncio.current_task())
+        from_server, to_server = await asyncio.open_connection("127.0.0.1", server.port)
+        await asyncio.gather(forward(from_agent, to_server), forward(from_server, to_agent))
+
+    async with await asyncio.start_server(relay, "127.0.0.1", 0) as pooler:
+        port = pooler.sockets[0].getsockname()[1]
+        url = f"{kind.kind}://{USER}@127.0.0.1:{port}/silent?table=calls&password_file={server.password_file}"
+        monkeypatch.setattr(server, "address", lambda *_, **__: url)
+        reader = Reader(server, "silent", tmp_path, table="calls")
+        assert await reader.read() == ["one"]
+        is_silent = True
+        server.execute(call("two"), database="silent")
+        with pytest.raises(DatabaseFailed, match=r"did not respond within 3 s|timed out"):
+            await reader.watch.poll()
+        is_silent = False
+        assert await reader.read() == ["two"]
+        await reader.watch.close()
+        await asyncio.gather(*relays)
 
 
 async def test_attempts_that_failed_count_once(
