@@ -120,6 +120,7 @@ def connect(
         found = _apply_options(find_call_source(place or _find_platform_config(), implied), source, senders)
         sample = _read_known_sample(found, settings, implied, wait, replaces_zones=True) or sample
     since = _preview(sample, settings, zone, implied, is_service=is_service)
+    _confirm_empty_calls(sample, may_ask=not yes and sys.stdin.isatty())
     found, password_file = choose_password_file(sample.source, config.parent)
     settings = add_source(settings, found, since=since)
     if not is_service:
@@ -156,6 +157,22 @@ def _confirm_update(config: Path) -> None:
     if not sys.stdin.isatty():
         raise ConfigError("the file already exists", where=str(config), hint="Use --yes to update it")
     typer.confirm(f"\nAdd this source to {config}?", abort=True, err=True)
+
+
+def _confirm_empty_calls(sample: CallSample, *, may_ask: bool) -> None:
+    """Ask before a source is added whose answered calls all last 0 s. Raises ConfigError if nobody can be asked."""
+    answered = [call.record for call in _calls_of(sample) if call.record.answer_ms]
+    if not answered or any(record.end_ms > record.answer_ms for record in answered):
+        return
+    if not may_ask:
+        hint = (
+            "If a call has separate INVITE and BYE rows, as in a proxy's acc table, connect the database instead. "
+            "Otherwise specify the duration with --columns talk=COLUMN, or confirm in a terminal, without --yes"
+        )
+        raise ConfigError("all answered calls last 0 s", where=sample.source.found, hint=hint)
+    typer.confirm(
+        "\nAll answered calls last 0 s, and would be billed so. Add this source anyway?", abort=True, err=True
+    )
 
 
 def _calls_of(sample: CallSample) -> list[ConvertedCall]:

@@ -65,9 +65,14 @@ _NO_MOMENT: Final = (
     r"created|updated|deleted|modified|inserted|exported|duration|\w*sec|\w*seconds|\w*zone|reason|cause|code|type|"
     r"number|invoice|billed|by|to answer|party|id|in call|fee|cost|price|charge|rate|amount"
 )
+QUALITY_WORDS: Final = (
+    r"(?:min|max|avg|[ab])?mos(?:[lc]q\w?|min|max|avg)?[0-9]*|r ?factor|quality|score|\w*jitter\w*|\w*loss|lost|"
+    r"\w*packets?|rtt|rtcp|round ?trip|latency|mult[0-9]+"
+)
+"""Words in the names of voice quality figures. Beside them, ``min`` is a minimum, and ``msec`` the unit of a delay."""
 _NO_TALK: Final = (
     r"ring\w*|wait\w*|pdd|post dial|delay|queue|ivr|to answer|progress\w*|answersec|hold duration|mute|setup|price|"
-    r"cost|rate|minimum|increment"
+    rf"cost|rate|minimum|increment|{QUALITY_WORDS}"
 )
 
 

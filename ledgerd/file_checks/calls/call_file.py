@@ -29,6 +29,7 @@ from ledgerd.file_checks.calls.platform_files import COLUMNS
 from ledgerd.file_checks.calls.switch_files import open_source
 from ledgerd.file_checks.calls.switch_records import ZONE_COLUMN
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
+from ledgerd.file_checks.calls.transaction_rows import refuse_transactions
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -94,6 +95,8 @@ class CallFile:
         if not self.talk_sources and self.switch and {"answer", "end"} <= self.columns.keys():
             # Some switches leave the duration empty for unanswered calls, and a file may have no others.
             self.talk_sources = [TalkSource(begun="answer", evidence="the file contains answer and end times")]
+        if self.switch is None:
+            refuse_transactions(self)
         if not self.talk_sources:
             raise self._missing("no duration or end time column found", "talk")
         if self.switch and (talk := self.talk_sources[0]).column is not None:

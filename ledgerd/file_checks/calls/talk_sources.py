@@ -10,9 +10,11 @@ from statistics import fmean, median
 from typing import Final
 
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.duration_columns import UNIT_MS, DurationFormat, find_unit_in_name
+from ledgerd.file_checks.calls.call_columns import QUALITY_WORDS
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
-from ledgerd.file_checks.calls.column_roles import RINGING_MS_MAX, ColumnRoles
+from ledgerd.file_checks.calls.column_roles import RINGING_MS_MAX, ZONE_STEP_MS, ColumnRoles
 
 TALK_SHARE_MIN: Final = 0.2
 """A column whose sum is a smaller share than this of the largest sum has ringing or hold times."""
@@ -28,6 +30,7 @@ RINGING_SPREAD_MS: Final = 15_000
 _MONEY: Final = re.compile(
     r"cost|price|amount|tarif|preis|prezzo|prix|precio|importo|rate[ _]?per|\b(?:euro?|usd|gbp)\b", re.IGNORECASE
 )
+_QUALITY: Final = re.compile(rf"\b(?:{QUALITY_WORDS})\b")
 _HUNDREDTHS: Final = re.compile(r"[0-9]+[.,][0-9]{1,2}")
 
 
@@ -43,6 +46,8 @@ class TalkSource:
     """This is the most likely format of the column."""
     evidence: str = ""
     """What shows that the unit is right; completes "because ..."."""
+    exceeds_times: bool = False
+    """Every duration is longer than its call lasted from start to end."""
 
     @property
     def is_certain(self) -> bool:
@@ -109,10 +114,11 @@ def find_talk_sources(roles: ColumnRoles, unit: str, *, is_given: bool, is_by_mi
         roles.by_content.add("talk")
         columns = [column for column in roles.free() if _may_have_durations(column, roles)]
     options = [_formats(column, unit, spans, slack_ms) for column in columns]
-    options = [sources for sources in options if sources]
+    whole_spans = spans_ms(roles, begun_fields=("start", "answer"))
+    options = [[_compared(source, whole_spans, slack_ms) for source in sources] for sources in options if sources]
     if "talk" in roles.by_content:
         options = _keep_likely(options, has_end="end" in roles.chosen)
-    sources = [source for sources in _order_by_length(options) for source in sources]
+    sources = [source for sources in _order_columns(options) for source in sources]
     if sources and _is_in_other_zone(spans, sources[0]):
         del roles.chosen["end"]
     if is_given:
@@ -125,9 +131,10 @@ def find_talk_sources(roles: ColumnRoles, unit: str, *, is_given: bool, is_by_mi
     return sources or [TalkSource(begun=begun)]
 
 
-def spans_ms(roles: ColumnRoles) -> list[int | None]:
-    """Return for each row the time from its answer, or else its start, to its end."""
-    begun, end = roles.chosen.get("answer") or roles.chosen.get("start"), roles.chosen.get("end")
+def spans_ms(roles: ColumnRoles, begun_fields: Sequence[str] = ("answer", "start")) -> list[int | None]:
+    """Return for each row the time to its end, from the first of ``begun_fields`` that the file has."""
+    begun = next((roles.chosen[field] for field in begun_fields if field in roles.chosen), None)
+    end = roles.chosen.get("end")
     if begun is None or end is None:
         return []
     return [b - a if a and b else None for a, b in zip(begun.times_ms(), end.times_ms(), strict=True)]
@@ -141,6 +148,7 @@ def _may_have_durations(column: Column, roles: ColumnRoles) -> bool:
         cell.isdecimal() and cell[0] != "0" for cell in column.values
     )
     is_other = (roles.is_suggested(column) and column not in roles.named("billed")) or bool(_MONEY.search(column.name))
+    is_other = is_other or bool(_QUALITY.search(split_column_name(column.name)))
     # A duration is as long as a telephone number only with leading zeros, or with those of a very small unit.
     is_padded = column.mostly(lambda cell: cell.startswith("000") or cell.endswith("000"))
     is_other = is_other or (column.long_number_share > FITTING_SHARE and not is_padded)
@@ -163,6 +171,19 @@ def _formats(column: Column, unit: str, spans: Sequence[int | None], slack_ms: i
     return sources
 
 
+def _compared(source: TalkSource, spans: Sequence[int | None], slack_ms: int) -> TalkSource:
+    """Return a source that says whether its durations exceed these times from start to end."""
+    if not spans:
+        return source
+    rests = [span - talk for span, talk in zip(spans, source.durations_ms, strict=True) if span is not None and talk]
+    if not rests or max(rests) >= -slack_ms:
+        return source
+    # If the end is in another time zone, all calls are too long by its offset, less their ringing.
+    offset_ms = (median(rests) + slack_ms) // ZONE_STEP_MS * ZONE_STEP_MS
+    fitting = sum(-slack_ms <= rest - offset_ms <= RINGING_MS_MAX for rest in rests)
+    return replace(source, exceeds_times=fitting < FITTING_SHARE * len(rests))
+
+
 def _keep_likely(options: list[list[TalkSource]], *, has_end: bool) -> list[list[TalkSource]]:
     """Return those of several columns without known names that are most likely durations."""
     proven = [sources for sources in options if sources[0].evidence]
@@ -172,6 +193,14 @@ def _keep_likely(options: list[list[TalkSource]], *, has_end: bool) -> list[list
     # Numbers with decimals may as well be charges.
     whole = [sources for sources in plausible if sources[0].format and sources[0].format.unit != "minutes"]
     return whole or plausible or options
+
+
+def _order_columns(options: list[list[TalkSource]]) -> list[list[TalkSource]]:
+    """Order columns by length, but put those that contradict the calls' times last if another agrees with them."""
+    possible = [sources for sources in options if not sources[0].exceeds_times]
+    if not any(sources[0].evidence for sources in possible):
+        return _order_by_length(options)
+    return _order_by_length(possible) + [sources for sources in options if sources[0].exceeds_times]
 
 
 def _order_by_length(options: list[list[TalkSource]]) -> list[list[TalkSource]]:

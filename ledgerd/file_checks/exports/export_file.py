@@ -24,6 +24,7 @@ from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, PartialRecords, insert_integers
 from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, columns_by_side, find_side_columns, trunk_columns
 from ledgerd.file_checks.calls.switch_records import ZONE_COLUMN
+from ledgerd.file_checks.calls.transaction_rows import bye_row_guesses
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
@@ -153,7 +154,11 @@ class ExportFile(PricedFiles):
         guesses, column = [*self.file.guesses(), *self.parts.guesses], self.file.columns.get("direction")
         if self.file.switch is not None:
             return guesses
+        if transactions := list(bye_row_guesses(self.file)):
+            # The other questions depend on which rows are calls.
+            return transactions
         guesses += [*self._unnamed_duration_guesses(guesses), *self._ringing_guesses()]
+        guesses += self._long_duration_guesses()
         declared = (self.file.roles.named(field)[0] for field in self.file.own.columns)
         guesses += prefix_column_guesses(
             self.file, {*self.file.columns.values(), *self.details.columns.values(), *declared}
@@ -222,6 +227,19 @@ class ExportFile(PricedFiles):
             reading = f"durations in {file.file} are taken from {column.name} ({examples}), judging by its values alone"
             advice = Text("if that is wrong, choose another column for the duration")
             yield Guess(COLUMN, reading, confirm=confirm, advice=advice)
+
+    def _long_duration_guesses(self) -> Iterator[Guess]:
+        """Yield a doubt if the durations cannot be talk times. A user may name such a column, e.g. of billed times."""
+        file = self.file
+        source = file.talk_sources[0]
+        if source.column is None or not source.exceeds_times or "talk" in file.own.columns:
+            return
+        reading = (
+            f"durations in {file.file} are taken from {source.column.name}, {source.description}, although all "
+            "answered calls then last longer than from their start to their end"
+        )
+        advice = Text("if that is wrong, choose another column or unit for the duration")
+        yield Guess(COLUMN, reading, confirm=file.column_option("talk", source.column), advice=advice)
 
     def _ringing_guesses(self) -> Iterator[Guess]:
         """Yield a doubt if the file may have a better column of durations. Otherwise ringing is one of ``doubts``."""
