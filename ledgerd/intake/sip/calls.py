@@ -99,6 +99,8 @@ class Call(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The codec that the caller chose, if it was the callee who made the offer."""
     payload_types: tuple[tuple[int, str], ...] = ()
     """The dynamic payload types in the call's SDP, each with its codec."""
+    fax_streams: tuple[Audio, ...] = ()
+    """The addresses at which either side asked to receive T.38."""
     reports: tuple[bytes, ...] = ()
     """A sample of the call's RTCP packets."""
     report_count: int = 0

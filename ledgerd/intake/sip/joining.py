@@ -106,6 +106,7 @@ def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
         caller_audio=tuple(dict.fromkeys(inbound.caller_audio + first.caller_audio)),
         late_codec=inbound.late_codec if inbound.callee_audio else first.late_codec,
         payload_types=inbound.payload_types + first.payload_types,
+        fax_streams=inbound.fax_streams + first.fax_streams,
         receptions=inbound.receptions + first.receptions,
         pauses=inbound.pauses + first.pauses,
         moves_ms=inbound.moves_ms + first.moves_ms,

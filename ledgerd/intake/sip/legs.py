@@ -25,6 +25,7 @@ from ledgerd.intake.sip.messages import (
     digest,
     number_in,
     read_audio,
+    read_fax_stream,
     read_payload_types,
 )
 from ledgerd.intake.sip.reports import Reports
@@ -120,6 +121,23 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
     """The trace of a recent leg with the same Call-ID and tag."""
     payload_types: tuple[tuple[int, str], ...] = ()
     """The dynamic payload types in the leg's SDP, each with its codec, the latest first."""
+    fax_streams: tuple[Audio, ...] = ()
+    """The T.38 streams in the leg's SDP, the latest first."""
+
+    @property
+    def is_recording(self) -> bool:
+        """Return whether the leg only copies another call to a recorder.
+
+        A customer could mark any call to avoid paying for it. So one of the carrier's servers must have begun it, and,
+        because a capture does not show which those are, its SDP must never have asked for audio in both directions.
+        """
+        if not all(invite.is_recording and invite.from_server for invite in self.invites):
+            return False
+        is_begun_by_server = any(len(invite.via) == BRANCH_BYTES for invite in self.invites)
+        with_audio = [hop for hop in self.invites if hop.offer or any(answer.audio for answer in hop.answers)]
+        changes = [change for dialog in self.dialogs for change in dialog.media_changes]
+        is_one_way = all(hop.is_paused for hop in with_audio) and all(change.is_paused for change in changes)
+        return is_begun_by_server and is_one_way
 
     def add_message(self, message: Message, envelope: Envelope, link_headers: Sequence[bytes]) -> Transaction | None:
         """Add a message of this leg; return its transaction if it is an initial INVITE or a response to one.
@@ -129,10 +147,14 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         self.last_ms = max(self.last_ms, envelope.time_ms)
         if message.body and (named := read_payload_types(message.body)):
             self.payload_types = tuple(dict.fromkeys([*named, *self.payload_types]))[:PAYLOAD_TYPES_MAX]
+        if message.body and (fax := read_fax_stream(message.body)):
+            self.fax_streams = tuple(dict.fromkeys([fax, *self.fax_streams]))[:AUDIO_MAX]
         if message.method == "INVITE" and self._is_initial(message):
             invite = find_or_add(self.invites, message, envelope, INVITES_MAX)
             if message.code:
                 invite.add_response(message, envelope.time_ms)
+                if not invite.has_request:
+                    invite.is_recording |= message.is_for_recording()
             if invite.parties is None if message.code else invite.add_request(message, envelope):
                 self._add_links(message, self._describe(invite, message), envelope, link_headers)
             return invite
@@ -198,6 +220,7 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         if not message.code:
             invite.uri, invite.offer = decode_text(message.uri), read_audio(message.body)
             invite.is_paused |= pauses_audio(message.body)
+            invite.is_recording = message.is_for_recording()
             if not headers.keys().isdisjoint(_IDENTITY_HEADERS):
                 parties = replace(parties, asserted=self._identity(invite, message, parties.shown))
             if not headers.keys().isdisjoint(_KEPT_HEADERS):

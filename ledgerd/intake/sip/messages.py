@@ -28,12 +28,12 @@ BRANCH_BYTES: Final = 4
 
 _COMPACT_NAMES: Final = {
     b"v": b"via", b"f": b"from", b"t": b"to", b"i": b"call-id", b"x": b"session-expires", b"b": b"referred-by",
-    b"r": b"refer-to",
+    b"r": b"refer-to", b"m": b"contact",
 }  # fmt: skip
 _READ: Final = frozenset({
     b"via", b"from", b"to", b"call-id", b"cseq", b"reason", b"p-asserted-identity", b"privacy", b"diversion",
     b"history-info", b"referred-by", b"refer-to", b"replaces", b"session-expires", b"session-id", b"x-cid",
-    b"p-charging-vector", b"remote-party-id", b"p-preferred-identity",
+    b"p-charging-vector", b"remote-party-id", b"p-preferred-identity", b"contact", b"require",
 })  # fmt: skip
 _LINES_MAX: Final = 20_000
 """The maximum number of cached header lines, because a sender can invent any number."""
@@ -55,6 +55,9 @@ _HANDSET: Final = re.compile(
 """A URI with an IP address but no user, or with a user that has the form of an IMSI (ITU-T E.212)."""
 _NO_SEPARATORS: Final = str.maketrans("", "", "().-")
 _MEDIA: Final = re.compile(rb"^m=audio ([0-9]{1,5}) [^ \r\n]+ ([0-9]{1,3})", re.MULTILINE)
+_FAX: Final = re.compile(rb"^m=image ([1-9][0-9]{0,4}) ", re.MULTILINE)
+_SIPREC: Final = re.compile(rb"(?:^|[\s,])siprec(?:$|[\s,])", re.IGNORECASE)
+_RECORDING_TAG: Final = re.compile(rb";[ \t]*\+sip\.sr[cs](?:$|[\s;,=>])", re.IGNORECASE)
 _HOST: Final = re.compile(rb"^c=IN IP[46] ([^ \r\n/]{1,64})", re.MULTILINE)
 _RTPMAP: Final = re.compile(rb"^a=rtpmap:([0-9]{1,3}) ([^\s/]{1,32}/[0-9]{1,6})", re.MULTILINE)
 _DYNAMIC_CODEC: Final = re.compile(
@@ -127,6 +130,14 @@ class Message(msgspec.Struct, gc=False):
         uris = [decode_text(_uri_of(address)) for address in _ADDRESS.findall(header)]
         # A number with a country code ranks above other digits, such as an IMSI or an account number.
         return max(uris, key=lambda uri: 1 + (":+" in uri) if number_in(uri) else 0, default="")
+
+    def is_for_recording(self) -> bool:
+        """Return whether an INVITE, or its response, sets up a recording session (SIPREC; RFC 7866, 6.1 and 9)."""
+        return (
+            _SIPREC.search(self.headers.get(b"require", b"")) is not None
+            or _RECORDING_TAG.search(self.headers.get(b"contact", b"")) is not None
+            or b"application/rs-metadata" in self.body
+        )
 
     def claimed_number(self) -> str:
         """Return the caller's URI in Remote-Party-ID or P-Preferred-Identity; empty if it has no telephone number."""
@@ -253,13 +264,25 @@ def read_audio(body: bytes) -> Audio | None:
     media = _MEDIA.search(body)
     if media is None:
         return None
-    # A stream may have an address of its own, between its line and the next stream. Otherwise the session's applies.
-    next_media = body.find(b"\nm=", media.end())
-    end = next_media if next_media >= 0 else len(body)
-    host = _HOST.search(body, media.end(), end) or _HOST.search(body)
+    host, end = _host_and_end(body, media.end())
     name = dict(_RTPMAP.findall(body, media.end(), end)).get(media[2])
     codec = name.decode("ascii", "replace") if name else _CODECS.get(media[2], "")
-    return Audio(host[1].decode("ascii", "replace") if host else "", int(media[1]), codec)
+    return Audio(host, int(media[1]), codec)
+
+
+def read_fax_stream(body: bytes) -> Audio | None:
+    """Return the T.38 stream of an SDP body, without a codec; None if it has none."""
+    media = _FAX.search(body) if b"m=image" in body else None
+    return Audio(_host_and_end(body, media.end())[0], int(media[1]), "") if media else None
+
+
+def _host_and_end(body: bytes, begin: int) -> tuple[str, int]:
+    """Return the host of the SDP stream that is described from ``begin`` on, and where its description ends."""
+    # A stream may have an address of its own, between its line and the next stream. Otherwise the session's applies.
+    next_media = body.find(b"\nm=", begin)
+    end = next_media if next_media >= 0 else len(body)
+    host = _HOST.search(body, begin, end) or _HOST.search(body)
+    return host[1].decode("ascii", "replace") if host else "", end
 
 
 def read_payload_types(body: bytes) -> list[tuple[int, str]]:

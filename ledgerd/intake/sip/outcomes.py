@@ -38,6 +38,8 @@ class Outcome(NamedTuple):
     """The caller was asked for credentials and did not try again, so there is no call."""
     attempts: Sequence[Call] = ()
     """Failed calls that only reused the Call-ID and tag, at another time."""
+    recordings: Sequence[Call] = ()
+    """Sessions that only copy another call to a recorder, and get no record."""
 
 
 @dataclass(slots=True)
@@ -60,6 +62,8 @@ def decide(leg: Leg) -> Outcome:
     ended = [(answer, _find_end(leg, answer, known_tags)) for answer in answers]
     ended = [pair for pair in ended if not _is_absorbed(*pair)]
     outcome = _decide_answered(leg, routes, ended) if ended else _decide_unanswered(leg, routes)
+    if leg.is_recording:
+        return outcome._replace(calls=[], recordings=outcome.calls)
     if len(routes.heads()) > 1:
         return outcome._replace(attempts=list(_separate_attempts(leg, routes, outcome.calls)))
     return outcome
@@ -294,6 +298,7 @@ def _answered_call(leg: Leg, answer: _Answer, hangup: Hangup) -> Call:
         callee_audio=callee_audio,
         late_codec=next((dialog.late_codec for dialog in dialogs if dialog.late_codec), ""),
         payload_types=leg.payload_types,
+        fax_streams=leg.fax_streams,
         pauses=find_pauses(changes, begins_paused=begins_paused) if changes or begins_paused else (),
         moves_ms=tuple([change.time_ms for change in changes if change.is_moved]),
         silence=hangup.silence,

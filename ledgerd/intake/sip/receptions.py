@@ -19,9 +19,45 @@ GAPS_MAX: Final = 16
 VIDEO_TICKS_PER_MS: Final = range(80, 100)
 """The RTP clock of video runs at 90 kHz."""
 
+SEQUENCE_MAX: Final = 1 << 24
+"""The highest plausible extended sequence number: that of a call of four days."""
+LOST_MAX: Final = 1 << 18
+"""The most packets that are plausibly lost: all for an hour and a half."""
+JITTER_TICKS_MAX: Final = 1 << 24
+"""The highest plausible jitter: three minutes, even at the clock rate of video."""
+REPLY_DELAY_MAX: Final = 1 << 26
+"""The longest plausible time since the last sender report, in 1/65,536 s: a quarter of an hour."""
+
 _SENT: Final = struct.Struct(">II")
 _BLOCK: Final = struct.Struct(">III")
+_WHOLE_BLOCK: Final = struct.Struct(">6I")
 _BLOCK_BYTES: Final = 24
+
+
+def is_noise(packet: bytes, blocks_at: int) -> bool:
+    """Return whether a report was encrypted, so that all after its sender's SSRC is random (RFC 3711, 3.4).
+
+    That is so if two figures of its first block are impossible. Faulty devices get one wrong, and fewer than one in
+    100,000 random blocks pass.
+
+    blocks_at: the offset of its first report block.
+    """
+    if not packet[0] & 31 or len(packet) < blocks_at + _BLOCK_BYTES:
+        return False
+    _, loss, highest, jitter, last_report, reply_delay = _WHOLE_BLOCK.unpack_from(packet, blocks_at)
+    impossible: tuple[bool, ...] = (
+        abs(_signed_lost(loss)) > LOST_MAX,
+        highest > SEQUENCE_MAX,
+        jitter > JITTER_TICKS_MAX,
+        # Before the first sender report arrives, the delay has no meaning.
+        last_report != 0 and reply_delay > REPLY_DELAY_MAX,
+    )
+    return sum(impossible) >= 2
+
+
+def _signed_lost(loss: int) -> int:
+    """Return the cumulative number of packets lost, from the word that also has the fraction."""
+    return (loss + 0x80_0000 & 0xFF_FFFF) - 0x80_0000
 
 
 class Listener(msgspec.Struct, array_like=True, gc=False):
@@ -49,11 +85,14 @@ class Listener(msgspec.Struct, array_like=True, gc=False):
     is_video: bool = False
     is_counting: bool = True
     """False if the reports have no sequence numbers."""
+    is_unreadable: bool = False
+    """The latest report with a block was noise, so what this side received since is unknown."""
 
     def add(self, packet: bytes, blocks_at: int, time_ms: int) -> None:
         """Add a sender or receiver report. blocks_at: the offset of its first report block."""
         if time_ms < self.last_ms or len(packet) < blocks_at:
             return
+        self.is_unreadable &= not packet[0] & 31
         if packet[1] == SENDER_REPORT:
             timestamp, packets = _SENT.unpack_from(packet, 16)
             self._add_sent(timestamp, packets, time_ms)
@@ -64,7 +103,7 @@ class Listener(msgspec.Struct, array_like=True, gc=False):
         if fresh:
             source, loss, highest = min(fresh, key=lambda block: block[0] != self.source)
             self.is_counting &= highest > 0
-            self._add_received(source, (loss + 0x80_0000 & 0xFF_FFFF) - 0x80_0000, highest, time_ms)
+            self._add_received(source, _signed_lost(loss), highest, time_ms)
         self.last_ms = time_ms
 
     def _add_sent(self, timestamp: int, packets: int, time_ms: int) -> None:
@@ -127,6 +166,10 @@ def _received_by(own: list[Listener], others: list[Listener], talk: Talk) -> tup
     last_ms = max(listener.last_ms for listener in own)
     until_ms = talk.end_ms if last_ms + 2 * REPORT_INTERVAL_MS >= talk.end_ms else last_ms
     hearing = [listener for listener in own if listener.heard_ms]
+    if any(listener.is_unreadable for listener in own):
+        # Reports without a block are readable, but do not show that nothing arrived between them.
+        last_ms = max(listener.heard_ms for listener in own)
+        until_ms = last_ms
     if not hearing:
         # A single report may have been sent before the first packet arrived.
         is_proven = last_ms - max(talk.answer_ms, own[0].first_ms) >= DEAD_AIR_MS

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from ledgerd.intake.sip.messages import Audio, Endpoint
-from ledgerd.intake.sip.receptions import Listener
+from ledgerd.intake.sip.receptions import Listener, is_noise
 
 REPORTS_MAX: Final = 16
 """The maximum number of reports that are kept: the first, the last, and some in between."""
@@ -53,6 +53,11 @@ class Reports(msgspec.Struct, array_like=True, gc=False):
         listener = next((listener for listener in self.listeners if listener.ssrc == packet[4:8]), None)
         if listener is None and len(self.listeners) < STREAMS_MAX:
             self.listeners.append(listener := Listener(packet[4:8], time_ms, time_ms))
+        if is_noise(packet, blocks_at):
+            # It still shows that the call goes on.
+            if listener is not None:
+                listener.is_unreadable = True
+            return
         if listener is not None:
             listener.add(packet, blocks_at, time_ms)
         if len(self.packets) >= REPORTS_MAX:

@@ -54,7 +54,7 @@ class MessageCounts:
     messages: int = 0
     in_calls: int = 0
     outside_calls: int = 0
-    """Registrations, keep-alives and the like, and INVITEs that were challenged and not repeated."""
+    """Registrations, keep-alives, recording sessions and the like, and challenged INVITEs that were not repeated."""
     unmatched: int = 0
     """Messages of calls whose beginning was not seen, and responses that did not come from where a request went."""
     late: int = 0
@@ -407,7 +407,7 @@ class CallTracker:
         stray = min(outcome.stray_responses, entry.messages)
         if outcome.calls or outcome.attempts:
             counts.in_calls += entry.messages - stray
-        elif outcome.is_challenged:
+        elif outcome.is_challenged or outcome.recordings:
             counts.outside_calls += entry.messages - stray
         else:
             stray = entry.messages
@@ -418,7 +418,7 @@ class CallTracker:
         if leg.recorded_until_ms:
             used.update(call.cseq for call in calls)
         # The trace also tells the journal that the leg has ended.
-        self._note_change(entry, self._recent.add_leg(leg, [*outcome.calls, *outcome.attempts]))
+        self._note_change(entry, self._recent.add_leg(leg, [*outcome.calls, *outcome.attempts, *outcome.recordings]))
         calls = _unrecorded(calls, earlier, used)
         self._publish(_unrecorded(outcome.attempts, earlier, used))
         return calls

@@ -74,6 +74,8 @@ class Transaction(msgspec.Struct, array_like=True, gc=False):
     """The offer or the answer does not ask for audio in both directions."""
     progress_ms: int = 0
     """The time of the first response other than 100; 0 if there was none."""
+    is_recording: bool = False
+    """The INVITE sets up a recording session. If it was not seen, a response says so."""
 
     @property
     def branch(self) -> bytes:

@@ -9,15 +9,16 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from statistics import median_low
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from ledger.cdr import Observer
 from ledger.models.mos_scales import R_PERCENT
 from ledger.models.quality_rating import PPM
+from ledgerd.intake.cdr.captures.fax_flows import FaxFlows
 from ledgerd.intake.cdr.captures.rtp_streams import COMFORT_NOISE, EVENT_BYTES_MAX, GAP_US, RtpStreams, Slice
-from ledgerd.intake.cdr.captures.stream_matching import StreamMatcher, Track
+from ledgerd.intake.cdr.captures.stream_matching import StreamMatcher, Track, packed_addresses
 from ledgerd.intake.cdr.platforms.audio_bands import PAYLOAD_TYPES
 from ledgerd.intake.cdr.platforms.codec_names import PACKET_US_DEFAULT, rtp_encoding_name
 from ledgerd.intake.cdr.platforms.fields import RTP_HEADER_OCTETS, Fields
@@ -27,7 +28,7 @@ from ledgerd.intake.cdr.platforms.quality.heard_audio import Heard
 from ledgerd.intake.cdr.platforms.quality.rtcp_reports import RtcpQuality, read_reports
 from ledgerd.intake.sip.calls import Call, Doubt, Side
 from ledgerd.intake.sip.hangups import LONG_SILENCE_MS, SILENT_MEDIA_MS
-from ledgerd.intake.sip.timeline import DEAD_AIR_MS, EDGE_MS, SUPPRESSED_MS_MAX, Span, Talk, total_ms
+from ledgerd.intake.sip.timeline import DEAD_AIR_MS, EDGE_MS, FOREVER_MS, SUPPRESSED_MS_MAX, Span, Talk, total_ms
 
 SPEECH_OCTETS_MIN: Final = 10
 """Shorter packets are silence descriptors or telephone events."""
@@ -37,7 +38,24 @@ _NEVER_SILENT: Final = frozenset({"AMR", "AMR-WB", "EVS", "opus"})
 """Codecs that keep sending packets during silence."""
 
 
-def make_captured_cdr(call: Call, streams: RtpStreams) -> bytes:
+class _Codecs(NamedTuple):
+    """The codecs of a call, which may change during it, and differ between its directions."""
+
+    rated: str
+    """The codec by which the call is rated, as in SDP."""
+    payload_types: tuple[tuple[int, str], ...]
+
+    def name_at(self, part: Slice) -> str:
+        """Return the encoding name of the codec that was in use at the end of a slice."""
+        for payload_type in (part.last_type, part.audio_type):
+            if payload_type in PAYLOAD_TYPES and payload_type != COMFORT_NOISE:
+                return PAYLOAD_TYPES[payload_type][0]
+            if named := [codec for number, codec in self.payload_types if number == payload_type]:
+                return rtp_encoding_name(self.rated if self.rated in named else named[0])
+        return rtp_encoding_name(self.rated)
+
+
+def make_captured_cdr(call: Call, streams: RtpStreams, faxes: FaxFlows) -> bytes:
     """Return the CDR of a call with the figures of its audio, and remove that audio from ``streams``."""
     if not call.answer_ms or not streams:
         return make_cdr(call)
@@ -48,8 +66,11 @@ def make_captured_cdr(call: Call, streams: RtpStreams) -> bytes:
         return make_cdr(call)
     # A call that is transcoded sounds no better than its worse codec.
     codec = min((_find_codec(call, tracks) for tracks in (to_caller, to_callee) if tracks), key=_best_r_milli)
+    codecs = _Codecs(codec, call.payload_types)
+    if faxes:
+        call = _with_faxes(call, both, faxes)
     unseen = tuple(_moved_away(call, both))
-    call = _with_end_of_audio(call, both, codec, unseen)
+    call = _with_end_of_audio(call, both, codecs, unseen)
     talk = Talk(call.answer_ms, call.end_ms, call.pauses + unseen)
     reported = _read_reports(streams, to_caller, to_callee)
     rtt_us = next((figures.rtt_us or 0 for figures in reported.values()), 0)
@@ -58,7 +79,7 @@ def make_captured_cdr(call: Call, streams: RtpStreams) -> bytes:
         (Observer.CALLER, to_caller, "a", "b"),
         (Observer.CALLEE, to_callee, "b", "a"),
     ):
-        heard = _with_report(_measure(observer, tracks, talk, codec, call.setup_ms), reported.get(observer), tracks)
+        heard = _with_report(_measure(observer, tracks, talk, codecs, call.setup_ms), reported.get(observer), tracks)
         if heard.expected or heard.dead_ms:
             fields[f"rtp_{listener}"] = format_figures(heard._replace(rtt_us=rtt_us))
         # Telephone events may be sent alongside the audio, and would then exceed what the codec can send.
@@ -97,6 +118,26 @@ def _timeline(tracks: Sequence[Track]) -> list[Slice]:
     return sorted((part for track in tracks for part in track.slices), key=lambda part: part.first_us)
 
 
+def _with_faxes(call: Call, tracks: Sequence[Track], faxes: FaxFlows) -> Call:
+    """Return a call with a pause for each T.38 fax on its ports, which lasts until the audio resumes."""
+    addresses = packed_addresses((*call.caller_audio, *call.callee_audio, *call.fax_streams))
+    addresses += [address for track in tracks for address in track.stream.key[:2]]
+    audio = [part for part in _timeline(tracks) if part.audio_type >= 0]
+    is_open = Doubt.NO_BYE in call.doubts
+    # A fax that begins after this belongs to a later call on the same ports.
+    latest_ms = max([call.end_ms, *(part.last_us // 1000 + EDGE_MS for part in audio)]) if is_open else call.end_ms
+    pauses = list(call.pauses)
+    end_ms = call.end_ms
+    for first_ms, last_ms in faxes.periods(addresses):
+        if last_ms < call.answer_ms or first_ms > max(latest_ms, end_ms):
+            continue
+        resumed_ms = next((part.first_us // 1000 for part in audio if part.last_us // 1000 > last_ms), FOREVER_MS)
+        pauses.append((first_ms, max(resumed_ms, last_ms)))
+        if is_open:
+            end_ms = max(end_ms, last_ms)
+    return replace(call, pauses=tuple(pauses), end_ms=end_ms)
+
+
 def _moved_away(call: Call, tracks: Sequence[Track]) -> Iterator[Span]:
     """Yield the periods after a change of address in which neither direction passed the capture point."""
     for moved_ms in (call.answer_ms, *call.moves_ms):
@@ -111,7 +152,7 @@ def _has_talk(call: Call, tracks: Sequence[Track]) -> bool:
     return any(track.slices[-1].last_us > 1000 * call.answer_ms + GAP_US for track in tracks)
 
 
-def _with_end_of_audio(call: Call, tracks: Sequence[Track], codec: str, unseen: tuple[Span, ...]) -> Call:
+def _with_end_of_audio(call: Call, tracks: Sequence[Track], codecs: _Codecs, unseen: tuple[Span, ...]) -> Call:
     """Return a call that ends with its audio if there was no BYE, or only that of a server's timer."""
     ends = [track.slices[-1] for track in tracks]
     last_ms = max(call.answer_ms, *(part.last_us // 1000 for part in ends))
@@ -121,7 +162,7 @@ def _with_end_of_audio(call: Call, tracks: Sequence[Track], codec: str, unseen: 
     if any(begin_ms <= last_ms + EDGE_MS and end_ms >= call.end_ms for begin_ms, end_ms in unseen):
         return call
     is_held = any(end_ms > last_ms + EDGE_MS for _, end_ms in call.pauses)
-    is_announced = any(_announces_silence(part, codec) for part in ends if part.last_us // 1000 > last_ms - EDGE_MS)
+    is_announced = any(_announces_silence(part, codecs) for part in ends if part.last_us // 1000 > last_ms - EDGE_MS)
     if call.ended_by is Side.NETWORK and not is_held:
         if silent_ms > (LONG_SILENCE_MS if is_announced else SILENT_MEDIA_MS):
             doubts = (*call.doubts, Doubt.SILENT_MEDIA)
@@ -131,25 +172,25 @@ def _with_end_of_audio(call: Call, tracks: Sequence[Track], codec: str, unseen: 
     return call
 
 
-def _announces_silence(part: Slice, codec: str) -> bool:
+def _announces_silence(part: Slice, codecs: _Codecs) -> bool:
     """Return whether a slice ends with comfort noise (RFC 3389), or with a silence descriptor of the codec."""
-    name = rtp_encoding_name(codec)
     if part.last_type == COMFORT_NOISE:
         return True
+    name = codecs.name_at(part)
     if name in {"G729", "G723"}:
-        return part.last_type in PAYLOAD_TYPES and (part.last_octets % 10 == 2 or part.last_octets == 4)
-    # Comfort noise has a dynamic payload type at other clock rates. A telephone event has four octets.
+        return part.last_octets % 10 == 2 or part.last_octets == 4
+    # Comfort noise has a dynamic payload type at other clock rates.
     return name not in _NEVER_SILENT and part.last_octets in {1, 2, 3} and part.last_type not in PAYLOAD_TYPES
 
 
-def _measure(observer: Observer, tracks: Sequence[Track], talk: Talk, codec: str, setup_ms: int) -> Heard:
+def _measure(observer: Observer, tracks: Sequence[Track], talk: Talk, codecs: _Codecs, setup_ms: int) -> Heard:
     """Return the figures of one direction during the talk time."""
     parts = [part for part in _timeline(tracks) if part.last_us // 1000 > talk.answer_ms]
     packet_us = (max(tracks, key=lambda track: track.received).stream.packet_us if tracks else 0) or PACKET_US_DEFAULT
     lost, events = sum(part.lost for part in parts), sum(part.loss_events for part in parts)
     received, late = sum(part.received - part.key_packets for part in parts), sum(part.late for part in parts)
     dead_air: list[Span] = []
-    for gap, lost_in_gap, is_silence in _gaps(parts, talk, codec):
+    for gap, lost_in_gap, is_silence in _gaps(parts, talk, codecs):
         lost_ms = min(lost_in_gap * packet_us // 1000, gap[1] - gap[0])
         # During silence, only the packets that the sequence numbers show to be lost are missing.
         spans = talk.dead_air(gap[1] - lost_ms, gap[1]) if is_silence else talk.dead_air(*gap)
@@ -168,13 +209,13 @@ def _measure(observer: Observer, tracks: Sequence[Track], talk: Talk, codec: str
         loss_events=min(max(events, 1), lost),
         jitter_us=round(sum(part.jitter_sum_us for part in parts) / jitters) if jitters else 0,
         packet_us=packet_us,
-        bit_rate=_bit_rate(median_low(speech), packet_us, codec) if speech else 0,
+        bit_rate=_bit_rate(median_low(speech), packet_us, codecs.rated) if speech else 0,
         late=min(max(late, 0), received),
     )
     return with_dead_air(heard, dead_air, setup_ms)
 
 
-def _gaps(parts: Sequence[Slice], talk: Talk, codec: str) -> Iterator[tuple[Span, int, bool]]:
+def _gaps(parts: Sequence[Slice], talk: Talk, codecs: _Codecs) -> Iterator[tuple[Span, int, bool]]:
     """Yield each gap in the audio, the packets lost in it, and whether the sender was deliberately silent."""
     pauses = [
         part
@@ -183,17 +224,26 @@ def _gaps(parts: Sequence[Slice], talk: Talk, codec: str) -> Iterator[tuple[Span
     ]
     # Some senders do not mark the end of a silence, but their sequence numbers show that they pause again and again.
     is_habit = len(pauses) >= UNMARKED_PAUSES_MIN
-    suppresses = rtp_encoding_name(codec) not in _NEVER_SILENT and (is_habit or any(part.is_spurt for part in pauses))
-    until_ms, is_announced = talk.answer_ms, False
+    suppresses = is_habit or any(part.is_spurt for part in pauses)
+    until_ms = talk.answer_ms
+    is_announced = False
+    may_pause = False  # whether the codec before the gap sends nothing during silence
     for part in parts:
         begin_ms = part.first_us // 1000
         if begin_ms - until_ms >= GAP_US // 1000:
-            is_suppressed = suppresses and (is_habit or part.is_spurt or part is parts[0])
+            # The codec may have changed during the gap, so either one explains it.
+            may_pause = may_pause or codecs.name_at(part) not in _NEVER_SILENT
+            is_suppressed = suppresses and may_pause and (is_habit or part.is_spurt or part is parts[0])
             is_silence = is_announced or (is_suppressed and begin_ms - until_ms <= SUPPRESSED_MS_MAX)
             yield (until_ms, begin_ms), part.lost_before, is_silence
         if part.last_us // 1000 >= until_ms:
-            until_ms, is_announced = part.last_us // 1000, _announces_silence(part, codec)
-    yield (until_ms, talk.end_ms), 0, is_announced or (suppresses and talk.end_ms - until_ms <= SUPPRESSED_MS_MAX)
+            until_ms = part.last_us // 1000
+            # Telephone events, such as the signal of a fax tone, do not end a silence.
+            if part.last_type >= 0:
+                is_announced = _announces_silence(part, codecs)
+                may_pause = codecs.name_at(part) not in _NEVER_SILENT
+    is_suppressed = suppresses and may_pause and talk.end_ms - until_ms <= SUPPRESSED_MS_MAX
+    yield (until_ms, talk.end_ms), 0, is_announced or is_suppressed
 
 
 def _bit_rate(octets: int, packet_us: int, codec: str) -> int:

@@ -13,6 +13,7 @@ from ledger.errors import EncodingError
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.intake.cdr.captures.call_media import make_captured_cdr
 from ledgerd.intake.cdr.captures.capture_file import CaptureFile
+from ledgerd.intake.cdr.captures.fax_flows import FaxFlows
 from ledgerd.intake.cdr.captures.packets import PacketDecoder, Segment
 from ledgerd.intake.cdr.captures.rtp_streams import RtpStreams
 from ledgerd.intake.cdr.captures.tcp_streams import TcpStreams
@@ -37,6 +38,7 @@ class CaptureReader:
         self._tracker = CallTracker()
         self._tcp = TcpStreams(self._tracker)
         self._rtp = RtpStreams()
+        self._faxes = FaxFlows()
         self._packets = self._truncated = self._now_ms = 0
         self._cdrs: list[bytes] = []
 
@@ -102,6 +104,8 @@ class CaptureReader:
                 add_rtp(source, destination, payload, length, time_us)
             elif looks_like_sip(payload):
                 self._add_sip(payload, _endpoint(source), _endpoint(destination), length, time_us // 1000)
+            else:
+                self._faxes.add(source, destination, payload, length, time_us // 1000)
 
     def _add_sip(self, payload: bytes, source: Endpoint, destination: Endpoint, length: int, time_ms: int) -> None:
         if len(payload) < length and b"\r\n\r\n" not in payload:
@@ -111,7 +115,7 @@ class CaptureReader:
 
     def _add_calls(self, calls: list[Call]) -> None:
         for call in sorted(calls, key=_claiming_order):
-            self._cdrs += [make_captured_cdr(call, self._rtp), *make_attempt_cdrs(call)]
+            self._cdrs += [make_captured_cdr(call, self._rtp, self._faxes), *make_attempt_cdrs(call)]
 
 
 def _claiming_order(call: Call) -> tuple[bool, int]:

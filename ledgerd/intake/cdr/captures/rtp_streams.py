@@ -80,6 +80,7 @@ class Slice(msgspec.Struct, gc=False):
     octets: int = 0
     octets_max: int = 0
     last_octets: int = 0
+    """This and ``last_type`` describe the last packet other than a telephone event."""
     last_type: int = -1
     jitter_sum_us: float = 0.0
     jitters: int = 0
@@ -170,14 +171,17 @@ class RtpStream:
         part.received += 1
         part.octets += octets
         self.last_us = part.last_us = time_us
-        part.last_octets, part.last_type = octets, kind & 0x7F
-        if octets > EVENT_BYTES_MAX and part.last_type != COMFORT_NOISE:
+        payload_type = kind & 0x7F
+        if octets == EVENT_BYTES_MAX and payload_type >= DYNAMIC_TYPE_MIN:
+            part.key_packets += 1
+            return
+        part.last_octets = octets
+        part.last_type = payload_type
+        if octets > EVENT_BYTES_MAX and payload_type != COMFORT_NOISE:
             if octets > part.octets_max:  # noqa: PLR1730 - max() costs four times as much
                 part.octets_max = octets
-            part.audio_type = part.last_type
+            part.audio_type = payload_type
             self._add_timing(kind, timestamp, time_us, sequence)
-        elif octets == EVENT_BYTES_MAX and part.last_type >= DYNAMIC_TYPE_MIN:
-            part.key_packets += 1
 
     def _add_timing(self, kind: int, timestamp: int, time_us: int, sequence: int) -> None:
         ticks = (timestamp - self._timestamp + 0x8000_0000 & 0xFFFF_FFFF) - 0x8000_0000

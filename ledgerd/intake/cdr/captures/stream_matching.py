@@ -50,7 +50,7 @@ class StreamMatcher:
 
     def __init__(self, call: Call, streams: RtpStreams) -> None:
         self._streams = streams
-        self._audio = _addresses(call.caller_audio), _addresses(call.callee_audio)
+        self._audio = packed_addresses(call.caller_audio), packed_addresses(call.callee_audio)
         self._setup_us, self._answer_us = 1000 * call.setup_ms, 1000 * call.answer_ms
         is_open = Doubt.NO_BYE in call.doubts
         self._last_begin_us = 1000 * call.end_ms + (LATE_AUDIO_US if is_open else 0)
@@ -170,7 +170,8 @@ def _clip(slices: Iterable[Slice], begin_us: int, end_us: int) -> list[Slice]:
     return inside
 
 
-def _addresses(audio: Iterable[Audio]) -> list[Address]:
+def packed_addresses(audio: Iterable[Audio]) -> list[Address]:
+    """Return the addresses from SDP as in packets, without those that are host names."""
     addresses = []
     for each in audio:
         with suppress(ValueError):

@@ -16,6 +16,7 @@ from ledger.cdr import Observer
 from ledger.models.rounding import divide_half_up
 from ledgerd.intake.cdr.platforms.base import U32_MAX, decode_if_json
 from ledgerd.intake.cdr.platforms.fields import Fields
+from ledgerd.intake.sip.receptions import is_noise
 
 SENDER_REPORT: Final = 200
 RECEIVER_REPORT: Final = 201
@@ -74,6 +75,8 @@ class RtcpQuality(NamedTuple):
     rtt_us: int | None
     jitter_us: int
     loss_ppm: int
+    sender: int = 0
+    """The SSRC of the reports, if all are from one side."""
 
 
 def read_reports(fields: Fields, observer: Observer) -> list[RtcpQuality]:
@@ -103,11 +106,22 @@ def read_reports(fields: Fields, observer: Observer) -> list[RtcpQuality]:
         sides.setdefault(side, []).extend(blocks)
     trips = list(_round_trips(reports))
     rtt_us = divide_half_up(sum(trips) * _PPM, len(trips) << 16) if trips else None
+    sender = next(iter(heard)) if len(heard) == 1 else 0
     found = []
     for side, blocks in sides.items():
         jitters = [jitter_us_of(block.jitter, clocks.get(block.source) or usual_hz) for block in blocks]
         packets, loss_ppm = _expected_packets_and_loss(blocks, by_sender)
-        found.append(RtcpQuality(side, len(blocks), packets, rtt_us, sum(jitters) // len(jitters), loss_ppm))
+        found.append(
+            RtcpQuality(
+                side,
+                reports=len(blocks),
+                packets=packets,
+                rtt_us=rtt_us,
+                jitter_us=sum(jitters) // len(jitters),
+                loss_ppm=loss_ppm,
+                sender=sender,
+            )
+        )
     return found
 
 
@@ -173,7 +187,7 @@ def _parse_reports(fields: Fields) -> Iterator[RtcpReport]:
         packet = decode_packet(element) if isinstance(element, str) else pack_report(element) or b""
         found = list(_reports_in_packet(packet))
         if not found:
-            fields.note_left_out(f"reports[{index}]", "an RTCP packet in hex or base64, or an object")
+            fields.note_left_out(f"reports[{index}]", "an unencrypted RTCP packet in hex or base64, or an object")
         yield from found
 
 
@@ -295,7 +309,7 @@ def _reports_in_packet(data: bytes) -> Iterator[RtcpReport]:
                     return
                 sent = _SENT.unpack_from(data, at)
                 at += _SENT.size
-            if size < at + count * _BLOCK.size:
+            if size < at + count * _BLOCK.size or is_noise(data, at):
                 return
             blocks = tuple(
                 ReportBlock(source, loss >> 24, signed_packets_lost(loss & 0xFFFFFF), *rest)
