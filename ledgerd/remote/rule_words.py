@@ -11,6 +11,8 @@ from ledgerd.remote.rule_translation import ANSWERED, QUANTITIES, UNITS, format_
 
 VERDICT_WORDS: Final = {"refuse": "refused", "flag": "flagged"}
 """The word for what happens to calls that match a written rule, by the rule's verdict."""
+_ZEROED: Final = {"loss_ppm": "A loss", "jitter_us": "Jitter", "rtt_us": "A delay"}
+"""The figures of a quality reading for which a record cannot say "unknown", each as the subject of a sentence."""
 _SIGNS: Final = {
     "and": "and",
     "or": "or",
@@ -95,8 +97,10 @@ def rule_consequences(text: str, verdict: str) -> list[str]:
     root = parse_rule(text)
     fields = field_names(root)
     sentences = [*missing_part_sentences(root, VERDICT_WORDS[verdict])]
-    if "quality.mean.rtt_us" in fields:
-        sentences.append("A delay that was not measured is recorded as 0.")
+    figures = {path.rpartition(".")[2] for path in fields if path.startswith("quality.")}
+    sentences += [f"{name} that was not measured is recorded as 0." for key, name in _ZEROED.items() if key in figures]
+    if tested := [path for path in fields if path in tested_fields(root) and path.rpartition(".")[2] in _ZEROED]:
+        sentences.append(f"So has({_NAMES.get(tested[0], tested[0])}) does not show that it was measured.")
     if any(path.startswith("energy.") for path in fields):
         sentences.append("The second record of a transit call has no energy figures, because the first has them all.")
     if verdict == "refuse":

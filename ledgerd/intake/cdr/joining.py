@@ -284,14 +284,22 @@ def best_qualities(found: Iterable[SourceQuality]) -> tuple[SourceQuality, ...]:
     7. It has the receiver's packet counts.
     8. It has more samples.
     9. It has the lowest and highest reading.
-    10. Its figures are larger. This only makes the result independent of the order of arrival.
+    10. Its MOS is lower, or else its figures are larger. This makes the result independent of the order of arrival.
+
+    Reports of different devices may describe different directions, although their observer is the same, or unknown. If
+    they are equal in the first four criteria, each device's best is returned, so that the record gets the worse one.
     """
-    best: dict[Observer, SourceQuality] = {}
+    by_observer: dict[Observer, list[SourceQuality]] = {}
     for quality in found:
-        known = best.get(quality.observer)
-        if known is None or _quality_rank(quality) > _quality_rank(known):
-            best[quality.observer] = quality
-    return tuple(best[observer] for observer in sorted(best))
+        by_observer.setdefault(quality.observer, []).append(quality)
+    best: list[SourceQuality] = []
+    for _, qualities in sorted(by_observer.items()):
+        reliability = max(map(_reliability, qualities))
+        reliable = sorted((quality for quality in qualities if _reliability(quality) == reliability), key=_quality_rank)
+        # Of several for one device, the last one remains.
+        by_reporter = {quality.reporter: quality for quality in reliable}
+        best += [by_reporter[reporter] for reporter in sorted(by_reporter)]
+    return tuple(best)
 
 
 LevelsWithStage = tuple[Levels | None, ReportStage]
@@ -307,18 +315,20 @@ def _levels_of(source: SourceCall | SourcePart) -> LevelsWithStage:
     return source.levels, source.levels_stage if isinstance(source, SourceCall) else source.stage
 
 
+def _reliability(quality: SourceQuality) -> tuple[bool, bool, int, bool]:
+    has_mos = quality.average.mos_milli > 0
+    return has_mos, quality.samples is not None, _METHOD_RANK[quality.method], not quality.is_relayed
+
+
 def _quality_rank(quality: SourceQuality) -> tuple[object, ...]:
     mean = quality.average
     return (
-        mean.mos_milli > 0,
-        quality.samples is not None,
-        _METHOD_RANK[quality.method],
-        not quality.is_relayed,
         quality.stage,
         None not in (mean.rtt_us, mean.jitter_us, mean.loss_ppm),
         quality.packets_expected > 0,
         quality.samples or 0,
         (quality.lowest is not None) + (quality.highest is not None),
+        -mean.mos_milli,
         # All remaining figures, so that two different qualities never have the same rank.
         *(_none_first(value) for value in _all_figures(quality)),
     )

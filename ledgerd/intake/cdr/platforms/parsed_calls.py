@@ -85,6 +85,8 @@ class SourceQuality(msgspec.Struct, array_like=True, gc=False):
     stage: ReportStage = UNSTAGED
     is_relayed: bool = False
     """The other side reported these figures, which it had received from the observer."""
+    reporter: int = 0
+    """A number that tells apart the devices whose reports have the same observer; 0 if unknown."""
 
 
 class SourceStreamingSession(msgspec.Struct, array_like=True, gc=False):

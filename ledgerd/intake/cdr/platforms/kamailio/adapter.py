@@ -41,7 +41,7 @@ from ledgerd.intake.cdr.platforms.base import (
     decimal_seconds_to_ms,
     decode_or_none,
 )
-from ledgerd.intake.cdr.platforms.fields import NO_NUMBER, RTP_HEADER_OCTETS, UNSET
+from ledgerd.intake.cdr.platforms.fields import NO_NUMBER, RTP_HEADER_OCTETS, UNSET, parse_scaled_number
 from ledgerd.intake.cdr.platforms.hangup_causes import TIMER_EXPIRED, parse_sip_status
 from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import (
     FIELDS,
@@ -340,9 +340,14 @@ def _integer(values: Mapping[str, str], name: str, most: int) -> int | None:
 
 
 def _scaled(values: Mapping[str, str], name: str, most: int, factor: int) -> int | None:
-    """Return an integer field like ``_integer``, multiplied by ``factor``."""
-    number = _integer(values, name, most)
-    return None if number is None else number * factor
+    """Return a field like ``_integer``, multiplied by ``factor``, a power of ten. It may have decimals."""
+    value = values.get(name, "")
+    if value in _UNKNOWN:
+        return None
+    number = parse_scaled_number(value, len(str(factor)) - 1)
+    if number is None or not 0 <= number <= most * factor:
+        raise FieldError("invalid number", where=name, expected=f"0 to {most}", actual=value)
+    return number
 
 
 def _time(values: Mapping[str, str], name: str) -> int:
@@ -461,4 +466,4 @@ def _reading(values: Mapping[str, str], names: Sequence[str]) -> SourceQualityRe
         at_ms = parse_moment_ms(moment)
         if at_ms is None:
             raise FieldError("invalid time offset", where=at_name, expected="minutes:seconds, e.g. 0:03", actual=moment)
-    return SourceQualityReading(mos_milli, _integer(values, rtt_name, U32_MAX), jitter_us, loss_ppm, at_ms)
+    return SourceQualityReading(mos_milli, _scaled(values, rtt_name, U32_MAX, 1), jitter_us, loss_ppm, at_ms)

@@ -101,6 +101,7 @@ def read_metrics(document: bytes) -> SourcePart:
         jitter_us=_jitter_us(fields),
         loss_ppm=_loss_ppm(fields, stage.packets, metrics["loss_rate"]),
         stage=stage,
+        reporter=_stream_of(fields) if observer is Observer.UNKNOWN else 0,
     )
     levels = make_signal_levels(
         signal_dbm0=signal_level_or_none(metrics["signal_level"]),
@@ -123,6 +124,11 @@ def read_metrics(document: bytes) -> SourcePart:
     return SourcePart(NAME, join, PartRole.QUALITY, call, qualities, levels, raw, stage=stage, notes=notes)
 
 
+def _stream_of(fields: Fields) -> int:
+    """Return the SSRC of the stream that a report's block describes; 0 without a block."""
+    return int.from_bytes(decode_packet(fields.text("block"))[4:8])
+
+
 def _quality_by_reports(fields: Fields, observer: Observer, rtt_us: int | None) -> tuple[SourceQuality, ...]:
     """Return the quality that each side heard, by its RTCP reports.
 
@@ -136,6 +142,7 @@ def _quality_by_reports(fields: Fields, observer: Observer, rtt_us: int | None) 
             jitter_us=each.jitter_us,
             loss_ppm=each.loss_ppm,
             stage=ReportStage(packets=each.packets),
+            reporter=each.sender if each.observer is Observer.UNKNOWN else 0,
         )
         for each in read_reports(fields, observer)
     )
@@ -157,6 +164,7 @@ def make_quality(
     band: AudioBand = AudioBand.NARROWBAND,
     stage: ReportStage = UNSTAGED,
     is_relayed: bool = False,
+    reporter: int = 0,
 ) -> SourceQuality | None:
     """Return the quality measured by an endpoint: conversational if available, else listening quality.
 
@@ -182,6 +190,7 @@ def make_quality(
         one_way_us=one_way_us,
         stage=stage,
         is_relayed=is_relayed,
+        reporter=reporter,
     )
 
 

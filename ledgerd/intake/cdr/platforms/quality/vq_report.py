@@ -14,6 +14,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final
+from zlib import crc32
+
+from msgspec.structs import replace
 
 from ledger.cdr import Levels, Observer
 from ledger.errors import EncodingError, FieldError
@@ -74,12 +77,16 @@ class ReportLines:
     local: dict[str, str] = field(default_factory=dict)
     """Values by name, ``PacketLoss.NLR``; if a value is repeated, the first one counts."""
     remote: dict[str, str] = field(default_factory=dict)
+    device: dict[str, str] = field(default_factory=dict)
+    """What identifies the report's sender: ``IP``, ``PORT`` and ``SSRC`` from LocalAddr, and ``MAC``."""
 
 
 def parse_lines(text: str) -> ReportLines:
     """Parse the lines of a report, in any order."""
     report = ReportLines()
-    figures, far_names = report.local, dict[str, str]()
+    figures = report.local
+    far_names: dict[str, str] = {}
+    far_device: dict[str, str] = {}
     for name, rest in _unfold_lines(text):
         lower = name.lower()
         if lower in REPORTS:
@@ -89,6 +96,9 @@ def parse_lines(text: str) -> ReportLines:
             figures = report.local
         elif lower == "remotemetrics":
             figures = report.remote
+        elif lower in {"localaddr", "localmac"}:
+            device = far_device if figures is report.remote else report.device
+            device.update(_device_values(lower, rest))
         elif lower.endswith("id"):
             # The other side's metrics may repeat names as that side knows them: those of the report's sender count.
             value = rest.strip('"') if rest.count('"') == 2 and rest[0] == rest[-1] == '"' else rest
@@ -100,7 +110,15 @@ def parse_lines(text: str) -> ReportLines:
                 if key.upper() in _PLACES:
                     figures.setdefault(_PLACES[key.upper()], value.strip('"'))
     report.names = far_names | report.names
+    report.device = far_device | report.device
     return report
+
+
+def _device_values(name: str, text: str) -> dict[str, str]:
+    """Return the values in the line ``localaddr`` or ``localmac``."""
+    if name == "localmac":
+        return {"MAC": text}
+    return {key.upper(): value for key, value in _PAIR.findall(text)}
 
 
 def _unfold_lines(text: str) -> list[tuple[str, str]]:
@@ -181,7 +199,7 @@ def read_report(document: bytes) -> SourcePart:
     here, there = _observers(report.names)
     samples = 1 if is_whole else None
     found = (_quality(local, here, samples, stage), _quality(remote, there, samples, stage, is_relayed=True))
-    qualities = tuple(quality for quality in found if quality is not None)
+    qualities = tuple(replace(quality, reporter=_reporter(report)) for quality in found if quality is not None)
     if here is Observer.UNKNOWN:
         # If the two sides cannot be distinguished, only what the report's sender heard itself is used.
         qualities = qualities[:1]
@@ -227,6 +245,18 @@ def _observers(names: Mapping[str, str]) -> tuple[Observer, Observer]:
     if caller and caller == remote != local:
         return Observer.CALLEE, Observer.CALLER
     return Observer.UNKNOWN, Observer.UNKNOWN
+
+
+def _reporter(report: ReportLines) -> int:
+    """Return a number for the device that sent a report; 0 if nothing identifies it.
+
+    Many telephones send no ``LocalID``, or each names itself in ``FromID``, so the observer does not tell them apart.
+    The SSRC comes last, because it may change during a call.
+    """
+    device = report.device
+    address = f"{device.get('IP', '')} {device.get('PORT', '')}".strip()
+    name = address or device.get("MAC") or _uri_of(report.names.get("localid", "")) or device.get("SSRC", "")
+    return crc32(name.lower().encode())
 
 
 def _uri_of(name: str) -> str:

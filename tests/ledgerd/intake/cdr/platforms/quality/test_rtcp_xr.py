@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from ledger.cdr import Levels, MosKind, Observer, QualityMethod, ReleasedBy
 from ledger.errors import ConfigError, EncodingError, FieldError
@@ -78,10 +79,11 @@ def test_block_is_36_octets():
 
 @pytest.mark.parametrize("text", [WIRE.hex(), WIRE.hex().upper(), base64.b64encode(WIRE).decode()])
 def test_block_in_hex_and_base64(text):
-    """The whole block says the same as its values one by one."""
+    """The whole block says the same as its values one by one, and also names its stream."""
     assert decode_block(text) == VALUES
     block, values = parsed(block=text), parsed(**VALUES)
-    assert (block.qualities, block.levels) == (values.qualities, values.levels)
+    assert block.qualities == tuple(replace(quality, reporter=0x1A3B5C7D) for quality in values.qualities)
+    assert block.levels == values.levels
 
 
 @given(st.tuples(*(st.integers(least, most) for least, most in BOUNDS.values())), st.integers(0, 255), st.booleans())
