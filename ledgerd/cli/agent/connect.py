@@ -131,10 +131,7 @@ def connect(
         if sample.profile is not None:
             save_profile(*sample.profile)
         save_config(config, settings, password_file, found.password)
-    if site_country:
-        print_assumptions(settings["energy"])
-    elif "energy" not in settings:
-        print_line("- energy: calls will have no energy or CO2e. Specify your servers' country, e.g. --site-country GB")
+    _print_energy(settings, site_country)
     _print_next_step(config, settings, is_service=is_service)
 
 
@@ -177,6 +174,13 @@ def _confirm_empty_calls(sample: CallSample, *, may_ask: bool) -> None:
 
 def _calls_of(sample: CallSample) -> list[ConvertedCall]:
     return [result for result in sample.results if isinstance(result, ConvertedCall)]
+
+
+def _print_energy(settings: Mapping[str, Any], site_country: str) -> None:
+    if site_country:
+        print_assumptions(settings["energy"])
+    elif "energy" not in settings:
+        print_line("- energy: calls will have no energy or CO2e. Specify your servers' country, e.g. --site-country GB")
 
 
 def _print_next_step(config: Path, settings: Mapping[str, Any], *, is_service: bool) -> None:
