@@ -96,7 +96,7 @@ class CallFile:
             # Some switches leave the duration empty for unanswered calls, and a file may have no others.
             self.talk_sources = [TalkSource(begun="answer", evidence="the file contains answer and end times")]
         if self.switch is None:
-            refuse_transactions(self)
+            refuse_transactions(self.sheet.name, self.roles, self.talk_sources)
         if not self.talk_sources:
             raise self._missing("no duration or end time column found", "talk")
         if self.switch and (talk := self.talk_sources[0]).column is not None:

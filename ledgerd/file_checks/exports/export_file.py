@@ -154,7 +154,8 @@ class ExportFile(PricedFiles):
         guesses, column = [*self.file.guesses(), *self.parts.guesses], self.file.columns.get("direction")
         if self.file.switch is not None:
             return guesses
-        if transactions := list(bye_row_guesses(self.file)):
+        durations_ms = self.file.sample_durations_ms()
+        if transactions := list(bye_row_guesses(self.file.file, self.file.roles, durations_ms, self.choices.where)):
             # The other questions depend on which rows are calls.
             return transactions
         guesses += [*self._unnamed_duration_guesses(guesses), *self._ringing_guesses()]
