@@ -25,6 +25,7 @@ from ledgerd.intake.sip.messages import (
     digest,
     number_in,
     read_audio,
+    read_fax_stream,
     read_payload_types,
 )
 from ledgerd.intake.sip.reports import Reports
@@ -88,6 +89,8 @@ class Dialog(msgspec.Struct, array_like=True, gc=False):
     media_changes: list[MediaChange] = []
     offered: MediaChange | None = None
     """The change that the latest request asks for."""
+    late_codec: str = ""
+    """The codec in the caller's answer, if the INVITE had no offer (RFC 3261, 13.2.1)."""
 
 
 class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
@@ -118,6 +121,23 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
     """The trace of a recent leg with the same Call-ID and tag."""
     payload_types: tuple[tuple[int, str], ...] = ()
     """The dynamic payload types in the leg's SDP, each with its codec, the latest first."""
+    fax_streams: tuple[Audio, ...] = ()
+    """The T.38 streams in the leg's SDP, the latest first."""
+
+    @property
+    def is_recording(self) -> bool:
+        """Return whether the leg only copies another call to a recorder.
+
+        A customer could mark any call to avoid paying for it. So one of the carrier's servers must have begun it, and,
+        because a capture does not show which those are, its SDP must never have asked for audio in both directions.
+        """
+        if not all(invite.is_recording and invite.from_server for invite in self.invites):
+            return False
+        is_begun_by_server = any(len(invite.via) == BRANCH_BYTES for invite in self.invites)
+        with_audio = [hop for hop in self.invites if hop.offer or any(answer.audio for answer in hop.answers)]
+        changes = [change for dialog in self.dialogs for change in dialog.media_changes]
+        is_one_way = all(hop.is_paused for hop in with_audio) and all(change.is_paused for change in changes)
+        return is_begun_by_server and is_one_way
 
     def add_message(self, message: Message, envelope: Envelope, link_headers: Sequence[bytes]) -> Transaction | None:
         """Add a message of this leg; return its transaction if it is an initial INVITE or a response to one.
@@ -127,10 +147,14 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         self.last_ms = max(self.last_ms, envelope.time_ms)
         if message.body and (named := read_payload_types(message.body)):
             self.payload_types = tuple(dict.fromkeys([*named, *self.payload_types]))[:PAYLOAD_TYPES_MAX]
+        if message.body and (fax := read_fax_stream(message.body)):
+            self.fax_streams = tuple(dict.fromkeys([fax, *self.fax_streams]))[:AUDIO_MAX]
         if message.method == "INVITE" and self._is_initial(message):
             invite = find_or_add(self.invites, message, envelope, INVITES_MAX)
             if message.code:
                 invite.add_response(message, envelope.time_ms)
+                if not invite.has_request:
+                    invite.is_recording |= message.is_for_recording()
             if invite.parties is None if message.code else invite.add_request(message, envelope):
                 self._add_links(message, self._describe(invite, message), envelope, link_headers)
             return invite
@@ -196,6 +220,7 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         if not message.code:
             invite.uri, invite.offer = decode_text(message.uri), read_audio(message.body)
             invite.is_paused |= pauses_audio(message.body)
+            invite.is_recording = message.is_for_recording()
             if not headers.keys().isdisjoint(_IDENTITY_HEADERS):
                 parties = replace(parties, asserted=self._identity(invite, message, parties.shown))
             if not headers.keys().isdisjoint(_KEPT_HEADERS):
@@ -290,6 +315,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         change = MediaChange(time_ms, pauses_audio(message.body), is_moved)
         if audio is not None and is_callers:
             dialog.caller_audio = tuple(dict.fromkeys([*dialog.caller_audio, audio]))[-AUDIO_MAX:]
+            if self._is_late_answer(message):
+                dialog.late_codec = dialog.late_codec or audio.codec
         elif audio is not None:
             dialog.callee_audio = tuple(dict.fromkeys([*dialog.callee_audio, audio]))[-AUDIO_MAX:]
         offered, changes = dialog.offered or MediaChange(0, is_paused=False, is_moved=False), dialog.media_changes
@@ -307,6 +334,15 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
                 changes[-1].is_paused = True
             elif not changes or change.is_moved or change.is_paused != changes[-1].is_paused:
                 changes.append(change)
+
+    def _is_late_answer(self, message: Message) -> bool:
+        """Return whether the caller's SDP in a message answers an offer in the response to the initial INVITE."""
+        if message.code:
+            return False
+        if message.method == "ACK":
+            return any(invite.cseq == message.cseq and invite.offer is None for invite in self.invites)
+        # After an INVITE with an offer, the SDP in a PRACK is another offer (RFC 3262, 5).
+        return message.method == "PRACK" and any(invite.has_request and invite.offer is None for invite in self.invites)
 
     def _find_or_add_dialog(self, tag: str) -> Dialog:
         dialog = self.dialog(tag)
