@@ -235,6 +235,7 @@ class Inventory:
         entry = self._entries.get(tx_id)
         if entry is None or peer.key_id in entry.stored_by:
             return False
+        entry.confirmed_ms = now_ms
         if entry.stage is TransferStage.HELD:
             self.is_confirmed = True
             if now_ms - entry.held_ms >= limits.CONFIRMATION_LATE_MS:
@@ -394,15 +395,13 @@ class Inventory:
     def seal_filter(self, *, now_ms: int) -> SealFilter:
         """Return the filter that chooses the transactions for a block that is sealed now."""
         producers = [peer for peer in self._peers.values() if self._is_producer(peer.key_id)]
-        catching_up = {
-            peer.key_id
-            for peer in producers
-            if now_ms < peer.catching_up_until_ms or self._link_of(peer.peer_id).full_ms
-        }
+        full = {peer.key_id for peer in producers if self._link_of(peer.peer_id).full_ms}
+        late = {peer.key_id for peer in producers if now_ms < peer.catching_up_until_ms}
         return SealFilter(
             self._entries,
             producers={peer.key_id for peer in producers},
-            catching_up=catching_up,
+            catching_up=full | late,
+            is_own_link_full=len(full) == len(producers) > 1,
             connected_ms=self._connected_ms,
             now_ms=now_ms,
         )

@@ -132,7 +132,7 @@ class InventoryEntry:
 
     __slots__ = (
         *("accepted", "announcer", "attempts", "has_second_request", "held_ms", "holders", "is_urgent", "needed"),
-        *("own_bytes", "quiet", "request", "size", "source", "stage", "stored_by"),
+        *("confirmed_ms", "own_bytes", "quiet", "request", "size", "source", "stage", "stored_by"),
     )
 
     def __init__(self, stage: TransferStage, announcer: Peer | None) -> None:
@@ -162,6 +162,8 @@ class InventoryEntry:
         """Its size if it was submitted to this node, until it is accepted."""
         self.held_ms = 0
         """When this node stored it."""
+        self.confirmed_ms = 0
+        """When a producer last reported that it has stored it."""
 
 
 class QuorumCounter:

@@ -7,6 +7,8 @@ It cannot always know that: ``Stored`` is not forwarded, and a peer may refuse a
 accept in a block. It therefore also seals a transaction that all connected producers have. And unless a producer that
 lacks a transaction is working through a backlog, it seals a few short ones at once, and any other after a delay.
 
+A block of thousands of ids is bulk itself. A producer whose links are all full leaves most of them to the next one.
+
 This is the producer's own choice. No node checks it, so it changes no rule of validity.
 
 Source: docs/spec/consensus.md, "Pending transactions".
@@ -27,6 +29,7 @@ class SealFilter:
     entries: those of the inventory.
     producers: the keys of the connected producers.
     catching_up: the keys of those among them that are working through a backlog.
+    is_own_link_full: whether the links to all of several producers are full.
     connected_ms: when a peer last connected.
     """
 
@@ -36,12 +39,15 @@ class SealFilter:
         *,
         producers: AbstractSet[bytes],
         catching_up: AbstractSet[bytes],
+        is_own_link_full: bool,
         connected_ms: int,
         now_ms: int,
     ) -> None:
         self._entries = entries
         self._producers = producers
         self._catching_up = catching_up
+        self._is_own_link_full = is_own_link_full
+        self._admitted = 0
         self._connected_ms = connected_ms
         self._now_ms = now_ms
         self._unconfirmed_room = limits.SEAL_UNCONFIRMED_BYTES_MAX
@@ -49,7 +55,18 @@ class SealFilter:
     def admits(self, tx_id: bytes, size: int) -> bool:
         """Return whether the block may have a transaction of ``size`` bytes. Call it once for each, in order."""
         entry = self._entries.get(tx_id)
-        if entry is None or entry.accepted or self._producers <= entry.stored_by:
+        if entry is None:
+            return True
+        is_block_large = self._is_own_link_full and self._admitted >= limits.SEAL_FULL_LINK_TRANSACTIONS_MAX
+        # Only for a while, because the links of the other producers may be full too.
+        if is_block_large and self._now_ms - entry.confirmed_ms < limits.SEAL_WAIT_MS:
+            return False
+        is_admitted = self._has_spread(entry, size)
+        self._admitted += is_admitted
+        return is_admitted
+
+    def _has_spread(self, entry: InventoryEntry, size: int) -> bool:
+        if entry.accepted or self._producers <= entry.stored_by:
             return True
         # An outage does not count as waiting: after it, the whole backlog would be overdue at once.
         waited_ms = self._now_ms - max(entry.held_ms, self._connected_ms)

@@ -422,6 +422,9 @@ class Transport:
                 )
         except TimeoutError:
             raise PeerError("cannot connect: the attempt timed out", where=url) from None
+        except aiohttp.ClientConnectorError as error:
+            # aiohttp's own text repeats the address, and shows the TLS context as an object.
+            raise PeerError(f"cannot connect: {error.os_error.strerror or error.os_error}", where=url) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise PeerError(f"cannot connect: {error}", where=url) from None
         certificate = None

@@ -213,3 +213,16 @@ def test_nothing_unconfirmed_is_sealed_while_a_producer_that_lacks_it_catches_up
     bench.receive(Stored([second[0]]), A, now_ms=10_000)
     assert bench.sealable(first, second, now_ms=10_000) == [False, True]
     assert bench.sealable(first, now_ms=10_000 + limits.CATCHING_UP_MS) == [True]
+
+
+def test_a_producer_whose_own_link_is_full_seals_a_small_block_for_a_while(monkeypatch):
+    monkeypatch.setattr(limits, "SEAL_FULL_LINK_TRANSACTIONS_MAX", 2)
+    bench = Bench(A, B)
+    pairs = [transaction(number) for number in range(3)]
+    bench.submit(*pairs)
+    for peer in (A, B):
+        assert bench.sealable(*pairs, now_ms=500) == [True, True, True]
+        bench.receive(Stored([tx_id for tx_id, _ in pairs]), peer, now_ms=500)
+        bench.links[peer] = LinkState(full_ms=2_000)
+    assert bench.sealable(*pairs, now_ms=500) == [True, True, False]
+    assert bench.sealable(*pairs, now_ms=500 + limits.SEAL_WAIT_MS) == [True, True, True]
