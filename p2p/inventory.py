@@ -397,9 +397,13 @@ class Inventory:
         producers = [peer for peer in self._peers.values() if self._is_producer(peer.key_id)]
         full = {peer.key_id for peer in producers if self._link_of(peer.peer_id).full_ms}
         late = {peer.key_id for peer in producers if now_ms < peer.catching_up_until_ms}
+        key_ids = {peer.key_id for peer in producers}
+        hears_quorum = self._is_quorum({self._own_key_id, *key_ids})
+        unconfirmed = limits.SEAL_UNCONFIRMED_BYTES_MAX if hears_quorum else limits.SEAL_UNCONFIRMED_SPARSE_BYTES_MAX
         return SealFilter(
             self._entries,
-            producers={peer.key_id for peer in producers},
+            producers=key_ids,
+            unconfirmed_bytes=unconfirmed,
             catching_up=full | late,
             is_own_link_full=len(full) == len(producers) > 1,
             connected_ms=self._connected_ms,

@@ -95,6 +95,8 @@ SYNC_SECOND_PEER_MS = 15_000
 """The same for an old block. The node's own link is often the slow one then, and a second copy would only slow it."""
 SEAL_UNCONFIRMED_BYTES_MAX = 16 * 1024
 """Size of the new transactions in a block that peers have not confirmed yet. They take 130 ms at 1 Mbit/s."""
+SEAL_UNCONFIRMED_SPARSE_BYTES_MAX = 256 * 1024
+"""The same for a producer that is not connected to a quorum, as in a ring, where confirmations take several hops."""
 SEAL_FULL_LINK_TRANSACTIONS_MAX = 128
 """New transactions in the block of a producer whose own link is full. Their ids take 4.6 kB."""
 SEAL_WAIT_MS = 3_000

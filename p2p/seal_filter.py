@@ -30,6 +30,7 @@ class SealFilter:
     producers: the keys of the connected producers.
     catching_up: the keys of those among them that are working through a backlog.
     is_own_link_full: whether the links to all of several producers are full.
+    unconfirmed_bytes: how much may be sealed without waiting for confirmations.
     connected_ms: when a peer last connected.
     """
 
@@ -40,6 +41,7 @@ class SealFilter:
         producers: AbstractSet[bytes],
         catching_up: AbstractSet[bytes],
         is_own_link_full: bool,
+        unconfirmed_bytes: int,
         connected_ms: int,
         now_ms: int,
     ) -> None:
@@ -50,7 +52,7 @@ class SealFilter:
         self._admitted = 0
         self._connected_ms = connected_ms
         self._now_ms = now_ms
-        self._unconfirmed_room = limits.SEAL_UNCONFIRMED_BYTES_MAX
+        self._unconfirmed_room = unconfirmed_bytes
 
     def admits(self, tx_id: bytes, size: int) -> bool:
         """Return whether the block may have a transaction of ``size`` bytes. Call it once for each, in order."""

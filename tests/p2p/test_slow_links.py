@@ -184,7 +184,7 @@ def test_a_block_whose_copy_was_refused_is_requested_again():
 @pytest.mark.parametrize(("peers", "confirming"), [((A, B, C), (A, B)), ((A,), (A,))], ids=["quorum", "all connected"])
 def test_a_large_transaction_is_sealed_once_it_is_confirmed(peers, confirming):
     bench = Bench(*peers)
-    large = transaction(1, LARGE)
+    large = transaction(1, limits.SEAL_UNCONFIRMED_SPARSE_BYTES_MAX)
     bench.submit(large)
     for peer in confirming:
         assert bench.sealable(large) == [False]

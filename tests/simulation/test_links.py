@@ -236,7 +236,7 @@ def test_a_ring_is_as_quick_as_with_the_earlier_peering(records):
             cluster.clock.call_later(1_111 * step, cluster.submit, step % 5, records)
         cluster.run(14)
         medians_ms[bool(earlier)] = cluster.waits_ms(range(5))[4]
-    assert medians_ms[False] <= medians_ms[True] + 250
+    assert medians_ms[False] <= medians_ms[True] + 100
 
 
 @pytest.mark.parametrize("earlier", [(), (0, 1, 2)], ids=["current peers", "earlier peers"])
