@@ -141,7 +141,10 @@ def _received_by(own: list[Listener], others: list[Listener], talk: Talk) -> tup
         gaps.append((talk.answer_ms, first.first_heard_ms - REPORT_INTERVAL_MS))
     heard_ms = max(listener.heard_ms for listener in hearing)
     is_sending = any(other.sent_ms > heard_ms + 2 * REPORT_INTERVAL_MS for other in others)
-    if last_ms - heard_ms > (REPORT_INTERVAL_MS if is_sending else SUPPRESSED_MS_MAX):
+    # A phone that is merely silent still sends reports.
+    silent_ms = last_ms - max((other.last_ms for other in others), default=last_ms)
+    is_gone = silent_ms >= 3 * REPORT_INTERVAL_MS and last_ms - heard_ms >= 2 * REPORT_INTERVAL_MS
+    if is_gone or last_ms - heard_ms > (REPORT_INTERVAL_MS if is_sending else SUPPRESSED_MS_MAX):
         gaps.append((heard_ms, until_ms))
     dead_air = [span for gap in gaps for span in talk.dead_air(*gap)]
     return expected, min(max(lost, 0), expected), dead_air
