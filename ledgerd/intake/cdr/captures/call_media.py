@@ -27,6 +27,7 @@ from ledgerd.intake.cdr.platforms.quality.heard_audio import Heard
 from ledgerd.intake.cdr.platforms.quality.rtcp_reports import RtcpQuality, read_reports
 from ledgerd.intake.sip.calls import Call, Doubt, Side
 from ledgerd.intake.sip.hangups import LONG_SILENCE_MS, SILENT_MEDIA_MS
+from ledgerd.intake.sip.receptions import SENDER_REPORT
 from ledgerd.intake.sip.timeline import DEAD_AIR_MS, EDGE_MS, SUPPRESSED_MS_MAX, Span, Talk, total_ms
 
 SPEECH_OCTETS_MIN: Final = 10
@@ -58,7 +59,8 @@ def make_captured_cdr(call: Call, streams: RtpStreams) -> bytes:
         (Observer.CALLER, to_caller, "a", "b"),
         (Observer.CALLEE, to_callee, "b", "a"),
     ):
-        heard = _with_report(_measure(observer, tracks, talk, codec, call.setup_ms), reported.get(observer), tracks)
+        due = _without_final_mute(talk, tracks, streams)
+        heard = _with_report(_measure(observer, tracks, due, codec, call.setup_ms), reported.get(observer), tracks)
         if heard.expected or heard.dead_ms:
             fields[f"rtp_{listener}"] = format_figures(heard._replace(rtt_us=rtt_us))
         # Telephone events may be sent alongside the audio, and would then exceed what the codec can send.
@@ -199,6 +201,24 @@ def _bit_rate(octets: int, packet_us: int, codec: str) -> int:
     """Return the bit rate of speech packets, in bit/s. Those of AMR have a header of up to two octets (RFC 4867)."""
     header = 1 if rtp_encoding_name(codec).startswith("AMR") else 0
     return 8_000_000 * (octets - header) // packet_us
+
+
+def _without_final_mute(talk: Talk, tracks: Sequence[Track], streams: RtpStreams) -> Talk:
+    """Return the talk time of a direction, less a silence at the end that its sender confirms, as a voicemail does.
+
+    A sender that pauses repeats its packet count, or changes to receiver reports (RFC 3550, 6.4).
+    """
+    if not tracks:
+        return talk
+    track = max(tracks, key=lambda track: track.slices[-1].last_us)
+    last_ms = track.slices[-1].last_us // 1000
+    # A capture at a relay has each report twice. Its first 16 bytes include the time of a sender report.
+    reports = {report[:16]: report for report in streams.reports_of(track.stream)}.values()
+    counts = [report[20:24] if report[1] == SENDER_REPORT else None for report in reports]
+    has_paused = len(counts) > 1 and any(counts) and counts[-1] in {None, counts[-2]}
+    if not has_paused or talk.end_ms - last_ms > SUPPRESSED_MS_MAX:
+        return talk
+    return talk._replace(pauses=(*talk.pauses, (last_ms, talk.end_ms)))
 
 
 def _read_reports(

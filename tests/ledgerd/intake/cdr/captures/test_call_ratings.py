@@ -143,6 +143,24 @@ def test_pause_without_lost_packets_is_dead_air_unless_it_looks_like_silence_sup
     assert faults_of(call) == [f"dead air: no audio reached the caller for {dead_s} s"] * bool(dead_s)
 
 
+@SOURCES
+@pytest.mark.parametrize("keeps_reporting", [True, False])
+def test_final_silence_is_dead_air_only_if_the_reports_stop_too(read, keeps_reporting: bool) -> None:
+    class Stopping(Script):
+        def frames(self, way: Way):
+            return (frame for frame in super().frames(way) if way is not self.to_caller or frame[0] < 500)
+
+        def rtcp(self) -> list[Packet]:
+            def is_sent(packet: Packet) -> bool:
+                return keeps_reporting or packet.source.address != CALLEE.address or packet.time_ms < self.at_ms(10)
+
+            return list(filter(is_sent, super().rtcp()))
+
+    quality = record_of(read(Stopping(seconds=35, to_caller=Way(), rtt_ms=40))).quality
+    assert find_audio_fault(quality) is (None if keeps_reporting else AudioFault.DEAD_AIR)
+    assert (quality.mean.mos_milli >= 3_600) == keeps_reporting
+
+
 def test_audio_that_only_reaches_a_relay_is_one_way() -> None:
     script, relay = Script(), PROXY._replace(port=20_000)
     for number in (1, 2):
