@@ -29,6 +29,7 @@ from ledgerd.intake.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, Found
 from ledgerd.intake.cdr.platforms.codec_names import find_codecs
 from ledgerd.intake.cdr.platforms.mapping.named_row import NamedRow
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, merge_key
+from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS as RTPENGINE_METHODS
 from ledgerd.intake.cdr.platforms.row_documents import ROW_ERROR_FIELD
 from ledgerd.intake.cdr.record_checks import EndsInFuture, check_valid
 from ledgerd.intake.cdr.record_quality import LEFT_OUT_PREFIX
@@ -176,6 +177,9 @@ def _explain_mos(record: CallRecord, call: SourceCall, warnings: Sequence[str]) 
         return f"none: {reasons[0]}" if reasons else ""
     if is_reconstructed and (rated := hep_cdrs.rate_call(call)) is not None:
         return rated.basis
+    relay_figures = {found.average.mos_milli for found in call.qualities if found.observer is quality.observer}
+    if quality.method in RTPENGINE_METHODS and quality.mean.mos_milli not in relay_figures:
+        return f"calculated from the audio that was lost or missing, method {method_name(quality.method)}"
     if any(found.average.mos_milli for found in call.qualities if found.observer is quality.observer):
         return f"reported by the platform, method {method_name(quality.method)}"
     if quality.method is QualityMethod.SIMPLIFIED:

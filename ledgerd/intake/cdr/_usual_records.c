@@ -13,6 +13,7 @@
 #define RTP_HEADER_OCTETS 12
 #define SIP_CODES 700
 #define FALLING_LOSS_PPM_MAX 150000 /* as in ledger.models.rtpengine13_mos */
+#define DEAD_S 15 /* as in ledgerd.intake.cdr.platforms.quality.relayed_audio */
 
 /* Where the fields are in the tuple of fields: as in ledgerd.intake.cdr.platforms.kamailio.cdr_fields. */
 enum {
@@ -26,6 +27,9 @@ enum {
 enum { SAMPLES, MEAN, WORST = MEAN + 4, BEST = WORST + 4, WORST_AT = BEST + 4, BEST_AT, FIGURES };
 enum { MOS, LOSS, JITTER, ROUND_TRIP }; /* of each reading */
 enum { OBSERVERS = 3, DURATION = HEARD + OBSERVERS * FIGURES, SIP_REASON = DURATION + 2, LEG = SIP_REASON + 6 };
+/* The same for what the relay knows of one side, from RELAYED on; first the caller, then the callee. */
+enum { CUMULATIVE_LOSS, LAST_RTP, LAST_RTCP, ON_HOLD, RELAYED_FIGURES };
+enum { RELAYED = LEG + 7, FORKED = RELAYED + 2 * RELAYED_FIGURES };
 static const int observers[OBSERVERS] = {3, 1, 2}; /* ledger.cdr.Observer */
 
 static const char *const legs[] = {"originating", "terminating", "transit"}; /* ledger.cdr.Leg, from 1 */
@@ -60,6 +64,7 @@ typedef struct {
     Number setup_ms, answer_ms, end_ms, sip_code, cseq;
     Number packets[2], octets[2]; /* of the caller and of the callee */
     Number figures[OBSERVERS * FIGURES];
+    Number relayed[FORKED + 1 - RELAYED];
     Number frame_octets; /* of its codec, 0 where unknown */
     const Number *heard; /* the figures that its record has, NULL for none */
 } Call;
@@ -205,6 +210,8 @@ static int read_call(const Maker *self, const Part *values, Call *call) {
     }
     for (int i = 0; i < OBSERVERS * FIGURES; i++)
         if ((call->figures[i] = figure_of(&values[HEARD + i], &known[HEARD + i])) < NONE) return 0;
+    for (int i = RELAYED; i <= FORKED; i++)
+        if ((call->relayed[i - RELAYED] = figure_of(&values[i], &known[i])) < NONE) return 0;
     return !values[MORE].size || read_more(self, values, call);
 }
 
@@ -318,10 +325,25 @@ static int is_worse(const Number *mean, const Number *other) {
     return is_heavy_loss != (other[LOSS] > FALLING_LOSS_PPM_MAX) ? is_heavy_loss : mean[MOS] < other[MOS];
 }
 
+/* Tell whether ledgerd.intake.cdr.platforms.quality.relayed_audio may rate what one side heard lower than the relay did:
+ * its cumulative loss exceeds the mean of its reports, or the other side fell silent. That module has the exceptions. */
+static int may_have_missed_audio(const Call *call, int side) {
+    const Number *listener = call->relayed + side * RELAYED_FIGURES, *sender = call->relayed + !side * RELAYED_FIGURES;
+    const Number *mean = call->figures + (1 + side) * FIGURES + MEAN;
+    Number lost = listener[CUMULATIVE_LOSS], packets = call->packets[!side];
+    Number reported_ppm = mean[MOS] == NONE || mean[LOSS] == NONE ? 0 : mean[LOSS];
+    if (lost > 0 && 100 * lost / (lost + packets) * 10000 > reported_ppm) return 1;
+    if (sender[LAST_RTP] == NONE || sender[ON_HOLD] || listener[ON_HOLD]) return 0;
+    if (!packets) return call->packets[side] || listener[LAST_RTCP] != NONE;
+    Number end_s = listener[LAST_RTP] > listener[LAST_RTCP] ? listener[LAST_RTP] : listener[LAST_RTCP];
+    return sender[LAST_RTCP] != NONE && end_s - sender[LAST_RTP] >= DEAD_S && end_s - sender[LAST_RTCP] >= DEAD_S;
+}
+
 /* Write the quality, or null where nobody measured any; NULL where it is to be looked at more closely. */
 static char *write_quality(const Maker *self, char *at, Call *call) {
     Number duration_ms = call->end_ms - call->setup_ms;
     const Number *lowest = NULL;
+    if (call->answer_ms && (may_have_missed_audio(call, 0) || may_have_missed_audio(call, 1))) return NULL;
     for (int i = 0; i < OBSERVERS; i++) {
         const Number *heard = call->figures + i * FIGURES, *worst = heard + WORST;
         if (heard[MEAN + MOS] == NONE) continue;
@@ -647,7 +669,7 @@ static int begin_maker(Maker *self, PyObject *arguments, PyObject *keywords) {
         return -1;
     own->names.size = sizes[2], own->table.size = sizes[3];
     if (sizes[0] != SIP_CODES || sizes[1] != LEGS * OBSERVERS || sizes[2] + sizes[3] > TAIL_BYTES_MAX / 4 ||
-        self->sample_ms < 1 || self->leg < 1 || self->leg > LEGS || PyTuple_GET_SIZE(fields) <= LEG) {
+        self->sample_ms < 1 || self->leg < 1 || self->leg > LEGS || PyTuple_GET_SIZE(fields) <= FORKED) {
         PyErr_SetString(PyExc_ValueError, "not what usual_records gives");
         return -1;
     }
@@ -672,7 +694,7 @@ static PyType_Slot maker_slots[] = {
     {0, NULL},
 };
 
-static PyType_Spec maker_spec = {"ledgerd.intake.cdr._usual_records.CdrDrafter", sizeof(Maker), 0, Py_TPFLAGS_DEFAULT,
+static PyType_Spec maker_spec = {"ledgerd.intake.cdr._usual_records.CallDrafter", sizeof(Maker), 0, Py_TPFLAGS_DEFAULT,
                                  maker_slots};
 
 /* -- checking a document before it is stored --------------------------------------------------------------------- */
@@ -773,7 +795,7 @@ static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
 }
 
 static int fill_module(PyObject *module) {
-    return add_type(module, "CdrDrafter", &maker_spec) < 0 ? -1 : add_type(module, "PostChecker", &checker_spec);
+    return add_type(module, "CallDrafter", &maker_spec) < 0 ? -1 : add_type(module, "PostChecker", &checker_spec);
 }
 
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, fill_module}, {0, NULL}};

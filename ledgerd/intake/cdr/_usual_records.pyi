@@ -3,7 +3,7 @@ from collections.abc import Callable
 from ledgerd.intake.cdr.kamailio_records import DraftRecord
 from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import Field
 
-class CdrDrafter:
+class CallDrafter:
     def __init__(
         self,
         fields: tuple[Field, ...],

@@ -237,7 +237,7 @@ def add_quality_reports(call: SourceCall, parts: Sequence[SourcePart]) -> Source
     if not parts:
         return call
     qualities = list(call.qualities)
-    media = [_media_of(call)]
+    counted = [call]
     for part in parts:
         if part.role is not PartRole.QUALITY:
             raise FieldError(
@@ -249,8 +249,8 @@ def add_quality_reports(call: SourceCall, parts: Sequence[SourcePart]) -> Source
         turned = part.call and _align_parties(call, part.call)
         qualities += qualities_for(call, part) if turned is None else _align_observers(turned, part)
         if turned is not None:
-            media.append(_media_of(turned))
-    codec, caller_packets, caller_octets, callee_packets, callee_octets = max(media, key=_media_rank)
+            counted.append(turned)
+    codec, caller_packets, caller_octets, callee_packets, callee_octets = max(map(_media_of, counted), key=_media_rank)
     levels, levels_stage = latest_signal_levels((_levels_of(call), *map(_levels_of, parts)))
     raw, left_out = _append_fitting_reports(call.raw, [part.raw for part in parts if part.raw])
     notes = (RAW_LEFT_OUT,) if left_out else ()
@@ -261,6 +261,7 @@ def add_quality_reports(call: SourceCall, parts: Sequence[SourcePart]) -> Source
         caller_octets=caller_octets,
         callee_packets=callee_packets,
         callee_octets=callee_octets,
+        relayed=max(counted, key=_relay_rank).relayed,
         qualities=best_qualities(qualities),
         levels=levels,
         levels_stage=levels_stage,
@@ -360,6 +361,13 @@ def _media_rank(media: Media) -> tuple[object, ...]:
     return ((counters[0] or 0) + (counters[2] or 0), codec != "", *(_none_first(each) for each in counters), codec)
 
 
+def _relay_rank(call: SourceCall) -> tuple[object, ...]:
+    """Return a sort key that is greatest for the relay's latest description of a call."""
+    if call.relayed is None:
+        return ()
+    return (_media_rank(_media_of(call)), call.relayed.is_forked, msgspec.msgpack.encode(call.relayed))
+
+
 def _align_parties(call: SourceCall, part: SourceCall) -> SourceCall:
     """Return ``part`` with caller and callee swapped if they are the other way round in ``call``.
 
@@ -386,6 +394,7 @@ def _align_parties(call: SourceCall, part: SourceCall) -> SourceCall:
             caller_octets=part.callee_octets,
             callee_packets=part.caller_packets,
             callee_octets=part.caller_octets,
+            relayed=part.relayed and replace(part.relayed, caller=part.relayed.callee, callee=part.relayed.caller),
             qualities=tuple(_swap_observer(quality) for quality in part.qualities),
         )
     return part

@@ -34,7 +34,7 @@ from ledgerd.intake.cdr.record_quality import OBSERVER_ORDER
 from ledgerd.intake.cdr.redundant_figures import TOLERANCE_MS
 
 try:
-    from ledgerd.intake.cdr._usual_records import CdrDrafter as _Native
+    from ledgerd.intake.cdr._usual_records import CallDrafter as _Native
 except ImportError:
     IS_NATIVE = False
 else:

@@ -34,6 +34,7 @@ from ledgerd.intake.cdr.platforms.quality.implausible_figures import (
     remove_implausible,
     remove_signal_level,
 )
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import correct_relay_qualities
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS as _RTPENGINE
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import is_listening_quality, likely_formulas
 from ledgerd.intake.cdr.platforms.quality.side_quality import rank_worst_first
@@ -81,9 +82,9 @@ def add_quality(record: CallRecord, call: SourceCall, warnings: list[str]) -> Ca
 
     record: complete except for quality and levels.
     """
-    if not call.qualities:
+    order = correct_relay_qualities(call)
+    if not order:
         return record
-    order: Sequence[SourceQuality] = call.qualities
     if len(order) == 1:
         return _add_first_usable(record, order, call.qualities, warnings)
     rank = _RANKS[record.leg]

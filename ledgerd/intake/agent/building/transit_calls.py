@@ -57,6 +57,7 @@ def split_transit_call(call: SourceCall, routes: Sequence[CallRoute], leg: Leg) 
         callee_packets=None,
         callee_octets=None,
         qualities=(),
+        relayed=None,
         levels=None,
     )
     return replace(call, partner=first), _outgoing_side(onward_leg)

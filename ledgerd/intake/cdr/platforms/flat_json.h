@@ -8,7 +8,7 @@
 #include <stddef.h>
 #include <string.h>
 
-#define FIELDS_MAX 128
+#define FIELDS_MAX 144
 #define DIGITS_MAX 18 /* of a number that 64 bits hold for sure */
 
 enum { IGNORED, TEXT, NUMBER, FIGURE, DECIMAL, TIME, MOMENT };

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from ledger.cdr import OCTETS_MAX, Observer, QualityMethod, ReleasedBy
 from ledger.errors import FieldError
 from ledgerd.intake.cdr.platforms.added_fields import CALLER_POST_DIAL_FIELD, POST_DIAL_FIELD, parse_delay_ms, read_lrn
@@ -38,6 +40,7 @@ from ledgerd.intake.cdr.platforms.outgoing_attempts import (
     lost_call_error,
 )
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import read_relayed_audio
 from ledgerd.intake.cdr.platforms.row_documents import split_json_lines
 from ledgerd.intake.cdr.redundant_figures import compare_durations
 
@@ -117,6 +120,7 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
         request_uri=values.text("ruri"),
         lrn=read_lrn(values.names(), values.text),
         post_dial_ms=parse_delay_ms(values.raw_text(POST_DIAL_FIELD)),
+        relayed=read_relayed_audio(values.optional_number, method) if values.contains_field("last_rtp_a") else None,
         caller_post_dial_ms=parse_delay_ms(values.raw_text(CALLER_POST_DIAL_FIELD)),
     )
     return as_attempt(call, position)
@@ -229,30 +233,27 @@ def _released_by(bye_from: str, from_tag: str, to_tag: str) -> ReleasedBy:
 
 
 def _qualities(values: Values, method: QualityMethod) -> tuple[SourceQuality, ...]:
-    """Return rtpengine's quality figures for both legs together, as in ``$rtpstat``.
+    """Return rtpengine's quality figures for both legs together, as in ``$rtpstat``, and those of each side.
 
-    Of the worst and best reading, only MOS and time are used: ``$rtpstat(jitter-min)`` is the lowest jitter, not the
-    jitter at the lowest MOS.
+    Of the worst and best reading of both legs, only MOS and time are used: ``$rtpstat(jitter-min)`` is the lowest
+    jitter, not the jitter at the lowest MOS.
     """
-    mean_milli = _mos_milli(values, "mos_avg")
-    if mean_milli is None:
-        return ()
-    average = SourceQualityReading(
-        mos_milli=mean_milli,
-        rtt_us=values.optional_number("rtt_avg", U32_MAX),
-        jitter_us=values.optional_number("jitter_avg", U32_MAX, places=3),
-        loss_ppm=values.optional_number("loss_avg", 1_000_000, places=4),
-    )
-    quality = SourceQuality(
-        observer=Observer.BOTH,
-        # The event has no number of reports: the mean is one figure.
-        samples=values.optional_number("mos_samples", U32_MAX) or 1,
-        average=average,
-        lowest=_extreme_reading(values, "mos_min"),
-        highest=_extreme_reading(values, "mos_max"),
-        method=method,
-    )
-    return (quality,)
+    qualities = []
+    for suffix, observer in (("", Observer.BOTH), ("_a", Observer.CALLER), ("_b", Observer.CALLEE)):
+        average = _reading(values, f"avg{suffix}")
+        if average is None:
+            continue
+        quality = SourceQuality(
+            observer=observer,
+            # $rtpstat has no number of reports: the mean is one figure.
+            samples=values.optional_number(f"mos_samples{suffix}", U32_MAX) or 1,
+            average=average,
+            lowest=_extreme_reading(values, "min", suffix),
+            highest=_extreme_reading(values, "max", suffix),
+            method=method,
+        )
+        qualities.append(quality)
+    return tuple(qualities)
 
 
 def _mos_milli(values: Values, name: str) -> int | None:
@@ -263,8 +264,23 @@ def _mos_milli(values: Values, name: str) -> int | None:
     return values.optional_number(name, 5_000, least=1_000, places=3 if "." in text else 2)
 
 
-def _extreme_reading(values: Values, name: str) -> SourceQualityReading | None:
-    mos_milli = _mos_milli(values, name)
+def _extreme_reading(values: Values, kind: str, suffix: str) -> SourceQualityReading | None:
+    """Return the worst or best reading. kind: ``min`` or ``max``."""
+    reading = _reading(values, kind + suffix)
+    if reading is None:
+        return None
+    at_ms = values.optional_number(f"mos_{kind}_at{suffix}", U32_MAX, places=3)
+    return replace(reading, at_ms=at_ms) if suffix else SourceQualityReading(reading.mos_milli, at_ms=at_ms)
+
+
+def _reading(values: Values, ending: str) -> SourceQualityReading | None:
+    """Return the figures whose names have this ending, such as ``avg_a``; None if they have no MOS."""
+    mos_milli = _mos_milli(values, f"mos_{ending}")
     if mos_milli is None:
         return None
-    return SourceQualityReading(mos_milli, None, None, None, values.optional_number(f"{name}_at", U32_MAX, places=3))
+    return SourceQualityReading(
+        mos_milli=mos_milli,
+        rtt_us=values.optional_number(f"rtt_{ending}", U32_MAX),
+        jitter_us=values.optional_number(f"jitter_{ending}", U32_MAX, places=3),
+        loss_ppm=values.optional_number(f"loss_{ending}", 1_000_000, places=4),
+    )

@@ -87,6 +87,30 @@ class SourceQuality(msgspec.Struct, array_like=True, gc=False):
     """The other side reported these figures, which it had received from the observer."""
 
 
+class RelayedSide(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
+    """What rtpengine knows about the audio of one side at the end of a call, besides its counters and MOS."""
+
+    lost: int | None = None
+    """The cumulative loss: the packets that this side has reported missing."""
+    last_rtp_s: int | None = None
+    """The time of its last RTP packet, by the relay's clock. Each offer or answer of this side also sets it."""
+    last_rtcp_s: int | None = None
+    """The same for RTCP; None if it has sent none."""
+    is_held: bool = False
+    """Its audio is not negotiated in both directions: the call is on hold, or has become a fax."""
+
+
+class RelayedAudio(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
+    """The inputs of ``ledgerd.intake.cdr.platforms.quality.relayed_audio``."""
+
+    caller: RelayedSide
+    callee: RelayedSide
+    method: QualityMethod
+    """The formula in the source's options."""
+    is_forked: bool = False
+    """Several branches answered the offer, so the relay may have confused their packets."""
+
+
 class SourceStreamingSession(msgspec.Struct, array_like=True, gc=False):
     """A streaming session, as reported by a player or a streaming server."""
 
@@ -202,6 +226,8 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     acts on this, because a router also knows the trunks that were declared on other columns."""
     caller_post_dial_ms: int | None = None
     """The time from the caller's INVITE to that response, including failed attempts, if the CDR states it."""
+    relayed: RelayedAudio | None = None
+    """Set if the source passes on rtpengine's cumulative loss and the times of its last packets."""
 
 
 PARTIAL: Final = "\0partial"

@@ -104,9 +104,14 @@ def test_an_r_of_freeswitch_one_below_the_model_is_as_good(r):
     assert (record.quality.r_milli, warnings) == (1000 * (r - 1), [])
 
 
-@pytest.mark.parametrize(
-    "method", [QualityMethod.RTPENGINE_10, QualityMethod.RTPENGINE_13, QualityMethod.FREESWITCH, QualityMethod.MEASURED]
-)
+@pytest.mark.parametrize("method", [QualityMethod.RTPENGINE_10, QualityMethod.RTPENGINE_13])
+def test_good_mos_of_rtpengine_with_heavy_packet_loss_is_replaced(method):
+    """Only the formula of rtpengine 13 gives such a MOS."""
+    record, warnings = built(heard(method, average=SourceQualityReading(4_300, 40_000, 2_000, 600_000, None)))
+    assert (record.quality.method, record.quality.mean.mos_milli, warnings) == (QualityMethod.RTPENGINE_13, 1_000, [])
+
+
+@pytest.mark.parametrize("method", [QualityMethod.FREESWITCH, QualityMethod.MEASURED])
 def test_good_mos_with_heavy_packet_loss_is_left_out(method):
     """The call is recorded all the same."""
     average = SourceQualityReading(4_300, 40_000, 2_000, 600_000, None)

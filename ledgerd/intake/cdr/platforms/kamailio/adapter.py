@@ -18,6 +18,7 @@ A valid CDR is read in a single pass. Any other is read again by ``kamailio_tole
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -80,6 +81,7 @@ from ledgerd.intake.cdr.platforms.outgoing_attempts import (
     lost_call_error,
 )
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import read_relayed_audio
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import method_of_options
 from ledgerd.intake.cdr.redundant_figures import compare_durations
 
@@ -302,6 +304,7 @@ def _make_call(
         is_mistyped=is_mistyped,
         lrn=read_lrn(values, text),
         post_dial_ms=parse_delay_ms(text(POST_DIAL_FIELD)),
+        relayed=read_relayed_audio(partial(_integer, values), method) if "last_rtp_a" in values else None,
         caller_post_dial_ms=parse_delay_ms(text(CALLER_POST_DIAL_FIELD)),
     )
     return as_attempt(call, _integer(values, ATTEMPT_FIELD, ATTEMPTS_MAX))

@@ -13,8 +13,8 @@ from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import FIELDS, Field
 from ledgerd.intake.cdr.platforms.kamailio.tolerant import BY_PARAMETER
 from ledgerd.intake.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, LOST_FIELD
 
-EXTRA_FIELDS_MAX: Final = 128 - len(FIELDS) - 1
-"""FIELDS_MAX in ``flat_json.h`` is 128. The check on arrival needs one for ATTEMPT_FIELD."""
+EXTRA_FIELDS_MAX: Final = 144 - len(FIELDS) - 1
+"""FIELDS_MAX in ``flat_json.h`` is 144. The check on arrival needs one for ATTEMPT_FIELD."""
 
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}", re.ASCII)
 _RESERVED: Final = frozenset(

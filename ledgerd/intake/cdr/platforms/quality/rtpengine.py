@@ -27,6 +27,8 @@ from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, U32_MAX, Adapter, Doc
 from ledgerd.intake.cdr.platforms.fields import Fields, decode_fields
 from ledgerd.intake.cdr.platforms.parsed_calls import (
     PartRole,
+    RelayedAudio,
+    RelayedSide,
     SourceCall,
     SourcePart,
     SourceQuality,
@@ -38,6 +40,8 @@ NAME: Final = "rtpengine"
 
 SIDES_MAX: Final = 64
 """The most sides (tags) of a call. A conference with more is not a call between two parties."""
+NEGATIVE_LOSS_MIN: Final = 2**23
+"""A phone that received duplicates reports a negative loss, which rtpengine shows as a number of at least this."""
 UNITS: Final = (100, 1, 1000, 10_000)
 """rtpengine's units of MOS, round trip, jitter and loss, in the units of ``SourceQualityReading``."""
 
@@ -59,6 +63,7 @@ class _CallSide:
     octets: int | None
     """The payload octets, without RTP headers; None if unknown."""
     heard: SourceQuality | None
+    relayed: RelayedSide
 
 
 def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePart:
@@ -92,6 +97,12 @@ def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePar
     else:
         measured = _qualities(caller.heard if caller else None, callee.heard if callee else None)
         call = _make_call(call_id, raw, caller, callee)
+        if caller and callee:
+            # An answer about one dialog leaves out the other branches, but the caller is still subscribed to them.
+            is_forked = len(sides) > 2 or any(len(member.members("subscriptions")) > 1 for _, member in members)
+            call.relayed = RelayedAudio(
+                caller=caller.relayed, callee=callee.relayed, method=method, is_forked=is_forked
+            )
     qualities = tuple(
         replace(quality, samples=min(quality.samples or 0, U32_MAX), method=method) for quality in measured
     )
@@ -142,13 +153,12 @@ def _read_side(name: str, fields: Fields, by_ssrc: Fields, created_s: int | None
     ssrcs: dict[int, Fields] = {}
     codec, packets = "", 0
     octets: int | None = 0
-    for media in fields.members("medias"):
-        if media.text("type") not in {"", "audio"}:
-            continue
+    audio = [media for media in fields.members("medias") if media.text("type") in {"", "audio"}]
+    for media in audio:
         codec = codec or media.text("codec").partition("/")[0]
         entries = media.members("ingress SSRCs")
         for stream in media.members("streams"):
-            if "RTP" not in _stream_flags(stream):
+            if "RTP" not in _flags(stream):
                 continue
             entries += [*stream.members("ingress SSRCs"), stream]
             stats = stream.member("stats")
@@ -160,9 +170,38 @@ def _read_side(name: str, fields: Fields, by_ssrc: Fields, created_s: int | None
             ssrc = entry.optional_number("SSRC", U32_MAX)
             if ssrc is not None:
                 ssrcs.setdefault(ssrc, entry)
-    found = [_read_heard_quality(_figures_of_ssrc(by_ssrc, ssrc) or entry, created_s) for ssrc, entry in ssrcs.items()]
+    sources = [_figures_of_ssrc(by_ssrc, ssrc) or entry for ssrc, entry in ssrcs.items()]
+    heard = _merge_ssrcs([_read_heard_quality(source, created_s) for source in sources])
+    relayed = (
+        _read_relayed_side(audio[0], sources, has_reports=heard is not None) if audio else RelayedSide(is_held=True)
+    )
+    reports = (heard.samples or 0) if heard and "rtcp-mux" in _flags(audio[0]) else 0
+    if packets > reports:
+        # RTCP that shares the port of RTP also shares its counter.
+        packets -= reports
     tag = "" if name.startswith("<untagged ") else fields.text("tag") or name
-    return _CallSide(tag, fields.text("label"), codec, packets, octets, _merge_ssrcs(found))
+    return _CallSide(tag, fields.text("label"), codec, packets, octets, heard, relayed)
+
+
+def _read_relayed_side(audio: Fields, sources: Sequence[Fields], *, has_reports: bool) -> RelayedSide:
+    """Return the state of a side's first audio line, as docs/kamailio/ledger.cfg reads it. sources: its SSRCs."""
+    losses = [source.value("cumulative loss") for source in sources]
+    lost = max((loss for loss in losses if isinstance(loss, int) and 0 <= loss < NEGATIVE_LOSS_MIN), default=0)
+    streams = audio.members("streams")
+    if not streams:
+        return RelayedSide(lost=lost, is_held=True)
+    flags = _flags(audio)
+    last_rtp_s = streams[0].optional_number("last packet", U32_MAX)
+    last_rtcp_s = None
+    rtcp_stats = streams[1].member("stats") if len(streams) > 1 else None
+    if "rtcp-mux" in flags and has_reports:
+        last_rtcp_s = last_rtp_s
+    elif rtcp_stats is not None and rtcp_stats.optional_number("packets", OCTETS_MAX):
+        last_rtcp_s = streams[1].optional_number("last packet", U32_MAX)
+    endpoint = streams[0].member("advertised endpoint")
+    has_address = endpoint is not None and bool(endpoint.text("address").strip("0.:"))
+    is_two_way = "send" in flags and "recv" in flags and has_address
+    return RelayedSide(lost=lost, last_rtp_s=last_rtp_s, last_rtcp_s=last_rtcp_s, is_held=not is_two_way)
 
 
 def _figures_of_ssrc(by_ssrc: Fields, ssrc: int) -> Fields | None:
@@ -173,8 +212,8 @@ def _figures_of_ssrc(by_ssrc: Fields, ssrc: int) -> Fields | None:
     return Fields(found, f"SSRC[{by_ssrc.names().index(str(ssrc))}]", by_ssrc.notes)
 
 
-def _stream_flags(stream: Fields) -> list[object]:
-    flags = stream.value("flags")
+def _flags(fields: Fields) -> list[object]:
+    flags = fields.value("flags")
     return flags if isinstance(flags, list) else []
 
 

@@ -17,12 +17,11 @@ from ledger.models.rtpengine13_mos import FALLING_LOSS_PPM_MAX, FULLBAND_CLOCK_H
 from ledger.models.tables import Codec
 from ledgerd.intake.cdr.platforms.codec_names import PACKET_US_DEFAULT, find_codecs
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import PERCENT_PPM, correct_relay_qualities
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS, likely_formulas
 
 GOOD_MILLI: Final = 4_000
 """From this MOS on, delay and jitter do not need to be located."""
-PERCENT_PPM: Final = 10_000
-"""rtpengine rounds loss down to whole percents. If so little cannot be located, it counts on both sides."""
 EDGE_PACKETS: Final = 5
 """By how much a stream without loss may differ from the talk time."""
 LATE_START_US: Final = 1_000_000
@@ -57,7 +56,8 @@ def find_side_gains(call: SourceCall, ringing_ms: int | None) -> SideGains | Non
     if call.outgoing is not None and call.outgoing.qualities:
         return _AS_RECORDED
     by_caller = by_callee = None
-    for quality in call.qualities:
+    qualities = correct_relay_qualities(call)
+    for quality in qualities:
         if quality.observer is _CALLER:
             by_caller = quality
         elif quality.observer is _CALLEE:
@@ -69,11 +69,12 @@ def find_side_gains(call: SourceCall, ringing_ms: int | None) -> SideGains | Non
         return _AS_RECORDED
     if by_caller.method not in METHODS or by_callee.method not in METHODS or not call.answer_ms:
         return None
-    return _rate_sides(call, by_caller, by_callee, ringing_ms)
+    call_milli = min(qualities, key=rank_worst_first).average.mos_milli
+    return _rate_sides(call, by_caller, by_callee, ringing_ms=ringing_ms, call_milli=call_milli)
 
 
 def _rate_sides(
-    call: SourceCall, by_caller: SourceQuality, by_callee: SourceQuality, ringing_ms: int | None
+    call: SourceCall, by_caller: SourceQuality, by_callee: SourceQuality, *, ringing_ms: int | None, call_milli: int
 ) -> SideGains | None:
     """Return the gains of an impaired call, by the formula with which rtpengine rated it."""
     backward, forward, codec = by_caller.average, by_callee.average, _codec_of(call)
@@ -100,7 +101,6 @@ def _rate_sides(
         # A mean of several MOS differs from the MOS of the mean figures, so the reported one is kept where it applies.
         return heard.mos_milli if own == whole else own
 
-    call_milli = min(call.qualities, key=rank_worst_first).average.mos_milli
     incoming = min(rate_path(forward, to_callee.before_relay, "a"), rate_path(backward, to_caller.after_relay, "a"))
     outgoing = min(rate_path(forward, to_callee.after_relay, "b"), rate_path(backward, to_caller.before_relay, "b"))
     return SideGains(max(incoming - call_milli, 0), max(outgoing - call_milli, 0))
@@ -149,6 +149,7 @@ def _locate_loss(loss_ppm: int | None, arrived: int | None, sent: _Sent) -> _Los
     """
     if not loss_ppm:
         return None if loss_ppm is None else _Loss(0, 0)
+    # rtpengine rounds loss down to whole percents. If so little cannot be located, it counts on both sides.
     unlocated = _Loss(loss_ppm, loss_ppm) if loss_ppm <= PERCENT_PPM else None
     lost = sent.talking * loss_ppm // PPM
     if not arrived or lost < 3 * EDGE_PACKETS:

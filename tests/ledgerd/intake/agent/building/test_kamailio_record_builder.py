@@ -29,6 +29,7 @@ from ledgerd.intake.vault.keyed_hashes import KeyedHashes
 from tests.ledgerd.intake.agent.agent_kit import GENESIS, MEMBER, SECRET, cdr
 from tests.ledgerd.intake.agent.building.builder_kit import PROFILES, RULES, made, makers
 from tests.ledgerd.intake.agent.building.kit import same_salts
+from tests.ledgerd.intake.cdr.platforms.quality.relay_states import FINE, OLD, kamailio_cdr, random_side
 from tests.ledgerd.intake.cdr.platforms.quality.relayed_calls import mos_milli_at, relayed_cdr
 
 sys.path.insert(0, str(Path(__file__).parents[5] / "scripts"))
@@ -225,6 +226,22 @@ def test_fast_path_records_the_worse_direction_and_the_leg_of_the_route(monkeypa
     assert outcomes == careful.build_all(frames, now_ms)
     for record, (*losses, leg) in zip(read_records([one.data for one in outcomes]), cases, strict=True):
         assert (record.quality.mean.mos_milli, record.leg) == (mos_milli_at(max(losses)), leg or Leg.ORIGINATING)
+
+
+def test_fast_path_matches_python_on_any_state_of_the_relay(monkeypatch: pytest.MonkeyPatch) -> None:
+    chance = Random(2)
+    states = [(FINE, FINE), *((random_side(chance), random_side(chance)) for _ in range(1_000))]
+    documents = [json.dumps(kamailio_cdr(sides, OLD, 60, is_forked=chance.random() < 0.1)).encode() for sides in states]
+    quick, careful = makers(PROFILES[0], monkeypatch)
+    drafts = drafted(PROFILES[0], documents)
+    assert drafts[0] is not None
+    assert 200 < drafts.count(None) < 800
+    # Only these are posted, because the builder stops trying C if most CDRs are unusual.
+    usual = [document for document, draft in zip(documents, drafts, strict=True) if draft is not None]
+    records = made(quick, usual, time_of(documents))
+    assert records == made(careful, usual, time_of(documents))
+    assert all(isinstance(record, BuiltRecord) for record in records)
+    assert quick.is_mostly_ordinary
 
 
 @pytest.mark.slow

@@ -84,12 +84,11 @@ def test_best_reading_with_a_mos_inflated_by_heavy_loss_is_not_recorded():
     """The formula of rtpengine 13 turns around at 15 %: 4.5 for half of the packets lost is no rating."""
     found = heard(RATES[NEW], (61_000, 9_000, 80_000), best=(42_000, 2_000, 500_000))
     assert found.highest.mos_milli == 4_500
-    quality, (warning,) = quality_of(found)
-    assert quality is None
-    assert "29 % loss" in warning
+    quality, warnings = quality_of(found)
+    assert (quality.mean.loss_ppm, quality.best, quality.mean.mos_milli, warnings) == (290_000, None, 1_500, [])
     # Of a whole call it was a short moment.
     quality, warnings = quality_of(replace(found, average=replace(found.average, loss_ppm=100_000)))
-    assert (quality.method, quality.best, quality.mean.mos_milli, warnings) == (NEW, None, 3_600, [])
+    assert (quality.method, quality.best, quality.mean.mos_milli, warnings) == (NEW, None, 2_600, [])
 
 
 FIGURES = st.tuples(

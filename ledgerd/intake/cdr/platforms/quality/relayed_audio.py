@@ -1,0 +1,239 @@
+"""Corrects rtpengine's MOS by what else the relay knows. One rule serves Kamailio, OpenSIPS and its own answers.
+
+rtpengine's MOS is a mean over the RTCP reports that arrived, so it misses the times without reports. Therefore:
+
+- A direction is rated by its cumulative loss, where that is worse than the relay's MOS.
+- Outside hold and forks, a direction is dead if its sender sent no RTP at all, or stopped both RTP and RTCP 15 s before
+  the end, while the other side went on. The time for which it was dead counts as loss.
+- Above 15 % loss, where the formula of rtpengine 13 rises again, the MOS falls in a straight line instead.
+
+The method stays that of the source, because averages are by method. ``cdr/_usual_records.c`` leaves each CDR to this
+module that the rule may change. No I/O, only integers.
+
+Source: docs/reference/quality.md, "Calls through rtpengine".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from ledger.cdr import AudioBand, Observer, QualityMethod
+from ledger.models.quality_rating import PPM
+from ledger.models.rtpengine13_mos import FALLING_LOSS_PPM_MAX, FULLBAND_CLOCK_HZ, MOS_MILLI_MIN, STEP_MILLI
+from ledger.rules.record_flags import RATABLE_MS
+from ledgerd.intake.cdr.platforms.base import U32_MAX
+from ledgerd.intake.cdr.platforms.codec_names import find_codecs
+from ledgerd.intake.cdr.platforms.parsed_calls import (
+    RelayedAudio,
+    RelayedSide,
+    SourceCall,
+    SourceQuality,
+    SourceQualityReading,
+)
+from ledgerd.intake.cdr.platforms.quality.implausible_figures import remove_implausible
+from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS, Formula, likely_formulas
+
+DEAD_S: Final = 15
+"""Three of RTCP's usual intervals. A phone that is merely silent still sends reports."""
+PACKETS_MIN: Final = 250
+"""Five seconds of audio. Among fewer packets, two or three lost ones would make a bad call."""
+PACKET_MS_MIN: Final = 10
+"""A cumulative loss of more than a packet in so many milliseconds is a jump in the sequence numbers."""
+WORST_LOSS_PPM: Final = 400_000
+"""The loss at which the falling MOS reaches 1.0. The formula of rtpengine 10 does so at about 35 %."""
+PERCENT_PPM: Final = 10_000
+
+RELAYED_SIDE_FIELDS: Final = {"cumulative_loss": U32_MAX, "last_rtp": U32_MAX, "last_rtcp": U32_MAX, "on_hold": 1}
+"""The fields that both ledger.cfg files write for each side, with ``_a`` or ``_b``, and their largest values."""
+FORKED_FIELD: Final = "media_forked"
+
+_NO_FIGURES: Final = SourceQualityReading(0, 0, 0, 0)
+
+
+def read_relayed_audio(read_number: Callable[[str, int], int | None], method: QualityMethod) -> RelayedAudio:
+    """Return what a proxy's CDR states about the relay. read_number: returns a field, given its name and maximum."""
+
+    def read_side(suffix: str) -> RelayedSide:
+        lost, last_rtp_s, last_rtcp_s, on_hold = (
+            read_number(name + suffix, most) for name, most in RELAYED_SIDE_FIELDS.items()
+        )
+        # If the flag is unknown, silence proves nothing.
+        return RelayedSide(lost=lost, last_rtp_s=last_rtp_s, last_rtcp_s=last_rtcp_s, is_held=on_hold != 0)
+
+    is_forked = bool(read_number(FORKED_FIELD, 1))
+    return RelayedAudio(caller=read_side("_a"), callee=read_side("_b"), method=method, is_forked=is_forked)
+
+
+class _Direction(NamedTuple):
+    """The audio that one side, the observer, should have heard."""
+
+    observer: Observer
+    listener: RelayedSide
+    sender: RelayedSide
+    listener_packets: int | None
+    sender_packets: int | None
+
+
+class _Missed(NamedTuple):
+    """What a direction lacks."""
+
+    observer: Observer
+    lost_ppm: int
+    dead_ms: int
+
+
+def correct_relay_qualities(call: SourceCall) -> Sequence[SourceQuality]:
+    """Return the qualities of a call, with those of rtpengine corrected by the rule."""
+    missed = _find_missed_audio(call)
+    has_heavy_loss = any(map(_has_heavy_loss, call.qualities))
+    if not missed and not has_heavy_loss:
+        return call.qualities
+    formula = _find_formula(call)
+    qualities = list(call.qualities)
+    if formula.method is QualityMethod.RTPENGINE_13 and formula.band is AudioBand.NARROWBAND:
+        qualities = [
+            _undo_rise(quality, formula, call) if _has_heavy_loss(quality) else quality for quality in qualities
+        ]
+    # A phone's or probe's own figures for a direction are more exact than the relay's.
+    measured_elsewhere = {quality.observer for quality in qualities if quality.method not in METHODS}
+    missed = [direction for direction in missed if direction.observer not in measured_elsewhere]
+    return _apply_missed_audio(qualities, missed, formula, call) if missed else qualities
+
+
+def _has_heavy_loss(quality: SourceQuality) -> bool:
+    readings = (quality.average, quality.lowest, quality.highest)
+    return quality.method in METHODS and any(
+        reading is not None and FALLING_LOSS_PPM_MAX < (reading.loss_ppm or 0) <= PPM for reading in readings
+    )
+
+
+def _find_formula(call: SourceCall) -> Formula:
+    methods = [quality.method for quality in call.qualities if quality.method in METHODS]
+    named = methods[0] if methods or call.relayed is None else call.relayed.method
+    is_fullband = any(codec.clock_hz == FULLBAND_CLOCK_HZ for codec in find_codecs(call.codec))
+    return likely_formulas(call.qualities, named, fullband=is_fullband)[0]
+
+
+def _find_missed_audio(call: SourceCall) -> list[_Missed]:
+    """Return the directions that are dead, or have a cumulative loss of at least 1 %."""
+    relayed = call.relayed
+    talk_ms = call.end_ms - call.answer_ms
+    if relayed is None or not call.answer_ms or talk_ms < RATABLE_MS:
+        return []
+    must_flow = not (relayed.is_forked or relayed.caller.is_held or relayed.callee.is_held)
+    missed = []
+    for direction in (
+        _Direction(Observer.CALLER, relayed.caller, relayed.callee, call.caller_packets, call.callee_packets),
+        _Direction(Observer.CALLEE, relayed.callee, relayed.caller, call.callee_packets, call.caller_packets),
+    ):
+        lost_ppm = _cumulative_loss_ppm(direction, call.end_ms - call.setup_ms)
+        dead_ms = _dead_ms(direction, talk_ms) if must_flow else 0
+        if lost_ppm or dead_ms:
+            missed.append(_Missed(direction.observer, lost_ppm, dead_ms))
+    return missed
+
+
+def _cumulative_loss_ppm(direction: _Direction, duration_ms: int) -> int:
+    """Return the share of packets that the listener missed, rounded down to whole percents as rtpengine does.
+
+    Packets that were lost beyond the relay are counted twice in the total, which errs in the call's favour.
+    """
+    lost = direction.listener.lost or 0
+    total = lost + (direction.sender_packets or 0)
+    if not direction.sender_packets or total < PACKETS_MIN or lost > duration_ms // PACKET_MS_MIN:
+        return 0
+    return 100 * lost // total * PERCENT_PPM
+
+
+def _dead_ms(direction: _Direction, talk_ms: int) -> int:
+    """Return for how long a direction was dead at the end of the call; 0 if it was not.
+
+    The end is the listener's last packet, so that only the relay's clock is used. If nothing came from the listener
+    either, the audio may have bypassed the relay.
+    """
+    sender = direction.sender
+    listener_rtp_s = direction.listener.last_rtp_s if direction.listener_packets else None
+    end_s = max(listener_rtp_s or 0, direction.listener.last_rtcp_s or 0)
+    if not sender.last_rtp_s or direction.sender_packets is None:
+        return 0
+    silent_ms = 1000 * (end_s - sender.last_rtp_s)
+    if not direction.sender_packets:
+        # The time is that of the sender's last offer or answer, which may have ended a hold a moment ago.
+        return talk_ms if silent_ms >= RATABLE_MS else 0
+    # A phone that never sends RTCP cannot be told from a muted one.
+    has_stopped = sender.last_rtcp_s is not None and end_s - max(sender.last_rtp_s, sender.last_rtcp_s) >= DEAD_S
+    return min(silent_ms, talk_ms) if has_stopped else 0
+
+
+def _apply_missed_audio(
+    qualities: list[SourceQuality], missed: Sequence[_Missed], formula: Formula, call: SourceCall
+) -> list[SourceQuality]:
+    """Return ``qualities`` with the worse direction rated by what it missed, if that makes the call worse.
+
+    The better direction keeps the relay's figures. Between two reports, rtpengine adds the gaps in a side's own stream
+    to its cumulative loss, so a small count there may belong to the worse direction.
+    """
+    reported = {quality.observer: quality for quality in qualities if quality.average.mos_milli}
+    relay_milli = min((quality.average.mos_milli for quality in reported.values()), default=0)
+    talk_ms = call.end_ms - call.answer_ms
+    candidates = []
+    for direction in missed:
+        known = reported.get(direction.observer) or reported.get(Observer.BOTH)
+        if known is None or known.method not in METHODS:
+            known = SourceQuality(direction.observer, 0, _NO_FIGURES, method=formula.method)
+        own_loss_ppm = min(known.average.loss_ppm or 0, PPM) if known.observer is direction.observer else 0
+        if direction.dead_ms or direction.lost_ppm > own_loss_ppm:
+            heard_ppm = (PPM - max(direction.lost_ppm, own_loss_ppm)) * (talk_ms - direction.dead_ms) // talk_ms
+            rated = _rate_by_loss(replace(known, observer=direction.observer), PPM - heard_ppm, formula, call)
+            if direction.dead_ms or rated.average.mos_milli < relay_milli:
+                candidates.append(rated)
+    if not candidates:
+        return qualities
+    worst = min(candidates, key=lambda quality: (quality.average.mos_milli, -(quality.average.loss_ppm or 0)))
+    if [quality.average.loss_ppm for quality in candidates] == [PPM, PPM]:
+        worst = replace(worst, observer=Observer.BOTH)
+    outdated = {worst.observer, Observer.BOTH}
+    others = [quality for quality in qualities if quality.method not in METHODS or quality.observer not in outdated]
+    corrected = [worst, *others]
+    dead_ms = max(direction.dead_ms for direction in missed)
+    # The rules accept a reading with 100 % loss only from the formula that rates it 1.0.
+    if not dead_ms or formula.method is not QualityMethod.RTPENGINE_10:
+        return corrected
+    dead_air = SourceQualityReading(MOS_MILLI_MIN, 0, 0, PPM, call.end_ms - call.setup_ms - dead_ms)
+    return [replace(quality, lowest=dead_air) if quality.method in METHODS else quality for quality in corrected]
+
+
+def _undo_rise(quality: SourceQuality, formula: Formula, call: SourceCall) -> SourceQuality:
+    """Return a quality of rtpengine 13 whose reports had heavy loss, rated by its mean loss if that is worse."""
+    loss_ppm = quality.average.loss_ppm
+    if not quality.average.mos_milli or loss_ppm is None or loss_ppm > PPM:
+        return quality
+    return _rate_by_loss(quality, loss_ppm, formula, call)
+
+
+def _rate_by_loss(quality: SourceQuality, loss_ppm: int, formula: Formula, call: SourceCall) -> SourceQuality:
+    """Return a quality with this mean loss, and with the MOS for it unless the relay's is worse."""
+    mean = remove_implausible(quality, call.end_ms - call.setup_ms, []).average
+    mos_milli = _falling_mos_milli(formula, mean.rtt_us or 0, mean.jitter_us or 0, loss_ppm)
+    mos_milli = min(mos_milli, mean.mos_milli or mos_milli)
+    lowest = quality.lowest
+    highest = quality.highest
+    # The rules require that the mean is between the worst and the best reading.
+    if lowest is not None and lowest.mos_milli > mos_milli:
+        lowest = None
+    if formula.method is QualityMethod.RTPENGINE_13 and highest and (highest.loss_ppm or 0) > FALLING_LOSS_PPM_MAX:
+        highest = None
+    average = replace(quality.average, mos_milli=mos_milli, loss_ppm=loss_ppm)
+    return replace(quality, average=average, lowest=lowest, highest=highest)
+
+
+def _falling_mos_milli(formula: Formula, rtt_us: int, jitter_us: int, loss_ppm: int) -> int:
+    """Return the formula's MOS; for rtpengine 13 above 15 % loss, one on a straight line from there down to 1.0."""
+    if formula.method is QualityMethod.RTPENGINE_10 or loss_ppm <= FALLING_LOSS_PPM_MAX:
+        return formula.rate(rtt_us, jitter_us, loss_ppm)
+    above_worst_milli = formula.rate(rtt_us, jitter_us, FALLING_LOSS_PPM_MAX) - MOS_MILLI_MIN
+    left_milli = above_worst_milli * max(WORST_LOSS_PPM - loss_ppm, 0) // (WORST_LOSS_PPM - FALLING_LOSS_PPM_MAX)
+    return MOS_MILLI_MIN + left_milli // STEP_MILLI * STEP_MILLI
