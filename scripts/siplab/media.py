@@ -30,11 +30,12 @@ def ntp_now() -> int:
 class Reception:
     """What a receiver knows of the stream it hears, by RFC 3550 section 6.4.1 and appendix A.
 
-    drop_every: every n-th packet counts as lost; 0 for none.
+    drop_every: every n-th packet counts as lost; 0 for none. clock_hz: the rate of the stream's timestamps.
     """
 
-    def __init__(self, drop_every: int = 0) -> None:
+    def __init__(self, drop_every: int = 0, clock_hz: int = CLOCK_HZ) -> None:
         self.drop_every = drop_every
+        self.clock_hz = clock_hz
         self.ssrc: int | None = None
         self.first_seq = 0
         self.last_seq = 0
@@ -53,13 +54,13 @@ class Reception:
         seq, stamp, ssrc = struct.unpack("!HII", packet[2:12])
         if self.ssrc is None:
             self.ssrc, self.first_seq, self.last_seq = ssrc, seq, seq
-            self.last_transit = now_s * CLOCK_HZ - stamp
+            self.last_transit = now_s * self.clock_hz - stamp
         # Extended by what the 16-bit counter moved; the lab's calls never reorder by more than half its range.
         self.last_seq += (seq - self.last_seq + 0x8000) % 0x10000 - 0x8000
         if self.drop_every and seq % self.drop_every == 0:
             return
         self.received += 1
-        transit = now_s * CLOCK_HZ - stamp
+        transit = now_s * self.clock_hz - stamp
         self.jitter += (abs(transit - self.last_transit) - self.jitter) / 16
         self.last_transit = transit
 

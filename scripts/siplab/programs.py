@@ -10,7 +10,7 @@ import shutil
 import signal
 import socket
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import cycle, islice
 from pathlib import Path
 
@@ -160,13 +160,19 @@ class Program:
 
 
 async def start_rtpengine(
-    folder: Path, host: str = LOOPBACK, silence_s: int = 60, delete_delay_s: int = 0, *, hep_port: int = 0
+    folder: Path,
+    host: str = LOOPBACK,
+    silence_s: int = 60,
+    delete_delay_s: int = 0,
+    *,
+    hep_port: int = 0,
+    options: Sequence[str] = (),
 ) -> tuple[Program, int]:
     """Start rtpengine in user space; return it and its control port.
 
     host: the address that receives media. silence_s: rtpengine ends a call after so many seconds without packets.
     delete_delay_s: it keeps an ended call this long; its own default is 30, but the lab has few ports.
-    hep_port: if set, copies of RTCP reports go to this port on loopback.
+    hep_port: if set, copies of RTCP reports go to this port on loopback. options: further arguments.
     """
     control, media = free_udp_port(), free_udp_range()
     arguments = ["--foreground", "--log-stderr", "--log-level=5", "--table=-1", f"--interface={host}"]
@@ -174,7 +180,7 @@ async def start_rtpengine(
     arguments += [f"--port-min={media}", f"--port-max={media + PORT_SPAN - 1}"]
     arguments += ["--config-file=none", "--num-threads=2", f"--delete-delay={delete_delay_s}", f"--timeout={silence_s}"]
     arguments += [f"--homer={LOOPBACK}:{hep_port}"] if hep_port else []
-    started = await Program.start("rtpengine", arguments, folder / "rtpengine.log")
+    started = await Program.start("rtpengine", [*arguments, *options], folder / "rtpengine.log")
     return started, control
 
 

@@ -53,6 +53,7 @@ CI_TESTS = (
     "tests/integration/legs/test_true_health.py",
     # Kamailio.
     "tests/integration/sip/test_existing_proxy.py",
+    "tests/integration/sip/test_heard_quality.py::test_each_way_records_what_the_phones_heard[1]",
     "tests/integration/sip/test_wholesale.py",
     # Money.
     "tests/integration/service/test_billed_once.py",

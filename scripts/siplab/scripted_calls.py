@@ -1,0 +1,198 @@
+"""Calls between two phones that follow a script, so that what each side heard is known."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from siplab.places import Place
+from siplab.scripted_audio import CODECS, COMFORT_NOISE, VIDEO, AudioScript, Codec, ScriptedAudio, Span
+from siplab.sip import Dialog, Endpoint, Message, new_branch, reply, sdp_address, uri_of
+
+CALLER = "+442079460101"
+CALLEE = "+12125550199"
+RINGBACK_S = 2
+NO_ADDRESS = "0.0.0.0"  # noqa: S104 - only in session descriptions
+_ANSWERING_MODES = {"sendonly": "recvonly", "inactive": "inactive"}
+
+
+@dataclass(frozen=True)
+class CallScript:
+    """One call to make."""
+
+    caller: AudioScript = AudioScript()  # noqa: RUF009 - frozen
+    callee: AudioScript = AudioScript()  # noqa: RUF009
+    codec: Codec = CODECS[0]
+    """The answer chooses it from an offer that prefers another."""
+    talk_s: float = 22
+    report_s: float = 2.5
+    """The interval of RTCP reports."""
+    is_muxed: bool = False
+    """RTCP uses the port of RTP."""
+    is_late_offer: bool = False
+    is_forked: bool = False
+    """Another phone, which does not answer, first sends ringback."""
+    video: str = ""
+    """The position of a video line: ``first``, ``second``, or ``declined`` for a first one that is refused."""
+    hold: Span | None = None
+    """When the caller holds the call."""
+    hold_mode: str = "sendonly"
+    """``sendonly`` with music, ``inactive``, or ``0.0.0.0`` for music and the address that older phones use."""
+    fax_s: float | None = None
+    """When the call changes to T.38."""
+    is_ended_by_callee: bool = False
+
+
+class HeardCall(NamedTuple):
+    """What the phones counted."""
+
+    call_id: str
+    caller_missed_percent: float
+    callee_missed_percent: float
+
+
+class _Phone(Endpoint):
+    """One side of one call."""
+
+    def __init__(self, proxy: tuple[str, int], place: Place, script: CallScript, own: AudioScript, stack: ExitStack):
+        super().__init__(proxy, place)
+        self.script = script
+        options = {"report_s": script.report_s, "is_muxed": script.is_muxed}
+        self.audio = stack.enter_context(closing(ScriptedAudio(place, script.codec, own, **options)))
+        self.video = stack.enter_context(closing(ScriptedAudio(place, VIDEO, AudioScript(), **options)))
+        self.tag = f"{secrets.token_hex(16)}.lab"
+        self._requests: asyncio.Queue[Message] = asyncio.Queue()
+        self._seen: set[str] = set()
+        self._version = 0
+
+    def handle_request(self, request: Message, _addr: tuple[str, int]) -> None:
+        if request.one("CSeq") not in self._seen:
+            self._seen.add(request.one("CSeq"))
+            self._requests.put_nowait(request)
+
+    async def next_request(self) -> Message:
+        async with asyncio.timeout(20):
+            return await self._requests.get()
+
+    def respond(self, request: Message, status: int, body: str = "", tag: str = "") -> None:
+        self.send(reply(request, status, "Status", tag=tag or self.tag, body=body, contact=self.contact))
+
+    def describe(self, *, is_offer: bool, mode: str = "sendrecv") -> str:
+        """Return its session description."""
+        script = self.script
+        preferred = [CODECS[CODECS.index(script.codec) - 1]] if is_offer else []
+        codecs = [*preferred, script.codec]
+        types = " ".join(str(codec.payload_type) for codec in codecs)
+        shared = ["a=sendrecv" if mode == NO_ADDRESS else f"a={mode}", *(["a=rtcp-mux"] if script.is_muxed else [])]
+        audio = [f"m=audio {self.audio.port} RTP/AVP {types} {COMFORT_NOISE}", *(codec.rtpmap for codec in codecs)]
+        video_port = 0 if script.video == "declined" and not is_offer else self.video.port
+        video = [f"m=video {video_port} RTP/AVP {VIDEO.payload_type}", VIDEO.rtpmap, *shared]
+        if mode == "fax":
+            media = [f"m=image {self.audio.port} udptl t38", "a=T38FaxVersion:0"]
+        elif script.video == "second":
+            media = [*audio, *shared, *video]
+        else:
+            media = [*(video if script.video else []), *audio, *shared]
+        self._version += 1
+        address = mode if mode == NO_ADDRESS else self.host
+        session = ["v=0", f"o=- 1 {self._version} IN IP4 {self.host}", "s=-", f"c=IN IP4 {address}", "t=0 0"]
+        return "\r\n".join([*session, *media, ""])
+
+    def aim_at(self, description: str) -> None:
+        """Send media to where the other side's session description wants it."""
+        session, *media = re.split(r"(?m)^(?=m=)", description)
+        # An address in the audio's own section takes precedence.
+        self.audio.peer = sdp_address(next(section for section in media if section.startswith("m=audio")) + session)
+        if video := re.search(r"^m=video (\d+)", description, re.MULTILINE):
+            self.video.peer = (self.audio.peer[0], int(video[1]))
+
+    async def play(self) -> None:
+        streams = [self.audio, self.video] if self.script.video in {"first", "second"} else [self.audio]
+        await asyncio.gather(*(stream.play(self.script.talk_s) for stream in streams))
+
+
+async def place_call(proxy: tuple[str, int], places: tuple[Place, Place], script: CallScript) -> HeardCall:
+    """Make a call through a proxy that routes by the Request-URI. places: those of the caller and the callee."""
+    with ExitStack() as stack:
+        caller = _Phone(proxy, places[0], script, script.caller, stack)
+        callee = _Phone(proxy, places[1], script, script.callee, stack)
+        for phone in (caller, callee):
+            await phone.open()
+            stack.callback(phone.close)
+        near, far = await _connect(caller, callee, stack)
+        await asyncio.gather(caller.play(), callee.play(), _change_media(caller, callee, near))
+        ending, other, dialog = (callee, caller, far) if script.is_ended_by_callee else (caller, callee, near)
+        hanging_up = asyncio.create_task(ending.bye(dialog))
+        other.respond(await other.next_request(), 200)
+        await hanging_up
+        return HeardCall(near.call_id, _missed_percent(caller, callee), _missed_percent(callee, caller))
+
+
+def _missed_percent(listener: _Phone, speaker: _Phone) -> float:
+    listener.audio.read(listener.script.talk_s)
+    return max(0, 100 - 100 * listener.audio.received / speaker.audio.sent)
+
+
+async def _connect(caller: _Phone, callee: _Phone, stack: ExitStack) -> tuple[Dialog, Dialog]:
+    """Set the call up, and return the dialog of each side."""
+    is_late = caller.script.is_late_offer
+    target = f"sip:{CALLEE}@{callee.host}:{callee.port}"
+    call_id = f"{secrets.token_hex(8)}@lab.test"
+    near = Dialog(call_id, f"<sip:{CALLER}@lab.test>;tag={caller.tag}", f"<sip:{CALLEE}@lab.test>", target, [])
+    branch = new_branch()
+    offer = "" if is_late else caller.describe(is_offer=True)
+    inviting = asyncio.create_task(caller.final(caller.request("INVITE", near, branch, offer), branch))
+    invite = await callee.next_request()
+    if caller.script.is_forked:
+        other = _Phone(callee.proxy, callee.place, caller.script, AudioScript(), stack)
+        callee.respond(invite, 183, other.describe(is_offer=False), tag=other.tag)
+        other.aim_at(invite.body)
+        await other.audio.play(RINGBACK_S)
+        caller.audio.read(0)
+        caller.audio.received = 0
+    callee.respond(invite, 200, callee.describe(is_offer=is_late))
+    answer = await inviting
+    near.remote = answer.one("To")
+    near.target = uri_of(answer.one("Contact"))
+    near.routes = answer.all("Record-Route")[::-1]
+    caller.send(caller.request("ACK", near, new_branch(), caller.describe(is_offer=False) if is_late else ""))
+    ack = await callee.next_request()
+    caller.aim_at(answer.body)
+    callee.aim_at(ack.body or invite.body)
+    return near, Dialog(call_id, near.remote, near.local, uri_of(invite.one("Contact")), invite.all("Record-Route"))
+
+
+async def _change_media(caller: _Phone, callee: _Phone, dialog: Dialog) -> None:
+    """Send the re-INVITEs of the script."""
+    script = caller.script
+    changes = [] if script.fax_s is None else [(script.fax_s, "fax")]
+    if script.hold:
+        changes += [(script.hold.start_s, script.hold_mode), (script.hold.end_s, "sendrecv")]
+    loop = asyncio.get_running_loop()
+    started_s = loop.time()
+    for at_s, mode in changes:
+        if at_s >= script.talk_s:
+            return
+        await asyncio.sleep(started_s + at_s - loop.time())
+        callee.audio.is_held = True
+        caller.audio.is_held = True
+        dialog.cseq += 1
+        branch = new_branch()
+        request = caller.request("INVITE", dialog, branch, caller.describe(is_offer=False, mode=mode))
+        inviting = asyncio.create_task(caller.final(request, branch))
+        offer = await callee.next_request()
+        answering_mode = "fax" if mode == "fax" else _ANSWERING_MODES.get(mode, "sendrecv")
+        callee.respond(offer, 200, callee.describe(is_offer=False, mode=answering_mode))
+        answer = await inviting
+        caller.send(caller.request("ACK", dialog, new_branch()))
+        await callee.next_request()
+        if mode not in {"inactive", "fax"}:
+            caller.aim_at(answer.body)
+            caller.audio.is_held = False
+        if mode == "sendrecv":
+            callee.aim_at(offer.body)
+            callee.audio.is_held = False

@@ -1,0 +1,149 @@
+"""Generates calls of known quality, and judges their records."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import re
+import secrets
+import subprocess
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from ledger.cdr import CallRecord, QualityMethod
+from ledger.models.tables import CODECS as CODEC_ROWS
+from ledgerd.cli.agent.cdr_trial import ConvertedCall, TrialResult
+from tests.integration.proxy_kit import Place
+
+# isort: split
+from siplab.programs import program
+from siplab.scripted_audio import CODECS, AudioScript, Span
+from siplab.scripted_calls import CallScript, HeardCall, place_call
+
+FAIR_MILLI = 3_600
+GOOD_PERCENT_MAX = 1
+BAD_PERCENT_MIN = 12
+CALL_GAP_S = 0.1
+
+
+def generate_calls(seed: int) -> dict[str, CallScript]:
+    """Return a call of each kind, by name. The seed draws the codec, the affected side, the losses and the times."""
+    chance = random.Random(seed)
+    talk_s = 22 if seed == 1 else chance.choice((30, 40))
+    report_s = 2.5 if seed == 1 else chance.choice((2.5, 5))
+
+    def call(one: AudioScript | None = None, other: AudioScript | None = None, **options: object) -> CallScript:
+        sides = [one or AudioScript(), other or AudioScript()]
+        chance.shuffle(sides)
+        drawn = CallScript(
+            *sides,
+            codec=chance.choice(CODECS),
+            talk_s=talk_s,
+            report_s=report_s,
+            is_muxed=chance.random() < 0.25,
+            is_ended_by_callee=chance.random() < 0.5,
+        )
+        return replace(drawn, **options)
+
+    def loss(*percents: float) -> AudioScript:
+        return AudioScript(**{chance.choice(("loss_before_percent", "loss_after_percent")): chance.choice(percents)})
+
+    def any_loss() -> AudioScript:
+        return loss(0.5, 14, 20)
+
+    early_s = chance.uniform(4, 5)
+    late_s = 0.8 * talk_s
+    slight = loss(0.5, 1)
+    return {
+        "clean": call(),
+        "slight loss": call(slight, slight),
+        "loss before the relay": call(AudioScript(loss_before_percent=chance.choice((12.5, 15, 25)))),
+        "loss after the relay": call(AudioScript(loss_after_percent=chance.choice((12.5, 15, 25)))),
+        "heavy loss": call(loss(30, 40, 60)),
+        "outage": call(AudioScript(outage=Span(early_s, early_s + talk_s / 3))),
+        "audio stops": call(AudioScript(outage=Span(early_s))),
+        "one-way audio": call(AudioScript(loss_before_percent=100), is_muxed=False),
+        "new source": call(AudioScript(new_source_s=late_s)),
+        "loss, then a new listener": call(
+            AudioScript(loss_after_percent=25, lossy=Span(0, late_s), new_source_s=late_s)
+        ),
+        "loss, then a new speaker": call(
+            AudioScript(loss_before_percent=25, lossy=Span(0, late_s), new_source_s=late_s)
+        ),
+        "hold and resume": call(hold=Span(early_s, talk_s / 2), hold_mode=chance.choice(("sendonly", "inactive"))),
+        "ends on hold": call(hold=Span(early_s + 1.5), hold_mode="sendonly"),
+        "ends on hold by address": call(hold=Span(early_s + 1.5), hold_mode="0.0.0.0"),
+        "silence suppression": call(AudioScript(suppresses_silence=True), AudioScript(suppresses_silence=True)),
+        "mute or voicemail": call(AudioScript(silent=Span(early_s + 1.5))),
+        "fax": call(fax_s=early_s + 1.5, codec=CODECS[0]),
+        "fork": call(is_forked=True),
+        "fork with loss": call(loss(14, 20), is_forked=True),
+        "video first": call(any_loss(), video="first"),
+        "video second": call(any_loss(), video="second"),
+        "video declined": call(any_loss(), video="declined"),
+        "late offer": call(any_loss(), is_late_offer=True),
+    }
+
+
+def own_places() -> tuple[Place, Place]:
+    """Return loopback addresses for callers and callees, which no other test uses."""
+    network = f"127.{100 + secrets.randbelow(100)}.{secrets.randbelow(256)}"
+    return Place(f"{network}.1"), Place(f"{network}.2")
+
+
+async def place_calls(
+    proxy: tuple[str, int], places: tuple[Place, Place], scripts: Mapping[str, CallScript]
+) -> dict[str, HeardCall]:
+    """Make all calls at about the same time."""
+
+    async def place_later(index: int, script: CallScript) -> HeardCall:
+        await asyncio.sleep(index * CALL_GAP_S)
+        return await place_call(proxy, places, script)
+
+    heard = await asyncio.gather(*(place_later(index, script) for index, script in enumerate(scripts.values())))
+    return dict(zip(scripts, heard, strict=True))
+
+
+def rtpengine_release() -> tuple[int, int]:
+    version = subprocess.run([program("rtpengine"), "--version"], capture_output=True, text=True, check=False)
+    major, minor = re.search(r"(\d+)\.(\d+)", version.stdout + version.stderr).groups()
+    return int(major), int(minor)
+
+
+def records_by_call_id(results: Iterable[TrialResult]) -> dict[str, CallRecord]:
+    return {result.private["call_id"]: result.record for result in results if isinstance(result, ConvertedCall)}
+
+
+def find_faults(
+    records: Mapping[str, CallRecord], scripts: Mapping[str, CallScript], heard: Mapping[str, HeardCall]
+) -> dict[str, str]:
+    """Return what is wrong with each call's record, by the name of the call."""
+    faults = {name: _find_fault(records.get(heard[name].call_id), scripts[name], heard[name]) for name in scripts}
+    return {name: fault for name, fault in faults.items() if fault}
+
+
+def without_relay_limits(faults: Mapping[str, str]) -> dict[str, str]:
+    """Leave out the manual's limit for ledger.cfg: rtpengine 10 has no reports after another branch's early media."""
+    may_lack_mos = {"fork", "fork with loss"} if rtpengine_release() < (11, 0) else set()
+    return {name: fault for name, fault in faults.items() if not (name in may_lack_mos and fault.startswith("no MOS"))}
+
+
+def relay_method() -> QualityMethod:
+    return QualityMethod.RTPENGINE_13 if rtpengine_release() >= (13, 1) else QualityMethod.RTPENGINE_10
+
+
+def _find_fault(record: CallRecord | None, script: CallScript, heard: HeardCall) -> str:
+    """Return what is wrong with a call's record; empty if nothing is."""
+    if record is None:
+        return "no record"
+    codec = CODEC_ROWS[record.codec].name
+    if not codec.upper().startswith(script.codec.name.upper()):
+        return f"codec {codec} instead of {script.codec.name}"
+    missed_percent = max(heard.caller_missed_percent, heard.callee_missed_percent)
+    assert not GOOD_PERCENT_MAX < round(missed_percent, 1) < BAD_PERCENT_MIN, (script, heard)
+    if record.quality is None:
+        return f"no MOS for {missed_percent:.1f} % loss"
+    mos_milli = record.quality.mean.mos_milli
+    if (mos_milli < FAIR_MILLI) != (missed_percent >= BAD_PERCENT_MIN):
+        return f"MOS {mos_milli / 1000} for {missed_percent:.1f} % loss"
+    return ""
