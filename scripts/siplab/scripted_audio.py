@@ -28,7 +28,8 @@ OPUS_SILENT_TICKS = 20
 TALK_SPURT_S = 3
 """With silence suppression, a phone talks for so long, and then pauses for as long."""
 
-_ports = itertools.cycle(range(40_000, 60_000, 2))
+_ports = itertools.cycle(range(10_000, 32_000, 2))
+"""Below those that the kernel hands out by itself."""
 
 
 class Codec(NamedTuple):

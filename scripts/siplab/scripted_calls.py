@@ -15,6 +15,7 @@ from siplab.sip import Dialog, Endpoint, Message, new_branch, reply, sdp_address
 
 CALLER = "+442079460101"
 CALLEE = "+12125550199"
+RINGING_S = 0.5
 RINGBACK_S = 2
 NO_ADDRESS = "0.0.0.0"  # noqa: S104 - only in session descriptions
 _ANSWERING_MODES = {"sendonly": "recvonly", "inactive": "inactive"}
@@ -154,6 +155,8 @@ async def _connect(caller: _Phone, callee: _Phone, stack: ExitStack) -> tuple[Di
         await other.audio.play(RINGBACK_S)
         caller.audio.read(0)
         caller.audio.received = 0
+    callee.respond(invite, 180)
+    await asyncio.sleep(RINGING_S)
     callee.respond(invite, 200, callee.describe(is_offer=is_late))
     answer = await inviting
     near.remote = answer.one("To")

@@ -24,6 +24,8 @@ FAIR_MILLI = 3_600
 GOOD_PERCENT_MAX = 1
 BAD_PERCENT_MIN = 12
 CALL_GAP_S = 0.1
+MUTE_S_MAX = 25
+"""By HEP and in captures, an unannounced silence of over 30 s is dead air."""
 
 
 def generate_calls(seed: int) -> dict[str, CallScript]:
@@ -52,6 +54,8 @@ def generate_calls(seed: int) -> dict[str, CallScript]:
         return loss(0.5, 14, 20)
 
     early_s = chance.uniform(4, 5)
+    # rtpengine has a MOS only after two reports from each side.
+    reported_s = 2.6 * report_s
     late_s = 0.8 * talk_s
     slight = loss(0.5, 1)
     return {
@@ -70,12 +74,16 @@ def generate_calls(seed: int) -> dict[str, CallScript]:
         "loss, then a new speaker": call(
             AudioScript(loss_before_percent=25, lossy=Span(0, late_s), new_source_s=late_s)
         ),
+        "loss, then two new sources": call(
+            AudioScript(loss_after_percent=25, lossy=Span(0, late_s), new_source_s=late_s),
+            AudioScript(new_source_s=late_s),
+        ),
         "hold and resume": call(hold=Span(early_s, talk_s / 2), hold_mode=chance.choice(("sendonly", "inactive"))),
-        "ends on hold": call(hold=Span(early_s + 1.5), hold_mode="sendonly"),
-        "ends on hold by address": call(hold=Span(early_s + 1.5), hold_mode="0.0.0.0"),
+        "ends on hold": call(hold=Span(reported_s), hold_mode="sendonly"),
+        "ends on hold by address": call(hold=Span(reported_s), hold_mode="0.0.0.0"),
         "silence suppression": call(AudioScript(suppresses_silence=True), AudioScript(suppresses_silence=True)),
-        "mute or voicemail": call(AudioScript(silent=Span(early_s + 1.5))),
-        "fax": call(fax_s=early_s + 1.5, codec=CODECS[0]),
+        "mute or voicemail": call(AudioScript(silent=Span(max(reported_s, talk_s - MUTE_S_MAX)))),
+        "fax": call(fax_s=reported_s, codec=CODECS[0]),
         "fork": call(is_forked=True),
         "fork with loss": call(loss(14, 20), is_forked=True),
         "video first": call(any_loss(), video="first"),

@@ -89,6 +89,12 @@ def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePar
     named = [(name, tags.value(name), f"tags[{index}]") for index, name in enumerate(tags.names())]
     members = [(name, Fields(value, where, fields.notes)) for name, value, where in named if isinstance(value, dict)]
     sides = [_read_side(name, member, by_ssrc, created_s) for name, member in members]
+    # An answer about one dialog leaves out the other branches, but the caller is still subscribed to them.
+    is_forked = len(sides) > 2 or any(len(member.members("subscriptions")) > 1 for _, member in members)
+    if sides and not is_forked and (earlier := _find_earlier_ssrcs([member for _, member in members], by_ssrc)):
+        # They belong to the side that has changed its SSRC, so its latest one has fewer reports.
+        index = min(range(len(sides)), key=lambda index: _count_reports(sides[index].heard))
+        sides[index] = _read_side(*members[index], by_ssrc, created_s, earlier)
     caller, callee, known = _find_caller_and_callee(sides)
     if not known:
         heard = _merge_ssrcs([side.heard for side in sides])
@@ -98,8 +104,6 @@ def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePar
         measured = _qualities(caller.heard if caller else None, callee.heard if callee else None)
         call = _make_call(call_id, raw, caller, callee)
         if caller and callee:
-            # An answer about one dialog leaves out the other branches, but the caller is still subscribed to them.
-            is_forked = len(sides) > 2 or any(len(member.members("subscriptions")) > 1 for _, member in members)
             call.relayed = RelayedAudio(
                 caller=caller.relayed, callee=callee.relayed, method=method, is_forked=is_forked
             )
@@ -148,8 +152,32 @@ def _find_caller_and_callee(sides: Sequence[_CallSide]) -> tuple[_CallSide | Non
     return None, None, False
 
 
-def _read_side(name: str, fields: Fields, by_ssrc: Fields, created_s: int | None) -> _CallSide:
-    """Return one side of the call, with its audio streams combined; video streams are ignored."""
+def _find_earlier_ssrcs(sides: Sequence[Fields], by_ssrc: Fields) -> list[Fields]:
+    """Return the figures of the SSRCs that no side names, because rtpengine before mr12.4 names only the latest.
+
+    With video, they may belong to another stream, so there are none.
+    """
+    medias = [media for side in sides for media in side.members("medias")]
+    streams = [stream for media in medias for stream in media.members("streams")]
+    has_lists = any("ingress SSRCs" in part.names() for part in (*medias, *streams))
+    if has_lists or any(media.value("type") == "video" for media in medias):
+        return []
+    latest = {str(stream.value("SSRC")) for stream in streams if "RTP" in _flags(stream)}
+    earlier = (by_ssrc.value(ssrc) for ssrc in by_ssrc.names() if ssrc not in latest)
+    return [Fields(figures, "SSRC", by_ssrc.notes) for figures in earlier if isinstance(figures, dict)]
+
+
+def _count_reports(heard: SourceQuality | None) -> int:
+    return (heard.samples or 0) if heard else 0
+
+
+def _read_side(
+    name: str, fields: Fields, by_ssrc: Fields, created_s: int | None, earlier: Sequence[Fields] = ()
+) -> _CallSide:
+    """Return one side of the call, with its audio streams combined; video streams are ignored.
+
+    earlier: the figures of its SSRCs that the answer does not attribute to it.
+    """
     ssrcs: dict[int, Fields] = {}
     codec, packets = "", 0
     octets: int | None = 0
@@ -171,11 +199,12 @@ def _read_side(name: str, fields: Fields, by_ssrc: Fields, created_s: int | None
             if ssrc is not None:
                 ssrcs.setdefault(ssrc, entry)
     sources = [_figures_of_ssrc(by_ssrc, ssrc) or entry for ssrc, entry in ssrcs.items()]
+    sources += earlier
     heard = _merge_ssrcs([_read_heard_quality(source, created_s) for source in sources])
     relayed = (
         _read_relayed_side(audio[0], sources, has_reports=heard is not None) if audio else RelayedSide(is_held=True)
     )
-    reports = (heard.samples or 0) if heard and "rtcp-mux" in _flags(audio[0]) else 0
+    reports = _count_reports(heard) if audio and "rtcp-mux" in _flags(audio[0]) else 0
     if packets > reports:
         # RTCP that shares the port of RTP also shares its counter.
         packets -= reports

@@ -74,6 +74,14 @@ def test_response_with_rtcp_is_parsed_into_quality_and_counters():
     assert json.loads(part.raw) == {**SAMPLE, "call-id": "c"}
 
 
+def test_reports_of_an_ssrc_that_was_replaced_stay_with_its_side():
+    """rtpengine 10 names only the latest SSRC of each side, which may have no reports yet."""
+    for tag in SAMPLE["tags"]:
+        answer = changed(f"tags/{tag}/medias/0/streams/0/SSRC", 7)
+        answer["tags"][tag]["medias"][0]["streams"][1]["SSRC"] = 7
+        assert parsed(answer).qualities == parsed(SAMPLE).qualities
+
+
 def test_response_without_rtcp_has_counters_but_no_quality():
     """No reports, no quality; the counters are there all the same."""
     part = parsed(NO_RTCP)
