@@ -231,7 +231,8 @@ def _read_reports(
     # If the caller's stream was not captured, all reports are the callee's.
     caller_ssrc = max(to_callee, key=lambda track: track.received).stream.key[2] if to_callee else None
     fields = Fields({"reports": reports, "caller_ssrc": caller_ssrc})
-    return {figures.observer: figures for figures in read_reports(fields, Observer.CALLEE)}
+    caller_ssrcs = {track.stream.key[2] for track in to_callee}
+    return {figures.observer: figures for figures in read_reports(fields, Observer.CALLEE, caller_ssrcs)}
 
 
 def _with_report(heard: Heard, report: RtcpQuality | None, tracks: Sequence[Track]) -> Heard:
@@ -241,6 +242,6 @@ def _with_report(heard: Heard, report: RtcpQuality | None, tracks: Sequence[Trac
     lost = report.packets * report.loss_ppm // PPM
     if not tracks:
         return Heard(heard.observer, report.packets, lost, jitter_us=report.jitter_us, reports=report.reports)
-    # A receiver also counts a jump of the sequence numbers, or an outage, as loss.
-    is_comparable = len(tracks) == 1 and not heard.dead_ms
+    # A receiver also counts a jump of the sequence numbers, or an outage, as loss. It counts each SSRC separately.
+    is_comparable = len(tracks) == len({track.stream.key[2] for track in tracks}) and not heard.dead_ms
     return heard._replace(lost=lost) if is_comparable and heard.lost < lost < heard.expected else heard

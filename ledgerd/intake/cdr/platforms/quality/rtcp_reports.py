@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import base64
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -76,11 +76,12 @@ class RtcpQuality(NamedTuple):
     loss_ppm: int
 
 
-def read_reports(fields: Fields, observer: Observer) -> list[RtcpQuality]:
+def read_reports(fields: Fields, observer: Observer, caller_ssrcs: Collection[int] = ()) -> list[RtcpQuality]:
     """Return the quality that each side heard, by the reports in the field ``reports``.
 
     If the document does not say whose stream is whose, there is one result for both sides. observer: the side that sent
-    the reports. It is only used if all reports are from one side.
+    the reports. It is only used if all reports are from one side. caller_ssrcs: those that the caller used besides
+    the field ``caller_ssrc``.
     """
     # A relay may have forwarded the same report on both sides.
     reports = list(dict.fromkeys(_parse_reports(fields)))
@@ -99,7 +100,7 @@ def read_reports(fields: Fields, observer: Observer) -> list[RtcpQuality]:
     for ssrc, blocks in heard.items():
         side = observer if len(heard) == 1 else Observer.BOTH
         if caller is not None:
-            side = Observer.CALLER if ssrc == caller else Observer.CALLEE
+            side = Observer.CALLER if ssrc == caller or ssrc in caller_ssrcs else Observer.CALLEE
         sides.setdefault(side, []).extend(blocks)
     trips = list(_round_trips(reports))
     rtt_us = divide_half_up(sum(trips) * _PPM, len(trips) << 16) if trips else None
