@@ -24,6 +24,8 @@ FAIR_MILLI = 3_600
 GOOD_PERCENT_MAX = 1
 BAD_PERCENT_MIN = 12
 CALL_GAP_S = 0.1
+STOPS_WITH_RTCP = "audio stops, but RTCP continues"
+ONE_WAY_BEYOND_RELAY = "one-way audio beyond the relay"
 MUTE_S_MAX = 25
 """By HEP and in captures, an unannounced silence of over 30 s is dead air."""
 
@@ -90,6 +92,8 @@ def generate_calls(seed: int) -> dict[str, CallScript]:
         "video second": call(any_loss(), video="second"),
         "video declined": call(any_loss(), video="declined"),
         "late offer": call(any_loss(), is_late_offer=True),
+        STOPS_WITH_RTCP: call(AudioScript(loss_before_percent=100, lossy=Span(early_s))),
+        ONE_WAY_BEYOND_RELAY: call(AudioScript(loss_after_percent=100)),
     }
 
 
@@ -131,7 +135,9 @@ def find_faults(
 
 
 def without_relay_limits(faults: Mapping[str, str]) -> dict[str, str]:
-    """Leave out the manual's limit for ledger.cfg: rtpengine 10 has no reports after another branch's early media."""
+    """Leave out the faults in docs/reference/quality.md, "Limits of the relay"."""
+    unseen = {STOPS_WITH_RTCP, ONE_WAY_BEYOND_RELAY}
+    faults = {name: fault for name, fault in faults.items() if not (name in unseen and "MOS" in fault)}
     may_lack_mos = {"fork", "fork with loss"} if rtpengine_release() < (11, 0) else set()
     return {name: fault for name, fault in faults.items() if not (name in may_lack_mos and fault.startswith("no MOS"))}
 

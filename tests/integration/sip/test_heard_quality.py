@@ -30,6 +30,7 @@ from tests import waiting
 from tests.integration.opensips_kit import OpenSips, modules
 from tests.integration.proxy_kit import NEEDS_PROGRAMS, Place
 from tests.integration.sip.heard_calls_kit import (
+    ONE_WAY_BEYOND_RELAY,
     find_faults,
     generate_calls,
     own_places,
@@ -116,6 +117,8 @@ async def test_each_way_records_what_the_phones_heard(seed: int, tmp_path: Path)
         }
     faults = {way: find_faults(records, scripts, heard) for way, records in ways.items()}
     faults["ledger.cfg"] = without_relay_limits(faults["ledger.cfg"])
+    # docs/connect/captures.md, "Limits": a listener that receives nothing reports no loss.
+    faults["capture"].pop(ONE_WAY_BEYOND_RELAY, None)
     assert faults == {"ledger.cfg": {}, "HEP": {}, "capture": {}}, faults
     assert {record.quality.method for record in ways["ledger.cfg"].values() if record.quality} == {method}
     assert re.findall(r".*ERROR.*", (tmp_path / "kamailio.log").read_text()) == []
