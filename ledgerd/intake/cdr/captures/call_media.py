@@ -28,6 +28,7 @@ from ledgerd.intake.cdr.platforms.quality.heard_audio import Heard
 from ledgerd.intake.cdr.platforms.quality.rtcp_reports import RtcpQuality, read_reports
 from ledgerd.intake.sip.calls import Call, Doubt, Side
 from ledgerd.intake.sip.hangups import LONG_SILENCE_MS, SILENT_MEDIA_MS
+from ledgerd.intake.sip.receptions import SENDER_REPORT
 from ledgerd.intake.sip.timeline import DEAD_AIR_MS, EDGE_MS, FOREVER_MS, SUPPRESSED_MS_MAX, Span, Talk, total_ms
 
 SPEECH_OCTETS_MIN: Final = 10
@@ -79,7 +80,8 @@ def make_captured_cdr(call: Call, streams: RtpStreams, faxes: FaxFlows) -> bytes
         (Observer.CALLER, to_caller, "a", "b"),
         (Observer.CALLEE, to_callee, "b", "a"),
     ):
-        heard = _with_report(_measure(observer, tracks, talk, codecs, call.setup_ms), reported.get(observer), tracks)
+        due = _without_final_mute(talk, tracks, streams)
+        heard = _with_report(_measure(observer, tracks, due, codecs, call.setup_ms), reported.get(observer), tracks)
         if heard.expected or heard.dead_ms:
             fields[f"rtp_{listener}"] = format_figures(heard._replace(rtt_us=rtt_us))
         # Telephone events may be sent alongside the audio, and would then exceed what the codec can send.
@@ -252,6 +254,24 @@ def _bit_rate(octets: int, packet_us: int, codec: str) -> int:
     return 8_000_000 * (octets - header) // packet_us
 
 
+def _without_final_mute(talk: Talk, tracks: Sequence[Track], streams: RtpStreams) -> Talk:
+    """Return the talk time of a direction, less a silence at the end that its sender confirms, as a voicemail does.
+
+    A sender that pauses repeats its packet count, or changes to receiver reports (RFC 3550, 6.4).
+    """
+    if not tracks:
+        return talk
+    track = max(tracks, key=lambda track: track.slices[-1].last_us)
+    last_ms = track.slices[-1].last_us // 1000
+    # A capture at a relay has each report twice. Its first 16 bytes include the time of a sender report.
+    reports = {report[:16]: report for report in streams.reports_of(track.stream)}.values()
+    counts = [report[20:24] if report[1] == SENDER_REPORT else None for report in reports]
+    has_paused = len(counts) > 1 and any(counts) and counts[-1] in {None, counts[-2]}
+    if not has_paused or talk.end_ms - last_ms > SUPPRESSED_MS_MAX:
+        return talk
+    return talk._replace(pauses=(*talk.pauses, (last_ms, talk.end_ms)))
+
+
 def _read_reports(
     streams: RtpStreams, to_caller: Sequence[Track], to_callee: Sequence[Track]
 ) -> dict[Observer, RtcpQuality]:
@@ -262,7 +282,8 @@ def _read_reports(
     # If the caller's stream was not captured, all reports are the callee's.
     caller_ssrc = max(to_callee, key=lambda track: track.received).stream.key[2] if to_callee else None
     fields = Fields({"reports": reports, "caller_ssrc": caller_ssrc})
-    return {figures.observer: figures for figures in read_reports(fields, Observer.CALLEE)}
+    caller_ssrcs = {track.stream.key[2] for track in to_callee}
+    return {figures.observer: figures for figures in read_reports(fields, Observer.CALLEE, caller_ssrcs)}
 
 
 def _with_report(heard: Heard, report: RtcpQuality | None, tracks: Sequence[Track]) -> Heard:
@@ -272,6 +293,6 @@ def _with_report(heard: Heard, report: RtcpQuality | None, tracks: Sequence[Trac
     lost = report.packets * report.loss_ppm // PPM
     if not tracks:
         return Heard(heard.observer, report.packets, lost, jitter_us=report.jitter_us, reports=report.reports)
-    # A receiver also counts a jump of the sequence numbers, or an outage, as loss.
-    is_comparable = len(tracks) == 1 and not heard.dead_ms
+    # A receiver also counts a jump of the sequence numbers, or an outage, as loss. It counts each SSRC separately.
+    is_comparable = len(tracks) == len({track.stream.key[2] for track in tracks}) and not heard.dead_ms
     return heard._replace(lost=lost) if is_comparable and heard.lost < lost < heard.expected else heard
