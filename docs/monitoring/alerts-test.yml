@@ -303,6 +303,20 @@ tests:
           - labels: '{alertname="LedgerSlotsMissed", instance="ill"}'
             value: 1
 
+  # LedgerElectionWouldHalt: a minute; a producer's restart is none
+  - interval: 30s
+    input_series:
+      - series: 'ledgerd_election_would_halt{job="ledgerd",instance="ill"}'
+        values: "1x10"
+      - series: 'ledgerd_election_would_halt{job="ledgerd",instance="well"}'
+        values: "0 0 0 1 0x6"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 2m
+        exp_samples:
+          - labels: '{alertname="LedgerElectionWouldHalt", instance="ill"}'
+            value: 1
+
   # LedgerSetChangeStuck: half an hour; a change that completes is none
   - interval: 1m
     input_series:

@@ -73,6 +73,16 @@ groups:
           description: "Fix NTP and leave the node running. It stops sealing blocks if the skew exceeds half a slot. See docs/operate/runbook.md, The clock is wrong."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-clock-is-wrong"
 
+      - alert: LedgerElectionWouldHalt
+        expr: ledgerd_election_would_halt == 1
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "The next election would halt the chain, according to {{ $labels.instance }}"
+          description: "Too few producers of the next voting set are up. Run ledgerctl doctor to find them, and start them or undo the change before the election. See docs/operate/runbook.md, The next election would halt the chain."
+          runbook_url: "https://wiki.example/ledgerd/runbook#the-next-election-would-halt-the-chain"
+
       - alert: LedgerFaultProven
         expr: increase(ledgerd_faults_proven_total[10m]) > 0
         labels:

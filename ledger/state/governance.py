@@ -221,7 +221,7 @@ def _propose(state: State, member_id: str, proposal: Proposal, tx_id: bytes, tim
             actual=own,
         )
     # [IGNORE] It can be carried out as things stand
-    _carry_out(state, proposal, height)
+    carry_out(state, proposal, height)
     return _count_approvals(state, tx_id, ProposalEntry(member_id, proposal, [member_id]), height)
 
 
@@ -251,10 +251,11 @@ def _count_approvals(state: State, proposal_id: bytes, entry: ProposalEntry, hei
     approved = sum(state.members[name].weight for name in entry.approvals if name in state.members)
     if 3 * approved < 2 * total:
         return state.changed({("proposal", proposal_id): entry})
-    return _carry_out(state.changed({("proposal", proposal_id): None}), entry.proposal, height)
+    return carry_out(state.changed({("proposal", proposal_id): None}), entry.proposal, height)
 
 
-def _carry_out(state: State, proposal: Proposal, height: int) -> State:
+def carry_out(state: State, proposal: Proposal, height: int) -> State:
+    """Return the state after a proposal is adopted. Raises UnusableTransaction if it does not fit the state."""
     match proposal.action:
         case ProposalAction.ADMIT:
             return _admit(state, proposal, height)

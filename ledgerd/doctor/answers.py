@@ -89,6 +89,9 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     oldest_call_age_ms: int | None = None
     """None from releases up to 1.4."""
     unrecordable_records: int = 0
+    election_waits_for: tuple[str, ...] = ()
+    is_key_refused: bool = False
+    submit_key_problem: str = ""
     head_ahead_ms: int = 0
     sole_relay: str = ""
     has_second_node: bool = False
@@ -244,6 +247,11 @@ class NodeAnswers:
     def name(self) -> str:
         """Return the node's member and address."""
         return f"{self.status.member_id or 'no member'} {self.url}"
+
+    @property
+    def is_outsider(self) -> bool:
+        """Return whether the node awaits admission, or its key is no longer valid."""
+        return self.status.is_key_refused or self.status.sync.state == "joining"
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ Source: docs/operate/runbook.md, "Run the doctor".
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from consensus.engine import STALL_SLOTS
@@ -64,8 +65,14 @@ def findings_of_chain(answers: Answers) -> Iterator[Finding]:
     if best is None:
         return
     yield from _check_identity(answers, best)
+    # A node that no peer accepts has an outdated chain, and can tell nothing about the producers.
+    answers = replace(answers, nodes=[node for node in answers.nodes if not node.is_outsider])
+    best = answers.highest_node
+    if best is None:
+        return
     yield _check_finality(answers, best)
     yield from _check_votes(answers, best)
+    yield from _check_halt(best)
     yield from _check_next_election(best)
     yield from _check_slots(best)
     yield from _check_versions(answers)
@@ -187,6 +194,22 @@ def _check_tolerance(sole_relay: str, *, voters: int, tolerated: int) -> Finding
             "votes", "chain", what, "Ask at least one more member to set the endpoint option, and to open that port"
         )
     return good("votes", "chain", f"{what}; the chain tolerates {format_count(tolerated, 'failure')}")
+
+
+def _check_halt(best: NodeAnswers) -> Iterator[Finding]:
+    """Yield a finding if the next election would choose a voting set of which too few producers are up."""
+    if not best.status.election_waits_for:
+        return
+    when = "at the next election"
+    if best.producers is not None:
+        when += f", in {duration_text(max(0, best.producers.next_epoch_ms - best.status.now_ms))}"
+    what = f"the chain will halt {when}: the new voting set has no quorum without "
+    what += ", ".join(best.status.election_waits_for)
+    todo = (
+        "Start these producers, or undo the change before then. See docs/operate/runbook.md, "
+        "The next election would halt the chain"
+    )
+    yield bad("votes", "chain", what, todo)
 
 
 def _check_next_election(best: NodeAnswers) -> Iterator[Finding]:

@@ -8,9 +8,14 @@ from typing import Final
 from ledgerd.doctor.answers import Answers
 from ledgerd.doctor.findings import Finding, bad, warn
 from ledgerd.doctor.node_findings import CONNECTION_ADVICE
+from ledgerd.node.core.monitoring.node_status import KEY_REFUSED
 
 CONSEQUENCES: Final = frozenset({"sync", "finality", "votes", "slots", "peers"})
 """The checks that fail without a connection, and then blame another node or the network."""
+ASK_ABOUT_THE_KEY: Final = (
+    "Ask another member to run ledgerctl key list. If you were removed, stop the node; if the key was replaced, start "
+    "it with the new one. If the key is active, the peers are still catching up"
+)
 STOP_THE_COPY: Final = (
     "Stop the copy now, and resend any CDRs that it received. Two nodes with one key can get you ejected"
 )
@@ -21,6 +26,7 @@ def with_known_causes(findings: list[Finding], answers: Answers) -> list[Finding
     if copied := [node for node in answers.nodes if node.status.has_second_node]:
         causes = [bad("peers", node.name, "a second node uses this node's key", STOP_THE_COPY) for node in copied]
         return causes + [finding for finding in findings if finding.check not in CONSEQUENCES]
+    findings = _with_refused_keys(findings, answers)
     members = sorted({member for node in answers.nodes for member in node.status.copied_peers})
     causes = [
         warn("peers", member, f"a second node uses the node key of {member}", f"Ask {member} to stop the copy now")
@@ -29,6 +35,13 @@ def with_known_causes(findings: list[Finding], answers: Answers) -> list[Finding
     # Anyone can connect with another genesis, so that matters only to a node that lacks a peer.
     foreign = {node.name: node.status.foreign_peers for node in answers.nodes}
     return causes + [_with_foreign_peers(finding, foreign.get(finding.about, ())) for finding in findings]
+
+
+def _with_refused_keys(findings: list[Finding], answers: Answers) -> list[Finding]:
+    refused = [node.name for node in answers.nodes if node.status.is_key_refused]
+    consequences = CONSEQUENCES | {"signing"}
+    others = [finding for finding in findings if finding.about not in refused or finding.check not in consequences]
+    return [bad("sync", name, KEY_REFUSED, ASK_ABOUT_THE_KEY) for name in refused] + others
 
 
 def _with_foreign_peers(finding: Finding, addresses: tuple[str, ...]) -> Finding:

@@ -125,6 +125,12 @@ def check_call_age(about: str, age_ms: int, goal: str) -> Finding:
 
 
 def _check_delivery(node: NodeAnswers) -> Iterator[Finding]:
+    if problem := node.status.submit_key_problem:
+        is_in_step = node.status.sync.state == "in-step"
+        todo = "Restart the node with an active submit key (see ledgerctl key list)"
+        if not is_in_step:
+            todo = "If the key is newer than the node's last block, this clears once the node has caught up"
+        yield (bad if is_in_step else warn)("delivery", node.name, f"CDRs are refused: {problem}", todo)
     if node.status.oldest_call_age_ms is not None:
         yield check_call_age(node.name, node.status.oldest_call_age_ms, "final")
     if count := node.status.unrecordable_records:

@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from ledger.crypto import key_id_of
+from ledger.genesis import Role
 from ledger.rules.written_rule_compiler import HAS_SINCE
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.remote.rule_words import VERDICT_WORDS
 
+ROLE_WORDS: Final = {Role.NODE: "node", Role.SUBMIT: "submit", Role.GOVERN: "governance"}
 EARLIER_RELEASES_STOP: Final = "nodes, agents and verifiers of release 1.4 or earlier will stop"
 """The consequence of moving a chain to protocol version HAS_SINCE."""
 
@@ -30,6 +33,16 @@ def describe_proposal(proposal: dict[str, Any]) -> str:
     if action == "seats":
         return f"set the number of seats to {proposal['seats']}"
     return f"{action} {member}"
+
+
+def describe_keys(proposal: dict[str, Any]) -> list[str]:
+    """Return a line for each key that a proposal admits, with what its .pub file has and the key's ID."""
+    lines = []
+    for key in proposal["keys"]:
+        roles = " and ".join(name for role, name in ROLE_WORDS.items() if key["roles"] & role)
+        key_id = key_id_of(bytes.fromhex(key["public_key"])).hex()
+        lines.append(f"{roles} key {key['public_key']} (ID {key_id})")
+    return lines
 
 
 def describe_changes(decision: dict[str, Any], in_force: dict[str, Any]) -> list[str]:

@@ -64,15 +64,7 @@ class TransactionSubmitter:
 
     def get(self, path: str) -> Any:
         """Return the JSON at ``path`` from the first node that answers. Raises ApiFault."""
-        fault: ApiFault | None = None
-        for client in self.clients:
-            try:
-                return client.get(path)
-            except ApiFault as error:
-                if error.status and error.status < 500:
-                    raise
-                fault = fault or error
-        raise fault or ConfigError("a node URL is required", where="--node")
+        return get_from_any(self.clients, path)
 
     @property
     def chain_id(self) -> bytes:
@@ -137,6 +129,19 @@ class TransactionSubmitter:
     def wait_until_final(self, client: Client, transaction: Transaction, *, timeout_s: float) -> TransactionProgress:
         """Wait until a transaction's state can no longer change, or the time limit is reached; return its progress."""
         return wait_until_final(client, tx_id_of(transaction.envelope).hex(), timeout_s=timeout_s)
+
+
+def get_from_any(clients: Sequence[Client], path: str) -> Any:
+    """Return the JSON at ``path`` from the first node that answers. Raises ApiFault."""
+    fault: ApiFault | None = None
+    for client in clients:
+        try:
+            return client.get(path)
+        except ApiFault as error:
+            if error.status and error.status < 500:
+                raise
+            fault = fault or error
+    raise fault or ConfigError("a node URL is required", where="--node")
 
 
 def submit_to_any(clients: Sequence[Client], raw: bytes) -> Client:

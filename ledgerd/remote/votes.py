@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from ledgerd.base.schemas.governance import OpenVote
-from ledgerd.remote.decision_text import describe_changes, describe_proposal
+from ledgerd.remote.decision_text import describe_changes, describe_keys, describe_proposal
 from ledgerd.remote.quorum import describe_missing_approvals
 from ledgerd.remote.rule_words import rule_consequences, rule_in_words
 
@@ -47,7 +47,7 @@ def _proposal_vote(entry: dict[str, Any], entries: Sequence[dict[str, Any]], wei
         vote_id=entry["proposal_id"],
         kind="proposal",
         changes=[describe_proposal(proposal)],
-        explanation=[],
+        explanation=describe_keys(proposal),
         proposer=entry["proposer"],
         approved_by=entry["approvals"],
         weight=entry["weight"],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from typing import Any
 
 from consensus.voting_set_proof import VotingProof
@@ -76,6 +77,7 @@ class AuditReport:
 
     Attributes:
         height, head_id: the last valid block; height 0 is genesis.
+        head_time_ms: the time of that block; None for genesis.
         joined_height: height of the snapshot with which the node joined the chain, 0 if it has all blocks. Earlier
             blocks are not audited.
         struck: members that elections ejected for double signing.
@@ -92,6 +94,7 @@ class AuditReport:
     chain_id: bytes
     height: int = 0
     head_id: bytes = b""
+    head_time_ms: int | None = None
     joined_height: int = 0
     blocks: int = 0
     transactions: int = 0
@@ -133,6 +136,7 @@ class AuditReport:
             _count_with_noun(self.elections, "election", "elections"),
             _count_with_noun(self.set_changes, "voting set change", "voting set changes"),
             f"struck: {' '.join(self.struck)}" if self.struck else "",
+            f"last block dated {format_time(self.head_time_ms)}" if self.head_time_ms is not None else "",
             f"final at height {self.height} id {self.head_id.hex()}",
         ]
         start = f"audited from the snapshot at block {self.joined_height}: " if self.joined_height else ""
@@ -141,6 +145,11 @@ class AuditReport:
             count = _count_with_noun(self.lost_transactions, "more transaction", "more transactions")
             lost = f"; the segments directory has {count} than the database lists, so a database file may be missing"
         return f"OK: {start}" + ", ".join(filter(None, parts)) + lost
+
+
+def format_time(time_ms: int) -> str:
+    """Return a time as in receipts, such as ``2026-11-21T18:30:00Z``."""
+    return datetime.fromtimestamp(time_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def _count_with_noun(count: int, singular: str, plural: str) -> str:

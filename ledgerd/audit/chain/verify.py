@@ -19,7 +19,7 @@ from ledger.errors import ConfigError, LedgerError, ProgramTooOld, StoreDamaged,
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.rule_set_cache import RuleInputs, RuleSetCache, compile_rules
 from ledger.state.state import genesis_state
-from ledger.state.transition import ChainState
+from ledger.state.transition import ChainState, block_time_ms
 from ledger.state.validation import Rules
 from ledgerd.audit.chain.auditor import ChainAuditor, RulesOf, VerifiedBlock
 from ledgerd.audit.chain.index_rows import IndexRowChecker
@@ -94,6 +94,8 @@ def verify_chain(
             ahead = ReadAhead(jobs, pool or workers, prechecker, lambda: auditor.chain.state, use_threads)
             ahead.start()
             run.report.first_difference = run.audit(ahead)
+            if run.report.height and run.report.height == auditor.chain.height:
+                run.report.head_time_ms = block_time_ms(genesis, auditor.chain.slot)
             if resume is not None and not run.report.ok:
                 resume.discard_above(run.report.final_height)
     finally:

@@ -10,6 +10,7 @@ import gc
 import zlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -444,4 +445,7 @@ def verdict_sentence(chain: Chain) -> str:
     ):
         parts += [f"{count:,} {singular if count == 1 else plural}"] if count else []
     parts += [f"struck: {' '.join(chain.struck)}"] if chain.struck else []
+    if chain.height:
+        time_ms = chain.genesis.genesis_time_ms + chain.slot * chain.genesis.parameters.slot_ms
+        parts.append(f"last block dated {datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}")
     return "OK: " + ", ".join([*parts, f"final at height {chain.height} id {chain.block_id.hex()}"])

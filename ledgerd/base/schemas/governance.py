@@ -236,6 +236,17 @@ class Producers(AtHead):
     struck: list[Struck]
 
 
+class ElectionForecast(AtHead):
+    """The result of an election if it were held now. Members are ordered by rank."""
+
+    seats: list[MemberName]
+    voters: list[MemberName]
+    """The voting set that the election would schedule."""
+    down: list[MemberName]
+    """The voters that are not connected to this node, or have stopped voting."""
+    quorum: Count
+
+
 class Decisions(AtHead):
     """The rules in force, and the open decisions to change them."""
 
@@ -259,7 +270,7 @@ class OpenVote(Struct):
     kind: Literal["proposal", "decision"]
     changes: list[str]
     explanation: list[str]
-    """Sentences on the written rules that it adds or changes."""
+    """Sentences on the written rules that it adds or changes, or on the keys that it admits."""
     proposer: MemberName | None
     """Null for a decision, which does not record its proposer."""
     approved_by: list[MemberName]

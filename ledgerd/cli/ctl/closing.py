@@ -34,6 +34,10 @@ SPARE_WINDOW_DAYS: Final = 30
 """Added to the record window that is suggested for a successor, because founding one takes time."""
 WINDOW_DAYS_MAX: Final = 366
 RETRY_S: Final = 300.0
+HALT_WARNING: Final = (
+    "your node stops voting, which halts the chain unless the other producers that are up are a quorum. To leave a "
+    "chain that is to go on, withdraw your candidacy and wait for the election first"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +134,10 @@ def close(
     from ledgerd.node.backup.files_to_copy import CLOSED_FILE
 
     files = at.find_files(is_closed=False)
-    if not yes and not (files.node.data / CLOSED_FILE).exists():
+    is_open = not (files.node.data / CLOSED_FILE).exists()
+    if is_open:
+        typer.echo(f"Warning: {HALT_WARNING}", err=True)
+    if is_open and not yes:
         if not sys.stdin.isatty():
             raise ConfigError("closing a chain cannot be undone, so --yes is required", where=str(files.node.data))
         typer.confirm(f"Close the chain in {files.node.data}? This cannot be undone.", abort=True, err=True)

@@ -6,19 +6,20 @@ Source: docs/operate/members.md, "Sign a change".
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from consensus.votes import faults_tolerated
-from ledger.codec import decode, encode
+from ledger.codec import Wire, decode, encode
 from ledger.crypto import hash_of, key_id_of
-from ledger.errors import ConfigError, EncodingError
-from ledger.genesis import Candidate, MemberKey
+from ledger.errors import ConfigError, EncodingError, LedgerError
+from ledger.genesis import VERSION_NEWEST, Candidate, MemberKey
 from ledger.state.governance_payloads import Approval, CandidateChange, DelegationPart, Delegations
+from ledger.state.protocol_versions import read_payload
 from ledger.state_entries import Proposal, ProposalAction
 from ledger.transaction import TRANSACTION_BYTES_MAX, Kind, Transaction
 from ledger.util.time_units import DAY_MS
@@ -26,10 +27,10 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes, make_clients
-from ledgerd.cli.common.output import print_json, read_file
+from ledgerd.cli.common.output import print_json, print_line, read_file
+from ledgerd.cli.ctl.halt_check import Force, check_transaction
 from ledgerd.cli.ctl.signing import (
     Change,
-    EffectOnElection,
     SigningOptions,
     Timeout,
     Wait,
@@ -39,7 +40,8 @@ from ledgerd.cli.ctl.signing import (
     wait_and_explain,
 )
 from ledgerd.cli.ctl.upgrade import approve_open_decision
-from ledgerd.remote.governance import TransactionSubmitter, not_final_error, submit_to_any
+from ledgerd.remote.decision_text import describe_keys, describe_proposal
+from ledgerd.remote.governance import TransactionSubmitter, get_from_any, not_final_error, submit_to_any
 from ledgerd.remote.quorum import member_weights, missing_approval_lines
 from ledgerd.setup.founding import member_keys, parse_public_key
 
@@ -72,7 +74,6 @@ def withdraw() -> Change:
         Kind.CANDIDATE,
         CandidateChange(None),
         _describe_effect_at_election("is no longer a candidate, but keeps any seat that it holds for now"),
-        lambda signer: EffectOnElection([signer.member_id]),
     )
 
 
@@ -95,14 +96,7 @@ def delegate(
     payload = validate_payload(Delegations([DelegationPart(name, weights[name]) for name in sorted(weights)]))
     said = ", ".join(f"{name} {weight}" for name, weight in sorted(weights.items())) or "no candidate"
     effect = _describe_effect_at_election(f"delegates to {said}")
-    return Change(Kind.DELEGATE, payload, effect, lambda signer: effect_of_delegation(signer, weights))
-
-
-def effect_of_delegation(signer: TransactionSubmitter, weights: Mapping[str, int]) -> EffectOnElection:
-    """Return the candidates to which only this member delegates, and no longer will; ``weights`` by candidate."""
-    candidates = signer.get("/v1/candidates")["candidates"]
-    only_mine = [one["member_id"] for one in candidates if list(one["delegated_by"]) == [signer.member_id]]
-    return EffectOnElection([name for name in only_mine if name not in weights])
+    return Change(Kind.DELEGATE, payload, effect)
 
 
 def _describe_effect_at_election(action: str) -> Any:
@@ -162,9 +156,7 @@ def weight(
 @signing_command
 def remove(member: MemberArgument, days: Days = 7) -> Change:
     """Propose removing a member, with its keys, candidacy and delegations."""
-    return replace(
-        _propose(ProposalAction.REMOVE, days, member=member), at_election=lambda _: EffectOnElection([member])
-    )
+    return _propose(ProposalAction.REMOVE, days, member=member)
 
 
 @propose_app.command()
@@ -183,9 +175,7 @@ def seats(
     tolerated = faults_tolerated(count)
     bears = format_count(tolerated, "failure") if tolerated else "no failures"
     typer.echo(f"With {format_count(count, 'seat')} the chain tolerates {bears}", err=True)
-    return replace(
-        _propose(ProposalAction.SEATS, days, seats=count), at_election=lambda _: EffectOnElection(seats=count)
-    )
+    return _propose(ProposalAction.SEATS, days, seats=count)
 
 
 @propose_app.command()
@@ -214,25 +204,31 @@ def approve(
     decision_ids = [] if is_offline else [one["decision_id"] for one in signer.get("/v1/decisions")["decisions"]]
     vote_id = find_proposal(signer, proposal.lower(), decision_ids)
     if vote_id.hex() not in decision_ids:
+        if not is_offline and not signing.as_json:
+            _show_proposal(signer, vote_id.hex())
         sign_and_submit(signer, _approval(vote_id), signing)
         return
     if signing.out and not signing.is_dry_run:
         raise ConfigError("the approval of a rule or an upgrade cannot be written to a file", where="--out")
-    approve_open_decision(signer, vote_id.hex(), as_json=signing.as_json, is_dry_run=signing.is_dry_run)
+    approve_open_decision(
+        signer, vote_id.hex(), as_json=signing.as_json, is_dry_run=signing.is_dry_run, is_forced=signing.is_forced
+    )
 
 
 def _approval(proposal_id: bytes) -> Change:
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         return proposal_status_lines(signer, proposal_id.hex(), height)
 
-    def at_election(signer: TransactionSubmitter) -> EffectOnElection:
-        proposals = signer.get("/v1/proposals")["proposals"]
-        found = next((one["proposal"] for one in proposals if one["proposal_id"] == proposal_id.hex()), None)
-        if found is None:
-            return EffectOnElection()
-        return EffectOnElection([found["member_id"]] if found["action"] == "remove" else [], found["seats"])
+    return Change(Kind.APPROVE, Approval(proposal_id), effect)
 
-    return Change(Kind.APPROVE, Approval(proposal_id), effect, at_election)
+
+def _show_proposal(signer: TransactionSubmitter, proposal_id: str) -> None:
+    """Print what an open proposal changes, with the keys that it admits."""
+    for entry in signer.get("/v1/proposals")["proposals"]:
+        if entry["proposal_id"] == proposal_id:
+            print_line(f"changes  {describe_proposal(entry['proposal'])}")
+            for line in describe_keys(entry["proposal"]):
+                print_line(f"admits   {line}")
 
 
 def _propose(
@@ -305,6 +301,17 @@ def validate_payload(payload: Any) -> Any:
     return decode(encode(payload), type(payload))
 
 
+def _read_member_change(transaction: Transaction) -> Wire | None:
+    """Return the payload of a transaction without records; None for any other, or one that the node will refuse."""
+    envelope = transaction.envelope
+    if envelope.kind is Kind.RECORDS:
+        return None
+    try:
+        return read_payload(envelope.kind, transaction.items, envelope.chain_id, version=VERSION_NEWEST)
+    except LedgerError:
+        return None
+
+
 def submit_transaction(
     file: Annotated[Path, typer.Argument(help="Transaction file written with --out.")],
     node: Nodes = None,
@@ -312,20 +319,26 @@ def submit_transaction(
     token_file: TokenFile = "",
     wait: Wait = "final",
     timeout: Timeout = 120,
+    is_forced: Force = False,
     as_json: Json = False,
 ) -> None:
     """Submit a transaction that was signed elsewhere, and wait until it is final."""
     raw = read_file(str(file), bytes_max=TRANSACTION_BYTES_MAX)
     try:
-        envelope = decode(raw, Transaction).envelope
+        transaction = decode(raw, Transaction)
     except EncodingError as error:
         raise ConfigError(
             f"invalid signed transaction: {error.what}",
             where=str(file),
             expected="a file written by ledgerctl with --out; for records, use ledgerctl submit",
         ) from None
+    envelope = transaction.envelope
     tx_id = hash_of("tx", envelope).hex()
-    client = submit_to_any(make_clients(node, token, token_file), raw)
+    clients = make_clients(node, token, token_file)
+    if (payload := _read_member_change(transaction)) is not None:
+        get = partial(get_from_any, clients)
+        check_transaction(get, envelope.kind, payload, member_id=envelope.member_id, is_forced=is_forced)
+    client = submit_to_any(clients, raw)
     state, height = "stored", None
     if wait != "stored":
         followed = wait_and_explain(client, tx_id, timeout_s=timeout)

@@ -20,7 +20,7 @@ from ledgerd.cli.common.options import Json, warn_unused_options
 from ledgerd.cli.common.output import print_facts, write_new_file
 from ledgerd.cli.ctl.govern import next_election, parse_key_id
 from ledgerd.cli.ctl.members import list_keys
-from ledgerd.cli.ctl.signing import Change, EffectOnElection, signing_command
+from ledgerd.cli.ctl.signing import Change, signing_command
 from ledgerd.cli.verify.auditor_files import read_genesis
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.setup.founding import parse_public_key
@@ -142,12 +142,7 @@ def key_revoke(old: OldKey) -> Change:
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         return old_key_status_lines(signer, old_id) or [f"{old_id.hex()} cannot sign after height {height}"]
 
-    return Change(
-        Kind.KEY,
-        KeyChanges([KeyChange(KeyOperation.REVOKE, None, 0, old_id)]),
-        effect,
-        lambda _: EffectOnElection([old_id.hex()]),
-    )
+    return Change(Kind.KEY, KeyChanges([KeyChange(KeyOperation.REVOKE, None, 0, old_id)]), effect)
 
 
 def old_key_status_lines(signer: TransactionSubmitter, key_id: bytes) -> list[str]:

@@ -80,7 +80,8 @@ def proposals(node: NodeQueryOptions) -> None:
 def _vote_lines(vote: OpenVote) -> list[str]:
     lines = [f"{vote.kind} {vote.vote_id[:16]}"]
     lines += [f"  changes      {change}" for change in vote.changes]
-    lines += [f"  in words     {sentence}" for sentence in vote.explanation]
+    label = "admits" if vote.kind == "proposal" else "in words"
+    lines += [f"  {label:<13}{sentence}" for sentence in vote.explanation]
     if vote.proposer:
         lines.append(f"  proposed by  {vote.proposer}")
     lines += [

@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 import inspect
-import sys
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, Final, NamedTuple
+from typing import Annotated, Any, ClassVar, Final
 
 import typer
 
-from consensus.votes import faults_tolerated
 from ledger.codec import Wire, encode
 from ledger.errors import ConfigError
 from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, chain_id_of, genesis_from_json
 from ledger.readable_json import to_readable
 from ledger.state.protocol_versions import read_payload
 from ledger.transaction import Kind, Transaction, tx_id_of
-from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.cli.common.carrier_defaults import SUBMIT_KEY
 from ledgerd.cli.common.formatting import format_time
@@ -35,6 +32,7 @@ from ledgerd.cli.common.options import (
     warn_unused_options,
 )
 from ledgerd.cli.common.output import print_facts, print_json, read_file, write_new_file
+from ledgerd.cli.ctl.halt_check import Force, check_transaction, warn_unchecked
 from ledgerd.remote import Client
 from ledgerd.remote.governance import (
     ENDED_STATES,
@@ -92,18 +90,6 @@ Wait = Annotated[str, typer.Option(help="final | stored: wait until the transact
 Timeout = Annotated[int, typer.Option(help="Seconds to wait.", min=1)]
 
 
-class EffectOnElection(NamedTuple):
-    """What a transaction changes at the next election.
-
-    Attributes:
-        lost_candidates: the members or node keys that can no longer be elected.
-        seats: the new number of seats; 0 if it stays the same.
-    """
-
-    lost_candidates: Collection[str] = ()
-    seats: int = 0
-
-
 @dataclass(frozen=True, slots=True)
 class Change:
     """A transaction to be signed by a command.
@@ -111,13 +97,11 @@ class Change:
     Attributes:
         payload: the payload, or a function that returns it after asking a node.
         effect: called once the transaction is final, with its id and height; returns text that says what has changed.
-        at_election: returns what it changes at the next election.
     """
 
     kind: Kind
     payload: Wire | Callable[[TransactionSubmitter], Wire]
     effect: Callable[[TransactionSubmitter, str, int], list[str]]
-    at_election: Callable[[TransactionSubmitter], EffectOnElection] = lambda _signer: EffectOnElection()
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +122,7 @@ class SigningOptions:
     valid_minutes: ValidMinutes = None
     wait: Wait = "final"
     timeout: Timeout = 120
+    is_forced: Force = False
     as_json: Json = False
 
 
@@ -148,6 +133,8 @@ class SubmitKeyOptions(SigningOptions):
     role: ClassVar[str] = "submit"
 
     key: SubmitKeyFile
+    # A submit key signs nothing that affects an election.
+    is_forced: Annotated[bool, typer.Option("--force", hidden=True)] = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,8 +194,18 @@ def sign_and_submit(signer: TransactionSubmitter, change: Change, options: Signi
     if options.is_dry_run:
         print_payload(signer, change.kind, payload, as_json=options.as_json)
         return
-    if options.genesis is None and any(at_election := change.at_election(signer)):
-        confirm_weaker_chain(signer, at_election)
+    if options.genesis is not None and options.out:
+        warn_unchecked(payload)
+    else:
+        # A file changes nothing yet, and is checked again when it is submitted.
+        check_transaction(
+            signer.get,
+            change.kind,
+            payload,
+            member_id=signer.member_id,
+            is_forced=options.is_forced,
+            only_warns=bool(options.out),
+        )
     minutes = options.valid_minutes or (VALID_MINUTES_MAX if options.out else VALID_MINUTES)
     transaction = signer.sign(change.kind, payload, lifetime_ms=minutes * 60_000)
     if options.out:
@@ -284,23 +281,3 @@ def print_file_and_expiry(transaction: Transaction, options: SigningOptions) -> 
         return
     typer.echo(f"{options.out}: {envelope.kind.name.lower()} {tx_id}, valid until {format_time(envelope.expires_ms)}")
     typer.echo(f"Submit it with: ledgerctl submit-transaction {options.out}")
-
-
-def confirm_weaker_chain(signer: TransactionSubmitter, change: EffectOnElection) -> None:
-    """Warn if the chain would tolerate fewer failures after a change, and on a terminal ask whether to go on.
-
-    If the user declines, the command ends.
-    """
-    candidates = [one for one in signer.get("/v1/candidates")["candidates"] if one["weight"] and not one["is_struck"]]
-    left = [one for one in candidates if not {one["member_id"], one["key_id"]} & set(change.lost_candidates)]
-    seats = signer.get("/v1/producers")["producer_count"]
-    before = max(0, faults_tolerated(min(seats, len(candidates))))
-    after = max(0, faults_tolerated(min(change.seats or seats, len(left))))
-    if after >= before:
-        return
-    lost = ", ".join(one["member_id"] for one in candidates if one not in left)
-    cause = f"without {lost} as a producer" if lost else f"with {format_count(change.seats, 'seat')}"
-    bears = format_count(after, "failure") if after else "no failures, so finality stops if any producer is down"
-    typer.echo(f"Warning: {cause}, the chain tolerates {bears}. It currently tolerates {before}", err=True)
-    if sys.stdin.isatty():
-        typer.confirm("Continue?", abort=True, err=True)

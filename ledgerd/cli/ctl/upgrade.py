@@ -18,7 +18,8 @@ from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_json, print_line
-from ledgerd.cli.ctl.signing import EffectOnElection, GovernanceOptions, KeyFile, confirm_weaker_chain
+from ledgerd.cli.ctl.halt_check import Force, check_seats
+from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
 from ledgerd.remote.decision_text import describe_changes, rule_sentence
 from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
 from ledgerd.remote.governance import TransactionSubmitter
@@ -52,6 +53,7 @@ def propose(
     open_days: Annotated[
         int, typer.Option(min=1, max=365, help="Number of days during which the change can take effect.")
     ] = 30,
+    is_forced: Force = False,
     *,
     at: GovernanceOptions,
 ) -> None:
@@ -61,18 +63,18 @@ def propose(
     """
     signer = at.signer(key)
     wish = RuleChangeRequest(version, rules, tuple(change or ()), after_days * DAY_MS, open_days * DAY_MS)
-    approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json)
+    approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json, is_forced=is_forced)
 
 
 @upgrade_app.command("approve", hidden=True)
 @expand_option_classes
-def approve(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> None:
+def approve(decision: DecisionId, key: KeyFile, is_forced: Force = False, *, at: GovernanceOptions) -> None:
     """Approve another member's decision, as ledgerctl approve does."""
-    approve_open_decision(at.signer(key), decision, as_json=at.as_json)
+    approve_open_decision(at.signer(key), decision, as_json=at.as_json, is_forced=is_forced)
 
 
 def approve_open_decision(
-    signer: TransactionSubmitter, id_prefix: str, *, as_json: bool, is_dry_run: bool = False
+    signer: TransactionSubmitter, id_prefix: str, *, as_json: bool, is_dry_run: bool = False, is_forced: bool = False
 ) -> None:
     """Show what an open decision changes, and approve it. Raises ConfigError."""
     state = signer.get("/v1/decisions")
@@ -100,9 +102,9 @@ def approve_open_decision(
             ),
             err=True,
         )
-        if sys.stdin.isatty():
+        if sys.stdin.isatty() and not is_forced:
             typer.confirm("Approve anyway?", abort=True, err=True)
-    approve_decision(signer, wanted, as_json=as_json)
+    approve_decision(signer, wanted, as_json=as_json, is_forced=is_forced)
 
 
 @upgrade_app.command("withdraw")
@@ -116,12 +118,17 @@ def withdraw(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> No
 
 
 def approve_decision(
-    signer: TransactionSubmitter, decision: Decision, *, as_json: bool, is_withdrawal: bool = False
+    signer: TransactionSubmitter,
+    decision: Decision,
+    *,
+    as_json: bool,
+    is_withdrawal: bool = False,
+    is_forced: bool = False,
 ) -> None:
     """Approve a decision, or withdraw an approval, and print the result."""
     member_id = signer.member_id
     if decision.parameters is not None and not is_withdrawal:
-        confirm_weaker_chain(signer, EffectOnElection(seats=decision.parameters.producer_count))
+        check_seats(signer.get, decision.parameters.producer_count, is_forced=is_forced)
     decision_id = submit_signature(signer, decision, is_withdrawal=is_withdrawal)
     if as_json:
         print_json({"decision_id": decision_id, "member_id": member_id, "is_withdrawal": is_withdrawal})

@@ -54,15 +54,20 @@ def check_consistency(
     point = client.point
     report |= {"ok": True, "height": point.height, "head_id": point.block_id.hex(), "set_id": client.trusted.set_id}
     heights = ", ".join(f"{one.height:,}" for one in seen)
-    line = f"OK: the chain extends the history seen at height {heights}; {_describe_final_block(client)}"
+    line = f"OK: the chain extends the history seen at height {heights}; {_describe_final_block(client, genesis)}"
     return OK, line, report
 
 
-def _describe_final_block(client: LightClient) -> str:
+def _describe_final_block(client: LightClient, genesis: Genesis) -> str:
+    from ledger.state.transition import block_time_ms
+    from ledgerd.audit.chain.report import format_time
+
     voters = ", ".join(producer.member_id for producer in client.trusted.producers)
     point = client.point
+    slot = client.final.header.slot if client.final is not None else 0
     return (
-        f"final at height {point.height} id {point.block_id.hex()}; checked proofs only, not blocks; "
+        f"final at height {point.height} id {point.block_id.hex()}; dated {format_time(block_time_ms(genesis, slot))}; "
+        "checked proofs only, not blocks; "
         f"voting set {client.trusted.set_id}: {voters}"
     )
 
@@ -118,7 +123,11 @@ def compare(sources: Sequence[LightSource], genesis: Genesis) -> CheckResult:
     if silent:
         return NOTHING, "\n".join(silent), report
     heights = ", ".join(f"{one.source.name} {one.client.point.height:,}" for one in followers)
-    return OK, f"OK: one history ({heights}); {_describe_final_block(followers[-1].client)}", report | {"ok": True}
+    return (
+        OK,
+        f"OK: one history ({heights}); {_describe_final_block(followers[-1].client, genesis)}",
+        report | {"ok": True},
+    )
 
 
 def _compare_neighbours(followers: Sequence[Follower]) -> tuple[str, dict[str, Any]] | None:

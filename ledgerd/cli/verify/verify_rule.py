@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
+from datetime import UTC, datetime
 from decimal import ROUND_HALF_UP, Decimal
 from fractions import Fraction
 from typing import TYPE_CHECKING, Annotated
@@ -51,6 +52,10 @@ def rule(
 
     Example: ledger-verify rule http://127.0.0.1:8080 'not has(mos) or mos<3.6' --max-share 2% --genesis genesis.json
     """
+    from ledger.block import SealedHeader
+    from ledger.codec import decode
+    from ledger.state.transition import block_time_ms
+    from ledgerd.audit.chain.report import format_time
     from ledgerd.audit.chain.verify import KnownBlock
     from ledgerd.cli.verify.auditor_files import read_earlier_states
     from ledgerd.remote.rule_trial import ShareCounter
@@ -61,12 +66,14 @@ def rule(
         raise ConfigError("invalid month", where="--month", expected="YYYY-MM", actual=month)
     counter = ShareCounter(text)
     read_errors: list[LedgerError] = []
+    last_block: list[RawBlock] = []
 
     def count(block: RawBlock) -> None:
         # The block has not been checked yet, and the audit says best what is wrong with it.
         try:
             if to_height is None or block.height <= to_height:
                 counter.add(block)
+                last_block[:] = [block]
         except LedgerError as error:
             read_errors.append(error)
 
@@ -84,12 +91,19 @@ def rule(
     shares = [one for one in counter.shares() if member in {"", one.member_id} and month in {"", one.month}]
     _print_shares(text, shares)
     height = to_height or report.height
-    status, line = _verdict(shares, limit, height)
+    slot = decode(last_block[0].sealed, SealedHeader).header.slot if last_block else 0
+    time_ms = block_time_ms(trusted, slot)
+    incomplete = _incomplete_months({month} if month else {one.month for one in shares}, time_ms)
+    status, line = _verdict(shares, limit, f"block {height:,}, dated {format_time(time_ms)}")
+    if incomplete:
+        line += f"; incomplete, because that block is not after the month's end: {', '.join(incomplete)}"
     document = {
         "ok": status == OK,
         "rule": text,
         "max_share_percent": None if limit is None else float(limit),
         "to_height": height,
+        "to_time_ms": time_ms,
+        "incomplete_months": incomplete,
         "shares": [
             msgspec.to_builtins(one) | {"percent": _percent(one), "is_above": _is_above(one, limit)} for one in shares
         ],
@@ -126,6 +140,12 @@ def _check_complete(report: AuditReport, to_height: int | None) -> None:
         raise ConfigError(
             "the chain does not have this block", where="--to-height", expected=f"<= {report.height}", actual=to_height
         )
+
+
+def _incomplete_months(months: set[str], time_ms: int) -> list[str]:
+    """Return the months that had not ended at a time."""
+    current = datetime.fromtimestamp(time_ms // 1000, UTC).strftime("%Y-%m")
+    return sorted(month for month in months if month >= current)
 
 
 def _percent(share: MonthlyShare) -> float | None:
@@ -169,16 +189,16 @@ def _print_shares(text: str, shares: list[MonthlyShare]) -> None:
         print_line(f"Unanswered calls that match, which are not part of any share: {unanswered:,}")
 
 
-def _verdict(shares: list[MonthlyShare], limit: Fraction | None, height: int) -> tuple[int, str]:
-    """Return the exit status and the last line."""
+def _verdict(shares: list[MonthlyShare], limit: Fraction | None, last_block: str) -> tuple[int, str]:
+    """Return the exit status and the last line. last_block: its height and time, in words."""
     answered = sum(one.answered for one in shares)
     if not answered:
-        return UNREADABLE, f"No verdict: no answered calls were selected up to block {height:,}"
-    counted = f"{sum(one.matched for one in shares):,} of {answered:,} answered calls match up to block {height:,}"
+        return UNREADABLE, f"No verdict: no answered calls were selected up to {last_block}"
+    counted = f"{sum(one.matched for one in shares):,} of {answered:,} answered calls match up to {last_block}"
     if limit is None:
         return OK, f"OK: {counted}"
     limit_text = f"{float(limit):g} %"
     if above := [one for one in shares if _is_above(one, limit)]:
         places = ", ".join(f"{one.member_id} in {one.month} ({_percent_text(one)})" for one in above)
-        return NOT_OK, f"NOT OK: the share is above {limit_text} for {places}"
+        return NOT_OK, f"NOT OK: the share is above {limit_text} for {places}, up to {last_block}"
     return OK, f"OK: {counted}, and no share is above {limit_text}"

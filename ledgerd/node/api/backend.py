@@ -93,6 +93,9 @@ class Backend(Protocol):
     def last_vote_height(self, key_id: bytes) -> int | None:
         """Return the height of the highest block for which a vote of this key was received, or None."""
 
+    def members_up(self) -> set[str]:
+        """Return this node's member and the connected ones, except for producers that have stopped voting."""
+
     @property
     def decisions(self) -> DecisionStore:
         """Return the open decisions on rule changes."""

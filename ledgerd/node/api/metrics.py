@@ -114,6 +114,11 @@ class _NodeCollector(Collector):
             "1 while a voting set change is pending. A change takes at most a few minutes if the producers are online.",
             is_changing,
         )
+        yield _gauge(
+            "ledgerd_election_would_halt",
+            "1 while the next election would choose a voting set of which too few producers are up.",
+            bool(status.election_waits_for),
+        )
         yield _gauge("ledgerd_members", "Number of members on the chain.", len(governed.members))
         yield _gauge(
             "ledgerd_members_struck",

@@ -1,5 +1,7 @@
 """Follows the records that a node has acknowledged until they are final, and signs them again if they expire.
 
+A transaction also counts as expired once the revocation of its key is final.
+
 Source: docs/develop/api.md, "Expired records".
 """
 
@@ -13,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from ledger.cdr import CallRecord, read_record, read_records
 from ledger.codec import decode
 from ledger.errors import ConfigError, InvalidTransaction, LedgerError
+from ledger.genesis import Role
 from ledger.state.daily_record_digests import earliest_setup_minute
 from ledger.state.transition import block_time_ms
 from ledger.state.validation import record_keys
@@ -26,6 +29,7 @@ from ledgerd.intake.vault.packed_transactions import ExpiredRecord, PackedTransa
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.record_intake import RecordIntake, VaultWriter
+from ledgerd.node.api.views import is_revoked_for_good, is_signer_revoked
 
 if TYPE_CHECKING:
     from ledgerd.intake.agent.delivery.outbox import SignedTransaction
@@ -84,6 +88,7 @@ class RecordFollower:
         """Return which of the next transactions are finished, and which need help. The others go to the back."""
         finished = []
         dropped = []
+        can_sign = self._can_sign()
         for tx_id in list(islice(self._unfinal, STEP_TRANSACTIONS)):
             packed = self._unfinal.pop(tx_id)
             status = self._node.transaction_status(tx_id)
@@ -91,9 +96,17 @@ class RecordFollower:
                 finished.append(tx_id)
                 continue
             self._unfinal[tx_id] = packed
-            if status is None or (status.state == "expired" and self._has_expired(packed)):
+            is_lost = status is None or (status.state == "expired" and self._has_expired(packed))
+            is_waiting = status is not None and status.state != "included"
+            if is_lost or (is_waiting and can_sign and is_signer_revoked(self._node, tx_id)):
                 dropped.append(packed)
         return finished, dropped
+
+    def _can_sign(self) -> bool:
+        """Return whether the node's own submit key is active. It may be the revoked one, or not be known yet."""
+        key = self._node.submit_key
+        state = self._node.engine.head.chain.state
+        return key is not None and state.key_with_role(key.key_id, Role.SUBMIT) is not None
 
     def _has_expired(self, packed: PackedTransaction) -> bool:
         """Return whether no block can contain it. The node's clock cannot tell: others may have sealed it in time."""
@@ -106,14 +119,18 @@ class RecordFollower:
         if raw is None:
             del self._unfinal[packed.tx_id]
             return
-        if not self._has_expired(packed):
+        transaction = decode(raw, Transaction)
+        if is_revoked_for_good(self._node, transaction.envelope.key_id):
+            # Blocks may have arrived while the vault was read.
+            if not self._can_sign() or self._node.engine.final_height(packed.tx_id) is not None:
+                return
+        elif not self._has_expired(packed):
             # The store has lost it or never had it, or new rules refuse one of its records.
             (result,) = await self._node.submit_transactions([raw])
             if result.error is None:
                 return
             if not isinstance(result.error, InvalidTransaction):
                 raise result.error
-        transaction = decode(raw, Transaction)
         keys = record_keys(transaction.envelope.member_id, read_records(transaction.items))
         async with self._intake.claiming(keys):
             await self._replace(packed, dict(zip(keys, transaction.items, strict=True)))

@@ -19,13 +19,14 @@ from ledger.errors import EncodingError, StoreDamaged
 from ledger.readable_json import to_readable
 from ledger.state.protocol_versions import payload_type
 from ledger.state.transition import block_time_ms
+from ledger.state_entries import KeyStatus
 from ledger.storage.store import Store
 from ledger.transaction import Kind, Transaction
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.schemas import chain as schemas
 from ledgerd.node.api.backend import Backend
-from ledgerd.node.core.monitoring.node_status import NodeStatus
+from ledgerd.node.core.monitoring.node_status import KEY_REFUSED, NodeStatus
 
 
 def to_json_value(value: Any) -> Any:
@@ -74,7 +75,7 @@ def health_of(status: NodeStatus) -> tuple[str, str]:
         "joining": "the node's key does not belong to a member yet; it is waiting to be admitted"
         if status.member_id is None
         else "the node's key is no longer valid; run ledgerctl key list to see the member's keys",
-        "alone": "too few producers are connected to finalise blocks",
+        "alone": KEY_REFUSED if status.is_key_refused else "too few producers are connected to finalise blocks",
         "stalled": f"records are pending, but no block has been finalised for {status.final_age_ms} ms",
     }
     if status.head_ahead_ms:
@@ -84,6 +85,21 @@ def health_of(status: NodeStatus) -> tuple[str, str]:
         )
     reason = reasons.get(sync.state, f"the node is {sync.state}")
     return sync.state if reason else "ok", reason
+
+
+def is_signer_revoked(node: Backend, tx_id: bytes) -> bool:
+    """Return whether a stored transaction is signed with a key whose revocation is final."""
+    pending = node.engine.pool.get(tx_id)
+    if pending is not None:
+        return is_revoked_for_good(node, pending.envelope.key_id)
+    raw = node.store.body(tx_id)
+    return raw is not None and is_revoked_for_good(node, decode(raw, Transaction).envelope.key_id)
+
+
+def is_revoked_for_good(node: Backend, key_id: bytes) -> bool:
+    """Return whether no later block can contain a transaction of this key."""
+    entry = node.engine.final.chain.state.keys.get(key_id)
+    return entry is not None and entry.standing is not KeyStatus.ACTIVE
 
 
 def head_view(node: Backend) -> schemas.Head:

@@ -17,15 +17,18 @@ from ledger.state.governance import keys_in_office
 from ledger.state.state import State
 from ledger.state_entries import KeyEntry
 from ledgerd.audit.transparency_log.signed_notes import LogKey
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.keyfile import read_small_file
 from ledgerd.base.runtime.logs import get_log
+from p2p.handshake import UNKNOWN_KEY
 
 BEHIND_HEARTBEATS: Final = 2
 """If the last block is older than this many heartbeats, this node is behind, or the chain has stopped.
 
 A heartbeat is the interval at which an idle chain has blocks.
 """
+REFUSAL_VALID_MS: Final = 60_000
+"""How long a peer's refusal of this node's key counts. Nodes dial every few seconds."""
 
 
 class NodeKeys:
@@ -49,6 +52,7 @@ class NodeKeys:
         self._keys = keys
         self._current = keys[0]
         self._was_known = False
+        self._refused_at_ms: int | None = None
         self._log = get_log("node")
         self._check_owner(is_joining)
 
@@ -112,6 +116,16 @@ class NodeKeys:
             self._current = fit
             self._log.info("next key in use", key_id=fit.key_id.hex())
         return fit
+
+    def note_failed_dial(self, reason: str) -> None:
+        """Note why a connection to a configured peer failed. Others must not be believed: refusals are not signed."""
+        if "other side closed" in reason and UNKNOWN_KEY in reason:
+            self._refused_at_ms = steady_ms()
+
+    @property
+    def was_just_refused(self) -> bool:
+        """Return whether a configured peer has just said that no member has this node's key."""
+        return self._refused_at_ms is not None and steady_ms() - self._refused_at_ms < REFUSAL_VALID_MS
 
     def node_key(self, key_id: bytes) -> KeyEntry | None:
         """Return a key by its id if a peer may use it now, else None; see ``node_key_in``."""

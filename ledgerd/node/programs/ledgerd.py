@@ -211,6 +211,8 @@ async def _serve_until_stopped(
             log.warning("chain not started yet", begins=begins.isoformat())
         if not running.node.identity.is_known:
             log.warning("waiting for admission", key_id=running.node.identity.connection_key.key_id.hex())
+        if problem := running.node.submit_key_problem:
+            log.warning("submit key cannot sign, refusing CDRs", reason=problem)
         if token:
             sys.stdout.write(f"API {api}  token {token}\n")
             sys.stdout.flush()

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from consensus.engine import STALL_SLOTS, Engine
 from consensus.rows import read_joined_snapshot
 from consensus.tree import BlockNode
-from consensus.votes import FAULT_TOLERANT_MIN
+from consensus.votes import FAULT_TOLERANT_MIN, quorum_of
 from ledger.crypto import PrivateKey
 from ledger.emergency_priority import is_urgent_record, may_be_urgent
 from ledger.errors import ConfigError, EncodingError, InvalidTransaction, LedgerError, UnusableTransaction
@@ -21,6 +21,7 @@ from ledger.rules.record_checks_in_c import find_transaction_ids
 from ledger.rules.ruleset import RuleSet
 from ledger.state.state import State
 from ledger.state.transition import block_time_ms
+from ledger.state_entries import KeyStatus
 from ledger.storage.store import KeySpace, Store, WriteBatch, read_if_available
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.base.runtime.clock import now_ms, steady_ms
@@ -36,11 +37,13 @@ from ledgerd.node.calls.service.rpc import LocalObjects
 from ledgerd.node.core.block_archiver import BlockArchiver, archive_status
 from ledgerd.node.core.decisions import DecisionStore, due_enactments
 from ledgerd.node.core.driver import Driver
+from ledgerd.node.core.election_forecast import forecast_election, members_up
 from ledgerd.node.core.events import EventHub, Subscription
 from ledgerd.node.core.evidence import due_accusations
 from ledgerd.node.core.governance_turns import submit_due_transactions
 from ledgerd.node.core.monitoring.clock_skew import median_skew
 from ledgerd.node.core.monitoring.node_status import (
+    KEY_REFUSED,
     BlockPosition,
     KafkaExportStatus,
     NodeStatus,
@@ -197,16 +200,39 @@ class Node:
         )
 
     def _check_submit_key(self) -> None:
+        """Raise ConfigError for a key of another member or role. An unknown one may be in blocks that are missing."""
         if self.submit_key is None or self.member_id is None:
             return
         entry = self.state.keys.get(self.submit_key.key_id)
-        if entry is None or not entry.roles & Role.SUBMIT or entry.member_id != self.member_id:
+        if entry is not None and (not entry.roles & Role.SUBMIT or entry.member_id != self.member_id):
             raise ConfigError(
                 "the submit key does not belong to this node's member",
                 where="--submit-key",
                 expected=f"a key of {self.member_id} with the submit role",
                 actual=self.submit_key.key_id,
             )
+
+    @property
+    def submit_key_problem(self) -> str:
+        """Return why the submit key cannot sign records at present; empty if it can, or there is none."""
+        if self.submit_key is None or self.member_id is None:
+            return ""
+        entry = self.state.keys.get(self.submit_key.key_id)
+        if entry is None:
+            return "the submit key is not registered in the blocks that this node has"
+        if not entry.roles & Role.SUBMIT or entry.member_id != self.member_id:
+            return "the submit key does not belong to this node's member"
+        return "" if entry.standing is KeyStatus.ACTIVE else "the submit key has been revoked"
+
+    @property
+    def is_key_refused(self) -> bool:
+        """Return whether the node is cut off because its peers no longer accept a key that it believes to be valid.
+
+        A peer that is far behind also refuses a valid key, so a refusal counts only while no peer accepts it.
+        """
+        if not self.identity.was_just_refused or not self.identity.is_known or self._connected_peers():
+            return False
+        return not self.engine.is_quorum(self.identity.voting_keys_of_members(self.engine.ids_of_own_keys))
 
     @property
     def start_snapshot(self) -> StartSnapshot | None:
@@ -321,8 +347,11 @@ class Node:
             raise UnusableTransaction(
                 "this node is waiting to be admitted", where="--key", actual=self.identity.connection_key.key_id
             )
+        if self.is_key_refused:
+            raise UnusableTransaction(KEY_REFUSED, where="--key", actual=self.identity.connection_key.key_id)
+        if problem := self.submit_key_problem:
+            raise UnusableTransaction(problem, where="--submit-key", actual=self.submit_key.key_id)
         if self._packer is None:
-            self._check_submit_key()
             self._packer = RecordPacker(
                 key=self.submit_key,
                 member_id=member_id,
@@ -431,12 +460,32 @@ class Node:
             handing_on=self.kafka_export() if self.kafka_export is not None else None,
             oldest_call_age_ms=self._oldest_call_age_ms(time_ms),
             unrecordable_records=self.counters.unrecordable_records,
+            election_waits_for=self._election_waits_for(),
+            is_key_refused=self.is_key_refused,
+            submit_key_problem=self.submit_key_problem,
             head_ahead_ms=self._head_ahead_ms(time_ms),
             sole_relay=transport.sole_relay(self.member_id or "") if transport is not None else "",
             has_second_node=transport is not None and transport.is_key_in_use_elsewhere,
             copied_peers=transport.copied_peers if transport is not None else (),
             foreign_peers=transport.foreign_peers if transport is not None else (),
         )
+
+    def members_up(self) -> set[str]:
+        """Return this node's member and the connected ones, except for producers that have stopped voting."""
+        connected = {peer.member_id for peer in self._connected_peers()}
+        if self.member_id is not None:
+            connected.add(self.member_id)
+        voters = self.state.voting.producers
+        return members_up(connected, {voter.member_id: self.last_vote_height(voter.key_id) for voter in voters})
+
+    def _election_waits_for(self) -> tuple[str, ...]:
+        up = self.members_up()
+        voters = self.state.voting.producers
+        # Without a quorum now, this node may merely be cut off.
+        if sum(voter.member_id in up for voter in voters) < quorum_of(len(voters)):
+            return ()
+        forecast = forecast_election(self.state, up)
+        return forecast.down if forecast.is_change and not forecast.has_quorum else ()
 
     def _oldest_call_age_ms(self, time_ms: int) -> int:
         age_ms = self.agent_age_ms() if self.agent_age_ms is not None else 0

@@ -41,6 +41,8 @@ def make_transport(
         node.calls.peer_down(peer_id)
 
     def on_refused(address: str, reason: str) -> None:
+        if address in config.peers:
+            node.identity.note_failed_dial(reason)
         # Expected until the member is admitted, and the start has logged that.
         is_expected = node.identity.member_id is None and "other side closed" in reason and UNKNOWN_KEY in reason
         (log.debug if is_expected else log.warning)("peer connection failed", address=address, reason=reason)

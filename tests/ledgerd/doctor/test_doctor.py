@@ -163,6 +163,24 @@ def everywhere(answer: Producers) -> list[NodeAnswers]:
 # -- all is well -----------------------------------------------------------------------------------------------------
 
 
+def test_election_that_would_halt_the_chain_is_urgent() -> None:
+    soon = producers(next_epoch_ms=NOW_MS + 90_000)
+    (finding,) = told(Answers([node("alpha", status={"election_waits_for": ("delta",)}, producers=soon)]))
+    assert (finding.level, "in 1 min 30 s" in finding.what, finding.what.endswith("delta")) == (Level.BAD, True, True)
+
+
+@pytest.mark.parametrize(
+    ("status", "cause"),
+    [
+        ({"sync": SyncState("alone", 0, 0), "is_key_refused": True}, "the member may have been removed"),
+        ({"sync": SyncState("joining", 0, 0)}, "joining"),
+    ],
+)
+def test_node_that_no_peer_accepts_blames_neither_producers_nor_firewall(status, cause) -> None:
+    (finding,) = told(Answers([node("alpha", status=status | {"final_age_ms": DAY}, peers=[])]))
+    assert (finding.check, cause in finding.what) == ("sync", True)
+
+
 def test_four_healthy_nodes_produce_only_ok_findings() -> None:
     findings = examine(Answers([node(name, proof=ProofResult(HEIGHT)) for name in NAMES], chain_id=CHAIN))
     assert [each for each in findings if each.level is not Level.OK or each.todo] == []

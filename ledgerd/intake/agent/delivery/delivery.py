@@ -2,7 +2,8 @@
 
 A transaction stays in the outbox until a node reports it as final. If a node refuses a single record, that record
 becomes a dead letter, and the other records of the transaction are signed again. Otherwise, records are signed again
-only when a node has a final block that is later than the expiry of their transaction. No later block can contain it.
+only when a node has a final block that is later than the expiry of their transaction, or that revokes its key.
+No later block can contain it.
 
 If a record was refused because the chain's rules have changed, all records of its transaction are rebuilt from their
 documents. Only those that were built from several documents are signed again unchanged.
@@ -28,7 +29,7 @@ import msgspec
 import structlog
 
 from ledger.cdr import read_records
-from ledger.codec import decode
+from ledger.codec import decode, decode_noncanonical
 from ledger.errors import StoreError
 from ledger.transaction import Transaction
 from ledgerd.base.runtime.clock import LedgerClock, now_ms
@@ -41,6 +42,7 @@ from ledgerd.intake.agent.delivery.node_answers import (
     SubmitOutcome,
     TransactionAnswer,
     failure_reason,
+    is_key_revoked,
     parse_status_answer,
     parse_submit_answer,
 )
@@ -132,6 +134,8 @@ class _LoadedTransaction:
     wait_ms: int = POLL_INTERVAL_MS
     is_signing_key_outdated: bool = False
     """The transaction was signed with an earlier key of the agent, which a node does not accept any more."""
+    key_id: bytes = b""
+    """The key that signed the transaction; empty until it is submitted."""
 
 
 class Delivery:
@@ -270,7 +274,8 @@ class Delivery:
             else:
                 self._targets.note_success(url)
                 self._taken = raws[0]
-            for loaded, outcome in zip(batch, outcomes, strict=True):
+            for loaded, outcome, raw in zip(batch, outcomes, raws, strict=True):
+                loaded.key_id = decode_noncanonical(raw, Transaction).envelope.key_id
                 await self._apply_outcome(loaded, outcome, url)
         finally:
             for loaded in batch:
@@ -397,6 +402,8 @@ class Delivery:
         return await self._ask("GET", f"{url}/v1/promises?tx_ids={ids}", None)
 
     async def _request_statuses(self, url: str, batch: list[_LoadedTransaction]) -> None:
+        # Before the statuses: what is not final after the revocation is, never will be.
+        revoked = await self._find_revoked_keys(url, batch)
         offset_ms = self._clock.wall_offset_ms()
         answer = await self._ask_for_statuses(url, [loaded.sent for loaded in batch])
         promises = parse_status_answer(answer)
@@ -414,10 +421,20 @@ class Delivery:
         self._final_age_ms = promises.now_ms - promises.final_time_ms
         if abs(wrong_ms) > CLOCK_ERROR_MIN_MS:
             self._log.warning("clock is wrong, using the node's time", node=url, wrong_ms=wrong_ms)
-        await self._apply_statuses(batch, promises)
+        await self._apply_statuses(batch, promises, revoked)
 
-    async def _apply_statuses(self, batch: list[_LoadedTransaction], promises: StatusAnswer) -> None:
-        """Apply the transaction statuses that a node returned."""
+    async def _find_revoked_keys(self, url: str, batch: list[_LoadedTransaction]) -> set[bytes]:
+        """Return the agent's earlier keys that have signed some of ``batch``, and whose revocation is final."""
+        revoked = set()
+        for key_id in {loaded.key_id for loaded in batch} - {self._signer.key_id, b""}:
+            if is_key_revoked(await self._ask("GET", f"{url}/v1/state?key=key/{key_id.hex()}", None)):
+                revoked.add(key_id)
+        return revoked
+
+    async def _apply_statuses(
+        self, batch: list[_LoadedTransaction], promises: StatusAnswer, revoked: set[bytes]
+    ) -> None:
+        """Apply the transaction statuses that a node returned. revoked: keys that can no longer get into a block."""
         settled: list[tuple[_LoadedTransaction, int]] = []
         for loaded in batch:
             sent = loaded.sent
@@ -430,6 +447,8 @@ class Delivery:
                 # All records are duplicates. A node only reports this once the blocks with the earlier records are
                 # final.
                 settled.append((loaded, sent.records))
+            elif loaded.key_id in revoked and promised.state != "included":
+                await self._sign_again(loaded, lambda items: ([items], []), "")
             elif promised.state in {"expired", "unknown"}:
                 is_over = loaded.is_signing_key_outdated and promised.state == "unknown"
                 if promises.final_time_ms >= sent.expires_ms or is_over:

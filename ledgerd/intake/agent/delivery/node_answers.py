@@ -147,3 +147,13 @@ def parse_status_answer(answer: NodeAnswer) -> StatusAnswer | None:
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, ValueError):
         return None
     return StatusAnswer(*numbers, promises) if all(type(number) is int for number in numbers) else None
+
+
+def is_key_revoked(answer: NodeAnswer) -> bool:
+    """Return whether a key's entry in the final state, as ``/v1/state`` returns it, is no longer active."""
+    if answer.status != 200:
+        return False
+    try:
+        return msgspec.json.decode(answer.body)["value"]["standing"] in {"revoked", "retiring"}
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError):
+        return False

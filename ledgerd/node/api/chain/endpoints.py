@@ -95,7 +95,9 @@ async def record_document(
     node = context.node
     promise = views.transaction_status_view(node, tx_id)
     expired = None
-    if promise.state in {"expired", "unknown"} and context.writer is not None:
+    is_pending = promise.state in {"stored", "accepted"}
+    is_over = promise.state in {"expired", "unknown", "void"} or (is_pending and views.is_signer_revoked(node, tx_id))
+    if is_over and context.writer is not None:
         expired = await context.writer.run(partial(find_expired, tx_id=tx_id, index=index))
     if expired is not None and node.member_id is not None:
         # The store may have deleted the transaction.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from ledgerd.base.http.routes import Binary, Content, Parameter, Route, text
-from ledgerd.base.schemas.types import MemberName, matching
-from ledgerd.node.api.governance import double_signing, endpoints, rule_shares, rules_and_votes
+from ledgerd.base.http.routes import Binary, Content, Parameter, Route, between, text
+from ledgerd.base.schemas.types import Hex, MemberName, choices, matching
+from ledgerd.node.api.governance import double_signing, endpoints, forecast, rule_shares, rules_and_votes
 from ledgerd.node.api.parameters import MEMBER_FILTER, Number
 from ledgerd.remote.state_proofs import state_key_pattern
 
@@ -17,6 +17,21 @@ ROUTES: Final = (
         endpoints.get_producers,
         "getProducers",
         "List the producers and the voting set",
+    ),
+    Route(
+        "GET",
+        "/v1/producers/forecast",
+        forecast.get_forecast,
+        "getElectionForecast",
+        "Predict the next election, optionally after a change",
+        "A proposal, or the approval of one, counts as adopted. Nothing is stored.",
+        parameters=[
+            Parameter("kind", text(choices(*forecast.KINDS)), "The kind of transaction that makes the change."),
+            Parameter("item", Hex, "Its encoded payload, as `--dry-run --json` prints it."),
+            Parameter("member_id", MemberName, "The member that would sign it."),
+            Parameter("seats", between(1, forecast.SEATS_MAX), "A new number of seats."),
+        ],
+        errors=[422],
     ),
     Route(
         "GET",

@@ -15,6 +15,7 @@ from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 CALL_LATE_MS: Final = 60_000
 CALL_STUCK_MS: Final = 300_000
 """Ages of the oldest acknowledged call that are unusual, and urgent. The alerts and the explorer repeat the second."""
+KEY_REFUSED: Final = "the peers refuse this node's key: the member may have been removed, or the key revoked"
 SYNC_STATES: Final = ("in-step", "syncing", "joining", "alone", "stalled")
 """Values of ``SyncState.state``, in API, commands, metrics and docs."""
 
@@ -140,6 +141,9 @@ class NodeStatus:
         oldest_call_age_ms: how long ago this node or its embedded agent acknowledged the oldest call that is not final;
             0 if there is none.
         unrecordable_records: how many acknowledged records the chain no longer accepted, in the last seven days.
+        election_waits_for: the producers that are down, if the next election would halt the chain without them.
+        is_key_refused: whether the node is cut off because its peers no longer accept its key.
+        submit_key_problem: why the submit key cannot sign records at present; empty if it can, or there is none.
         head_ahead_ms: how far the latest block is dated in the future; 0 if that is only a few slots.
         sole_relay: the member whose node alone accepts connections, and relays between all others; else empty.
         has_second_node: whether another process connects to the peers with the same node key.
@@ -177,6 +181,9 @@ class NodeStatus:
     call_impairments: tuple[str, ...] = ()
     oldest_call_age_ms: int = 0
     unrecordable_records: int = 0
+    election_waits_for: tuple[str, ...] = ()
+    is_key_refused: bool = False
+    submit_key_problem: str = ""
     head_ahead_ms: int = 0
     sole_relay: str = ""
     has_second_node: bool = False

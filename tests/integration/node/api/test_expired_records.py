@@ -5,7 +5,12 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from ledger.codec import encode
+from ledger.crypto import PrivateKey
 from ledger.errors import StoreError
+from ledger.genesis import Role
+from ledger.state.governance_payloads import KeyChange, KeyChanges, KeyOperation
+from ledger.transaction import Kind, make_transaction
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import Level
@@ -13,7 +18,7 @@ from ledgerd.doctor.gather import gather
 from ledgerd.intake.vault.packed_transactions import list_packed
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.record_follower import RecordFollower
-from tests.integration.api_node import NOW_MS
+from tests.integration.api_node import KEY, MEMBER, NOW_MS
 from tests.integration.node.api.api_kit import OWNER, document, serving, with_private
 from tests.waiting import WAIT_S
 
@@ -122,3 +127,48 @@ async def test_a_chain_that_was_ahead_of_the_clock_is_unhealthy(tmp_path):
         )
         (finality,) = [finding for finding in findings if finding.check == "finality"]
         assert (finality.level, "in the future" in finality.what) == (Level.BAD, True)
+
+
+async def rotate_submit_key(api, old, new):
+    change = KeyChanges([KeyChange(KeyOperation.ROTATE, new.public_key, 0, old.key_id)])
+    await submit_key_change(api, change)
+
+
+async def submit_key_change(api, change):
+    now_ms = api.node.now_ms
+    transaction = make_transaction(
+        [encode(change)],
+        key=KEY,
+        member_id=MEMBER,
+        chain_id=api.node.chain_id,
+        created_ms=now_ms,
+        expires_ms=now_ms + HOUR_MS,
+        kind=Kind.KEY,
+    )
+    (result,) = await api.node.submit_transactions([encode(transaction)])
+    assert result.error is None
+    await api.node.tick(4)
+
+
+async def test_a_pending_record_is_signed_again_once_its_key_is_revoked(tmp_path):
+    old = PrivateKey.from_seed(b"old")
+    new = PrivateKey.from_seed(b"new")
+    async with serving(tmp_path) as api:
+        api.node.submit_key = old
+        assert (await api.post("/v1/records", [document(1)]))[0] == 503, "the key is not on the chain yet"
+        await submit_key_change(api, KeyChanges([KeyChange(KeyOperation.ADD, old.public_key, Role.SUBMIT, None)]))
+        # The producers have not received the record when they seal the rotation.
+        in_block_order = api.node.engine.pool.in_block_order
+        only_governance = lambda skipped: (tx for tx in in_block_order(skipped) if tx.payload)  # noqa: E731
+        with patch.object(api.node.engine.pool, "in_block_order", only_governance):
+            (url,) = await post(api, document(1))
+            await rotate_submit_key(api, old, new)
+        await follow(api)
+        assert "replaced_by" not in await read(api, url), "the node has only the revoked key"
+        api.node.submit_key = new
+        await follow(api)
+        for _ in range(2):
+            replacement = (await read(api, url))["replaced_by"]
+            await recover(api)
+        assert ((await read(api, replacement))["promise"]["state"], api.node.counters.records_final) == ("final", 1)
+        assert list_packed(api.vault) == []

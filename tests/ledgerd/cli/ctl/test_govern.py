@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import io
 import json
 import sys
 from collections.abc import Callable
-from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 import pytest
-import typer
 
 from consensus.election import founding_state
 from ledger.codec import decode
@@ -24,8 +21,7 @@ from ledger.state.validation import CheckedTransaction, check_transaction
 from ledger.transaction import LIFETIME_MS_MAX, Transaction
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.ctl.govern import effect_of_delegation, find_proposal, parse_key_id, proposal_status_lines
-from ledgerd.cli.ctl.signing import EffectOnElection, confirm_weaker_chain
+from ledgerd.cli.ctl.govern import find_proposal, parse_key_id, proposal_status_lines
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.decision_text import describe_proposal
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter, not_final_error, submit_to_any
@@ -305,52 +301,6 @@ def test_a_proposal_is_found_by_its_beginning() -> None:
     for text, words in (("a", "ambiguous proposal id"), ("x", "no such open proposal"), ("", "no such open proposal")):
         with pytest.raises(LedgerError, match=words):
             find_proposal(signer, text)
-
-
-@pytest.mark.parametrize(
-    ("names", "lost", "warning"),
-    [
-        (
-            "alpha beta gamma delta",
-            "delta",
-            "without delta as a producer, the chain tolerates no failures, so finality stops",
-        ),
-        ("alpha beta gamma delta", "3", "without delta as a producer, the chain tolerates no failure"),
-        ("a b c d e f g", "g", "without g as a producer, the chain tolerates 1 failure. It currently tolerates 2"),
-        ("alpha beta gamma delta", "", "with 3 seats, the chain tolerates no failures, so finality stops"),
-        ("alpha beta gamma", "", ""),
-        # Somebody else gets the seat, or nothing changes.
-        ("alpha beta gamma delta more", "delta", ""),
-        ("alpha beta gamma delta", "ab" * 20, ""),
-    ],
-)
-def test_weakening_the_chain_needs_confirmation(
-    names: str, lost: str, warning: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    candidates = [
-        {"member_id": name, "key_id": str(number), "weight": 1, "is_struck": False}
-        for number, name in enumerate(names.split())
-    ]
-    answers = {"/v1/candidates": {"candidates": candidates}, "/v1/producers": {"producer_count": 7}}
-    signer = TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x"))
-    change = EffectOnElection([lost]) if lost else EffectOnElection(seats=3)
-    confirm_weaker_chain(signer, change)
-    said = capsys.readouterr().err
-    assert (warning in said, bool(warning)) == (True, bool(said))
-    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
-    monkeypatch.setattr("sys.stdin.isatty", lambda: True, raising=False)
-    with pytest.raises(typer.Abort) if warning else nullcontext():
-        confirm_weaker_chain(signer, change)
-
-
-def test_ending_the_only_delegation_unseats_the_candidate() -> None:
-    weights = {"alpha": {"alpha": 1}, "beta": {"alpha": 1, "beta": 1}, "gamma": {"gamma": 1}}
-    candidates = [{"member_id": name, "delegated_by": by} for name, by in weights.items()]
-    signer = TransactionSubmitter(
-        [FakeClient({"/v1/candidates": {"candidates": candidates}})], PrivateKey.from_seed(b"x"), member_id="alpha"
-    )
-    for weights_after, lost in (({"gamma": 1}, ["alpha"]), ({"alpha": 1}, []), ({}, ["alpha"])):
-        assert effect_of_delegation(signer, weights_after) == EffectOnElection(lost)
 
 
 def test_open_proposal_status_shows_the_missing_approvals() -> None:

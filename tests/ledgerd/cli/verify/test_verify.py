@@ -77,7 +77,10 @@ def receipt(tmp_path: Path, data_dir: Path, original: Parts, genesis: Genesis) -
 
 @pytest.fixture
 def ok(original: Parts) -> str:
-    return f"OK: 14 blocks, 110 records (26 void), 1 election, final at height 14 id {original.head.final_id.hex()}\n"
+    return (
+        "OK: 14 blocks, 110 records (26 void), 1 election, last block dated 2026-09-21T14:14:13Z, "
+        f"final at height 14 id {original.head.final_id.hex()}\n"
+    )
 
 
 def test_valid_data_directory_passes(run: Run, data_dir: Path, genesis_file: Path, ok: str) -> None:

@@ -126,6 +126,7 @@ def test_saved_checkpoint_is_enough_for_the_next_consistency_check(
     final = sources[B].peer.engine.final
     expected = (
         f"OK: the chain extends the history seen at height 24; final at height 59 id {final.block_id.hex()}; "
+        "dated 2026-09-21T14:14:58Z; "
         "checked proofs only, not blocks; voting set 4: echo, alfa, bravo, delta\n"
     )
     assert (status, out) == (0, expected)

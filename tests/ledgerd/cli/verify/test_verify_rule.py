@@ -89,6 +89,24 @@ def test_shares_leave_out_duplicates_and_unanswered_calls(run: Run, chain: Path)
     assert (status, out.splitlines()[-1].startswith("OK: 4 of 11 answered calls match")) == (0, True)
 
 
+@pytest.mark.parametrize(
+    ("options", "incomplete"),
+    [([], ["2026-09"]), (["--month", "2026-08"], []), (["--month", "2026-10"], ["2026-10"])],
+)
+def test_verdict_is_dated_and_names_incomplete_months(run: Run, chain: Path, options, incomplete) -> None:
+    _, out, err = run("rule", chain, RULE, *options, "--json", "report.json")
+    report = json.loads(Path("report.json").read_bytes())
+    assert (report["incomplete_months"], report["to_time_ms"]) == (incomplete, report["chain"]["head_time_ms"])
+    assert f"dated {datetime.fromtimestamp(report['to_time_ms'] // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}" in out + err
+    assert ("incomplete" in out + err) == bool(incomplete)
+
+
+def test_verdict_has_the_time_of_the_last_counted_block(run: Run, chain: Path) -> None:
+    run("rule", chain, RULE, "--to-height", "2", "--json", "report.json")
+    report = json.loads(Path("report.json").read_bytes())
+    assert make_genesis().genesis_time_ms <= report["to_time_ms"] < report["chain"]["head_time_ms"]
+
+
 def test_share_is_rounded_as_browsers_round_it() -> None:
     assert _percent_text(MonthlyShare("alfa", "2026-09", answered=32, matched=1)) == "3.13 %"
 

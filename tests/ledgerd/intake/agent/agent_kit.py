@@ -155,6 +155,10 @@ class World:
             results = [self._take(node, raw) for raw in msgspec.msgpack.decode(body, type=list[bytes])]
             answer: dict[str, Any] = {"results": results}
             code = 201 if all(result["status"] < 300 for result in results) else 422
+        elif parts.path == "/v1/state":
+            is_active = parts.query == f"key=key/{self.key.key_id.hex()}"
+            answer = {"value": {"standing": "active" if is_active else "revoked"}}
+            code = 200
         else:
             ids = [part for part in parse_qs(parts.query).get("tx_ids", [""])[0].split(",") if part]
             answer, code = self._promises(node, [bytes.fromhex(id_) for id_ in ids]), 200

@@ -189,6 +189,23 @@ async def test_transaction_of_a_rotated_key_is_signed_again(tmp_path: Path) -> N
     assert sorted(world.counted.values()) == [1, 1]
 
 
+async def test_transaction_that_a_node_keeps_is_signed_again_once_its_key_is_revoked(tmp_path: Path) -> None:
+    world = World(tmp_path)
+    with opened(world) as parts:
+        spooled(parts.spool, cdr(1))
+        parts.builder.process_batch()
+        (old,) = tx_ids_in(parts.outbox)
+    with opened(world, key=PrivateKey.from_seed(b"the next one")) as parts:
+        assert await parts.delivery.submit_next()
+        world.pass_time(10)
+        await parts.delivery.poll_submitted()
+        assert tx_ids_in(parts.outbox) == [old], "the old key is still active"
+        world.key = PrivateKey.from_seed(b"the next one")
+        world.pass_time(10)
+        await parts.delivery.poll_submitted()
+        assert parts.delivery.counters.resigned == 1
+
+
 async def test_a_node_that_does_not_know_the_key_yet_changes_nothing(tmp_path: Path) -> None:
     world = World(tmp_path)
     key = PrivateKey.from_seed(b"the next one")
