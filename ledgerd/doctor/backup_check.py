@@ -1,44 +1,53 @@
-"""Verifies a backup by restoring it into a temporary directory, where each store must open and pass its own checks.
+"""Verifies a backup by restoring it into a temporary directory, where each store must pass its own checks.
+
+Every file that a program needs to start must be there too, and be readable by the code that the program uses.
 
 Source: docs/operate/upkeep.md, "Backup and restore".
 """
 
 from __future__ import annotations
 
+import json
 import os
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ledger.errors import LedgerError, StoreDamaged, StoreFull
+from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import VerifiedPortion
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.base.runtime.keyfile import read_secret, read_token
 from ledgerd.base.runtime.spool_files import RESTORING
 from ledgerd.carrier.billing.legs.call_database import open_read_only
-from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.doctor.file_findings import examine_accounts
+from ledgerd.carrier.trunks.trunks_file import check_trunks_not_lost
+from ledgerd.carrier.workers.enrolment import WORKERS_FILE
+from ledgerd.doctor.file_findings import examine_restored_files
+from ledgerd.doctor.node_files import StandaloneFiles, check_config
+from ledgerd.intake.config.options import read_toml
 from ledgerd.intake.vault.key_files import check_key_file_lines
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.intake.vault.vault_check import check_vault
 from ledgerd.node.backup.backup import restore_single_backup
 from ledgerd.node.backup.backup_file import BackupReader
+from ledgerd.node.backup.books_gap import read_books_gap
+from ledgerd.node.backup.files_to_copy import DAMAGED_STORE
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, kind_of
 from ledgerd.node.backup.whole_backup import restore_whole_backup
-from ledgerd.setup.carrier_location import is_initialised
+from ledgerd.setup.carrier_location import SETTINGS_FILE, is_initialised
 
 _Checks = dict[Path, Callable[[], object]]
 
 
-def find_damage(backup: Path, source: Path) -> list[str]:
-    """Return a line for each store that fails, with its original path. Raises OSError.
+def find_damage(backup: Path, source: Path, warn: Callable[[str], None] = lambda _: None) -> list[str]:
+    """Return a line for each store or file that fails, with its original path. Raises OSError.
 
     source: the directory that was backed up, if the backup is that of a single node or agent.
+    warn: gets a sentence for each needed file that is outside the directories of the backup.
     """
     # The default directory for temporary files is often small, or in memory.
     parent = os.environ.get("TMPDIR") or backup.parent
@@ -51,7 +60,7 @@ def find_damage(backup: Path, source: Path) -> list[str]:
                 restore_whole_backup(reader, copies, now_ms=now_ms())
             else:
                 restore_single_backup(reader, copies[0])
-            lines = [line for copy in copies for line in _examine(copy)]
+            lines = list(_examine(dict(zip(map(Path, originals), copies, strict=True)), warn))
         except StoreFull:
             return [f"{parent}: not enough space to restore the backup; set TMPDIR to a larger directory"]
         except LedgerError as error:
@@ -61,24 +70,32 @@ def find_damage(backup: Path, source: Path) -> list[str]:
     return lines
 
 
-def _examine(root: Path) -> Iterator[str]:
-    checks: _Checks = {path: partial(_check_sqlite, path) for path in root.rglob("*.sqlite")}
-    checks |= {path: partial(_check_settlement, path) for path in root.rglob(SETTLEMENT_DATABASE)}
-    checks |= {path: partial(check_key_file_lines, path) for path in root.rglob("keys-*.jsonl")}
-    for marker in root.rglob("FORMAT"):
-        if kind_of(marker.parent) == "node":
-            checks[marker.parent] = partial(_check_store, marker.parent)
-    if is_initialised(root):
+def _examine(copies: Mapping[Path, Path], warn: Callable[[str], None]) -> Iterator[str]:
+    """Yield a line for each problem. copies: the restored directories by their original paths."""
+    checks: _Checks = {}
+    standalone = StandaloneFiles(copies)
+    # The directories that must have a vault, each with its secret if that is known.
+    vaults: dict[Path, Path | None] = {}
+    for original, root in copies.items():
+        checks |= _checks_of_stores(root)
+        vaults |= {path.parent: None for path in root.rglob("keys-*.jsonl")}
+        if any(root.glob("chains/*/chain.toml")) and not is_initialised(root):
+            yield f"{root / SETTINGS_FILE}: the file is missing"
+        if not is_initialised(root):
+            standalone.search(original)
+            continue
         carrier = Carrier.open(root)
-        checks[carrier.books] = BooksFile(root).read
-        # Only here is it known which secret belongs to a vault.
-        secrets = {chain.data: chain.member_secret for chain in carrier.stored_chains()} | {
-            carrier.spool: carrier.secret
-        }
-        for directory, secret in secrets.items():
-            if (database := directory / "vault" / "vault.sqlite").exists():
-                checks[database] = partial(_check_vault, database, secret)
-        yield from (f"{finding.about}: {finding.what}" for finding in examine_accounts(carrier))
+        vaults |= _vaults_of(carrier)
+        checks[carrier.trunks] = partial(check_trunks_not_lost, carrier, read_books_gap(original))
+        checks |= _checks_of_settings(carrier)
+        yield from (f"{finding.about}: {finding.what}" for finding in examine_restored_files(carrier))
+    checks |= standalone.checks
+    for vault, secret in (vaults | standalone.vaults).items():
+        checks[vault / "vault.sqlite"] = partial(_check_vault, vault / "vault.sqlite", secret)
+    for path in dict.fromkeys(standalone.omitted):
+        warn(f"{path} is not in the backup, so keep a copy of it, or add its directory with --include")
+    for original in standalone.unconfigured_nodes():
+        warn(f"no configuration in the backup names {original}, so its keys and vault may be missing")
     for path, check in sorted(checks.items()):
         try:
             check()
@@ -86,6 +103,48 @@ def _examine(root: Path) -> Iterator[str]:
             raise
         except LedgerError as error:
             yield f"{path}: {error.summary()}"
+
+
+def _checks_of_stores(root: Path) -> _Checks:
+    checks: _Checks = {path: partial(_check_sqlite, path) for path in root.rglob("*.sqlite")}
+    checks |= {path: partial(_check_settlement, path) for path in root.rglob(SETTLEMENT_DATABASE)}
+    checks |= {path: partial(check_key_file_lines, path) for path in root.rglob("keys-*.jsonl")}
+    # A store or spool whose FORMAT file is damaged was copied as plain files.
+    checks |= {path.with_name("FORMAT"): partial(_check_spool_format, path.parent) for path in root.rglob("cursor")}
+    for database in filter(Path.is_dir, root.rglob("db")):
+        if (database / "CURRENT").exists() and not database.is_relative_to(database.parents[2] / DAMAGED_STORE):
+            checks[database.parent] = partial(_check_store, database.parent)
+    return checks
+
+
+def _checks_of_settings(carrier: Carrier) -> _Checks:
+    """Return checks of the files that people have entered or handed out, and that the doctor does not read."""
+    tables = [*carrier.profiles_path.glob("*.toml")]
+    documents = [carrier.exchange_rates, carrier.metered_energy, carrier.path / WORKERS_FILE]
+    checks: _Checks = {path: partial(read_toml, path) for path in tables}
+    checks |= {path: partial(_check_json, path) for path in documents if path.exists()}
+    checks |= {chain.settings_file: partial(check_config, chain.settings_file) for chain in carrier.stored_chains()}
+    if carrier.platform_token.exists():
+        checks[carrier.platform_token] = partial(read_token, carrier.platform_token)
+    return checks
+
+
+def _check_json(path: Path) -> None:
+    try:
+        json.loads(path.read_bytes())
+    except ValueError:
+        raise StoreDamaged("invalid JSON") from None
+
+
+def _vaults_of(carrier: Carrier) -> dict[Path, Path]:
+    """Return the vault of each part of a carrier that has run, with its secret."""
+    secrets = {chain.data: chain.member_secret for chain in carrier.stored_chains()} | {carrier.spool: carrier.secret}
+    return {directory / "vault": secret for directory, secret in secrets.items() if directory.is_dir()}
+
+
+def _check_spool_format(spool: Path) -> None:
+    if (spool / "id").exists() and kind_of(spool) != "agent":
+        raise StoreDamaged("the file is missing or damaged")
 
 
 def _check_sqlite(path: Path) -> None:
@@ -98,9 +157,19 @@ def _check_sqlite(path: Path) -> None:
         raise StoreDamaged(f"the database is damaged: {result.splitlines()[-1]}")
 
 
-def _check_vault(database: Path, secret: Path) -> None:
+def _check_vault(database: Path, secret_file: Path | None) -> None:
+    # A program would take either for a new vault, and start without the private fields.
+    if not any(path.stat().st_size for path in database.parent.glob(f"{database.name}*")) or not database.exists():
+        raise StoreDamaged("the vault is missing or empty")
     _check_sqlite(database)
-    with closing(Vault(database.parent, read_secret(secret))) as vault:
+    if secret_file is None:
+        return
+    try:
+        secret = read_secret(secret_file)
+    except ConfigError:
+        # This has a line of its own.
+        return
+    with closing(Vault(database.parent, secret)) as vault:
         _raise_first_damage(check_vault(vault))
 
 

@@ -45,19 +45,39 @@ _SQLITE_HEAD: Final = b"SQLite format 3\0"
 _Checks = dict[Path, Callable[[], object]]
 
 
-def examine_files(carrier: Carrier) -> Iterator[Finding]:
-    """Yield a finding for each file that is missing, damaged or outdated."""
+def examine_restored_files(carrier: Carrier) -> Iterator[Finding]:
+    """Yield a finding for each file of a restored backup that the service or the runbook could not use."""
+    yield from _check_single_files(carrier)
+    try:
+        # Details that were changed by hand can be read, and the doctor reports them.
+        with suppress(ConfigError):
+            read_company_details(carrier.path)
+    except LedgerError as error:
+        yield damaged_file(carrier.contacts, error)
+    yield from examine_accounts(carrier)
+    yield from _check_link_keys(carrier.own_chain)
+
+
+def _stored_chains(carrier: Carrier) -> list[Chain]:
+    """Return a chain for each directory, even for one that has lost its settings."""
+    return [Chain(carrier, directory.name) for directory in sorted(carrier.chains_path.glob("[!.]*/"))]
+
+
+def _check_single_files(carrier: Carrier) -> Iterator[Finding]:
     checks = _checks_of_carrier(carrier)
-    vaults = [carrier.spool / "vault"]
-    for directory in sorted(carrier.chains_path.glob("[!.]*/")):
-        chain = Chain(carrier, directory.name)
+    for chain in _stored_chains(carrier):
         checks |= _checks_of_chain(chain)
-        vaults.append(chain.data / "vault")
     for file, check in checks.items():
         try:
             check()
         except LedgerError as error:
             yield damaged_file(file, error)
+
+
+def examine_files(carrier: Carrier) -> Iterator[Finding]:
+    """Yield a finding for each file that is missing, damaged or outdated."""
+    yield from _check_single_files(carrier)
+    vaults = [carrier.spool / "vault", *(chain.data / "vault" for chain in _stored_chains(carrier))]
     for vault in vaults:
         try:
             _check_database(database := vault / "vault.sqlite")

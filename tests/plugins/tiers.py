@@ -51,6 +51,8 @@ CI_TESTS = (
     "tests/integration/cluster/test_governance.py",
     "tests/integration/carrier/leaving/test_lost_quorum.py",
     "tests/integration/legs/test_true_health.py",
+    "tests/integration/node/api/governance/test_halt_check.py",
+    "tests/integration/operations/test_backup_verification.py::test_partial_backups_stay_verified_but_a_lost_vault_does_not",
     # Kamailio.
     "tests/integration/sip/test_existing_proxy.py",
     "tests/integration/sip/test_wholesale.py",

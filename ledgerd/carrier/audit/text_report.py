@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Final
 
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.audit.context import Report, Unchecked
 from ledgerd.carrier.audit.figures import PARTS, RecordFigures
@@ -90,6 +91,8 @@ def _describe_figures(report: Report) -> Iterator[str]:
     yield from _section("From statements to revenue and cost", _table(heads, parts))
     yield from _section("Records", (line for each in report.records for line in _describe_records(each)))
     yield from _section("Chain IDs", (f"{each.name}: {each.chain_id}" for each in report.chains))
+    last_blocks = (f"{each.name}: block {each.height:,}, dated {format_time(each.time_ms)}" for each in report.chains)
+    yield from _section("Last blocks", last_blocks)
     balances = [
         [each.partner, each.currency]
         + [f"{Decimal(amount):,}" for amount in (each.statements, each.other_entries, each.payments, each.balance)]

@@ -35,10 +35,7 @@ def note_trunks(carrier: Carrier, document: Mapping[str, Any], *, is_command: bo
     is_command: a command has just written them, so whatever has come back is intended.
     """
     file, secret, time_ms = carrier.path / HISTORY_FILE, read_if_present(carrier.secret) or b"", now_ms()
-    try:
-        history = msgspec.json.decode(read_if_present(file) or b"{}", type=_History)
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        history = _History()
+    history = _read_history(carrier)
     present = {hmac.digest(secret, part, "sha256")[:_HASH_BYTES].hex() for part in _parts_of(document)}
     if present == history.present:
         return
@@ -49,6 +46,19 @@ def note_trunks(carrier: Carrier, document: Mapping[str, Any], *, is_command: bo
             open_books_gap(carrier.path, min(returned_ms), time_ms, is_of_trunks=True)
         retired = {each: retired_ms for each, retired_ms in retired.items() if each not in present}
         replace_file(file, msgspec.json.encode(_History(present, retired)))
+
+
+def had_trunks(carrier: Carrier) -> bool:
+    """Return whether there were trunks when the file was last noted."""
+    # One hash is that of the whole set, even if it is empty.
+    return len(_read_history(carrier).present) > 1
+
+
+def _read_history(carrier: Carrier) -> _History:
+    try:
+        return msgspec.json.decode(read_if_present(carrier.path / HISTORY_FILE) or b"{}", type=_History)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return _History()
 
 
 def _parts_of(document: Mapping[str, Any]) -> Iterator[bytes]:

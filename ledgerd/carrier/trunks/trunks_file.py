@@ -20,7 +20,7 @@ from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.trunks.trunk_history import note_trunks
+from ledgerd.carrier.trunks.trunk_history import had_trunks, note_trunks
 from ledgerd.carrier.trunks.trunk_views import OneSidedPolicy
 from ledgerd.intake.cdr.partner_references import Partner, parse_partners
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
@@ -38,6 +38,7 @@ from ledgerd.intake.cdr.trunks.specificity import find_tie
 from ledgerd.intake.cdr.trunks.transfers import Transfer, apply_transfer, unused_name
 from ledgerd.intake.config.option_values import parse_tables
 from ledgerd.intake.config.options import read_toml
+from ledgerd.node.backup.books_gap import BooksGap
 
 PARTNERS: Final = "partners"
 TRUNKS: Final = "trunks"
@@ -92,6 +93,13 @@ def check_for_older_trunks(carrier: Carrier) -> None:
     """Stop closings if the file was replaced with an older copy. Raises ConfigError, StoreError."""
     with locked(carrier.path):
         note_trunks(carrier, _read_document(carrier), is_command=False)
+
+
+def check_trunks_not_lost(carrier: Carrier, gap: BooksGap | None) -> None:
+    """Raise ConfigError if all trunks have disappeared other than by a command, and nobody has confirmed that."""
+    was_noticed = gap is not None and gap.is_of_trunks
+    if not _read_document(carrier) and (was_noticed or had_trunks(carrier)):
+        raise ConfigError("the file is missing or empty, but there were trunks", where=str(carrier.trunks))
 
 
 def _write_changes(carrier: Carrier, before: dict[str, Any], changes: dict[str, Any]) -> None:

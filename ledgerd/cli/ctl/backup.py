@@ -166,7 +166,7 @@ def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: b
         with draft.open("rb") as file:
             files = check_backup(file, name=str(draft))
         try:
-            problems += find_damage(draft, source)
+            problems += find_damage(draft, source, lambda text: typer.echo(f"warning: {text}", err=True))
         except OSError as error:
             problems.append(f"cannot restore the backup into a temporary directory: {error}")
         if problems and path.exists():

@@ -17,7 +17,7 @@ from typing import Final
 
 from ledger.codec import Count, Wire, encode
 from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.durable_files import disk_errors, replace_file
+from ledger.storage.durable_files import disk_errors, read_if_present, replace_file
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.intake.vault.vault import Vault
@@ -156,16 +156,21 @@ def save_spool_path(directory: Path, spool: Path | None) -> None:
     with disk_errors(note):
         if spool is None:
             note.unlink(missing_ok=True)
-        elif read_spool_path(directory) != spool.absolute():
+        elif read_if_present(note) != os.fsencode(spool.absolute()):
             replace_file(note, os.fsencode(spool.absolute()))
 
 
 def read_spool_path(directory: Path) -> Path | None:
-    """Return the saved path of the spool of a node's agent, None if the node had no agent."""
+    """Return the saved path of the spool of a node's agent, None if the node had no agent. Raises StoreDamaged."""
+    note = directory / SPOOL_PATH_FILE
     try:
-        return Path(os.fsdecode((directory / SPOOL_PATH_FILE).read_bytes()))
+        path = note.read_bytes()
     except FileNotFoundError:
         return None
+    # An empty path would stand for the working directory.
+    if not path.startswith(b"/") or b"\0" in path:
+        raise StoreDamaged("invalid path", where=str(note), hint="Start the node, which writes this file again")
+    return Path(os.fsdecode(path))
 
 
 def spool_files(spool: Path, positions: Path | None = None) -> list[FileToCopy]:

@@ -119,7 +119,8 @@ def test_command_verifies_exports_and_receipts_and_sets_the_exit_code(
     genesis.write_bytes(genesis_to_json(original.genesis))
     assert main([str(chain), str(genesis)]) == 0
     assert capsys.readouterr().out.startswith(
-        "OK: 14 blocks, 110 records (26 void), 1 election, last block dated 2026-09-21T14:14:13Z, final at height 14 id "
+        "OK: 14 blocks, 110 records (26 void), 1 election, last block dated 2026-09-21T14:14:13Z, "
+        "final at height 14 id "
     )
     chain.write_bytes(original.to_export()[:-1])
     assert main([str(chain), str(genesis)]) == 1

@@ -4,6 +4,7 @@ import io
 import shutil
 import tarfile
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
@@ -14,7 +15,8 @@ from ledger.storage.store import MemoryStore, WriteBatch
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, open_read_only
 from ledgerd.carrier.installation.creation import create_carrier
-from ledgerd.carrier.installation.directory import CarrierSettings
+from ledgerd.carrier.installation.directory import CarrierSettings, ChainKeys, ChainSettings
+from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.cli.ctl.backup import backup, resent, restore
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.vault.vault import Vault
@@ -33,9 +35,13 @@ def make_spool(path):
 def original(tmp_path_factory):
     home = tmp_path_factory.mktemp("carrier") / "home"
     chain = home / "chains" / "beta"
-    create_carrier(home, CarrierSettings(name="alpha"))
+    carrier = create_carrier(home, CarrierSettings(name="alpha"))
+    keys = replace(ChainKeys.generate(), secret=bytes(32))
+    carrier.add_chain("beta", make_genesis(), keys, ChainSettings(shared=True))
+    (chain / "settlement").mkdir()
+    KeyStore(chain / "settlement", keys.secret).create_mailbox_key()
     plain = ("Zürich tariff (old).csv", ".hidden/x")
-    of_chain = ("secret", "settlement/keys", "settlement/letters/ab", "data/usual-calls")
+    of_chain = ("settlement/letters/ab", "data/usual-calls")
     store = LevelStore(chain / "data")
     fill(Cluster(make_genesis(), [store, *(MemoryStore() for _ in range(3))]))
     store.close()

@@ -1,0 +1,188 @@
+"""A backup is verified only if it can be restored: each file of a real directory is damaged in turn."""
+
+import asyncio
+import shutil
+import time
+from fnmatch import fnmatch
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from typer.testing import CliRunner
+
+from ledgerd.cli.ledgerctl import app
+from ledgerd.intake.config.options import load_config
+from ledgerd.node.programs.ledgerd import running_node
+from ledgerd.remote import Client
+from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
+from tests.virtual.machine import virtual_machine
+
+DAMAGES = {
+    "zeroed": lambda path: path.write_bytes(bytes(path.stat().st_size)),
+    "emptied": lambda path: path.write_bytes(b""),
+    "deleted": lambda path: path.unlink(),
+}
+REBUILT = ("*LOCK", "*/db/LOG", "*data/records/*", "*/vault/length-*", "*/vault/index-*")
+DISPENSABLE = {
+    "node": (*REBUILT, "*.pub"),
+    "carrier": (
+        *REBUILT,
+        *("agent-copies/*", "agent/cursor", "agent/id", "trunks.history", "traffic-sums.duckdb"),
+        *("activity.jsonl", "alarms.json", "alerts.json", "*/own-records/partner"),
+    ),
+}
+"""The programs start and record calls whatever becomes of these."""
+OPTIONAL = (
+    *("govern.pem deleted", "node.toml deleted", "platform.token deleted", "books.head deleted"),
+    *("profiles/* deleted", "profiles/* emptied", "*/agent-spool deleted", "*/calls.duckdb deleted"),
+    "chains/*/agent/FORMAT deleted",
+)
+"""A directory may be like this without any damage, or the program creates the file again."""
+
+
+def ctl(*words):
+    result = CliRunner().invoke(app, list(map(str, words)))
+    return SimpleNamespace(is_ok=result.exit_code == 0, output=f"{result.output}{result.exception or ''}")
+
+
+def matches(name, patterns):
+    return any(fnmatch(str(name), pattern) for pattern in patterns)
+
+
+def cdr(number=1):
+    end_s = time.time() - 100 * number
+    return {
+        "call_id": f"{number}@example.com",
+        "from_tag": "1",
+        "from": "sip:+442079460101@example.com",
+        "to": "sip:+447700900051@example.com",
+        "dst_ip": "203.0.113.7",
+        "start_time": str(end_s - 60),
+        "end_time": str(end_s),
+        "sip_code": "200",
+    }
+
+
+@pytest.fixture(scope="module")
+def carrier(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("carrier")
+    deck = folder / "rates.csv"
+    deck.write_text("prefix,destination,rate,currency\n44,United Kingdom,0.01,EUR\n")
+    with virtual_carrier(folder, at_present=True) as alpha:
+        alpha.command("partner", "add", "beta", "--trunk", "203.0.113.0/24", "--their-prices", deck)
+        alpha.post_cdrs([cdr()])
+        alpha.wait_until_idle()
+    return alpha.carrier.path
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """A node with all its files in one directory, under other names than the manual's where an option names them."""
+    home = tmp_path_factory.mktemp("node") / "alpha"
+    home.mkdir()
+    for words in (["a.pem"], ["b.pem"], ["govern.pem"], ["--secret", "member-secret"]):
+        assert ctl("keygen", *words[:-1], home / words[-1]).is_ok
+    member = f"alpha:1:{home}/a.pub:{home}/b.pub:{home}/govern.pub"
+    assert ctl("genesis", "new", "--name", "trial", "--member", member, "--out", home / "chain.json").is_ok
+    created = ctl("token", "new", "proxy", "--role", "cdr", "--file", home / "access.json")
+    token = next(word for word in created.output.split() if word.startswith("lt_"))
+    files = {
+        "genesis": "chain.json",
+        "data": "data",
+        "key": "a.pem",
+        "submit_key": "b.pem",
+        "member_secret": "member-secret",
+        "tokens": "access.json",
+    }
+    lines = [f'{option} = "{home / name}"' for option, name in files.items()]
+    (home / "node.toml").write_text("\n".join([*lines, 'api = "127.0.0.1:0"', 'listen = "127.0.0.1:0"']))
+
+    async def record_a_call():
+        async with running_node(load_config({}, {}, home / "node.toml")) as running:
+            client = Client(f"http://{running.api}", token)
+            await asyncio.to_thread(client.submit, [cdr()], path="/v1/ingest/kamailio")
+
+    asyncio.run(record_a_call())
+    return home
+
+
+@pytest.fixture
+def intact(tmp_path):
+    """Return a function that puts a directory back as it was when the function first got it."""
+    copy = tmp_path / "intact"
+    homes = []
+
+    def put_back(home):
+        if not homes:
+            homes.append(home)
+            shutil.copytree(home, copy)
+        shutil.rmtree(home)
+        shutil.copytree(copy, home)
+
+    yield put_back
+    for home in homes:
+        put_back(home)
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+@pytest.mark.parametrize("kind", ["node", "carrier"])
+def test_damage_to_a_needed_file_keeps_the_earlier_backup(request, intact, tmp_path, kind, damage):
+    home = request.getfixturevalue(kind)
+    backup = tmp_path / "backup"
+    assert ctl("backup", home, backup).is_ok
+    intact(home)
+    good = backup.read_bytes()
+    unnoticed = []
+    for path in sorted(path for path in home.rglob("*") if path.is_file() and path.stat().st_size):
+        name = f"{path.relative_to(home)} {damage}"
+        if matches(path.relative_to(home), DISPENSABLE[kind]) or matches(name, OPTIONAL):
+            continue
+        DAMAGES[damage](path)
+        result = ctl("backup", home, backup, "--force")
+        if result.is_ok or backup.read_bytes() != good:
+            unnoticed.append(name)
+            backup.write_bytes(good)
+        intact(home)
+    assert unnoticed == []
+
+
+@pytest.mark.parametrize(("kind", "data"), [("node", "data"), ("carrier", "chains/alpha-own/data")])
+def test_partial_backups_stay_verified_but_a_lost_vault_does_not(request, intact, tmp_path, kind, data):
+    home = request.getfixturevalue(kind)
+    intact(home)
+    (home / "govern.pem").unlink()
+    for words in ([home], [home, "--no-chain"], [home / data], [home / data, "--no-chain"]):
+        result = ctl("backup", *words, tmp_path / "backup", "--force")
+        assert (result.is_ok, "warning" in result.output) == (True, False), result.output
+    shutil.rmtree(home / data / "vault")
+    assert "the vault is missing" in ctl("backup", home, tmp_path / "backup", "--force").output
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_carrier_is_restored_without_the_dispensable_files(carrier, intact, tmp_path, damage):
+    intact(carrier)
+    for path in list(filter(Path.is_file, carrier.rglob("*"))):
+        if matches(path.relative_to(carrier), DISPENSABLE["carrier"]):
+            DAMAGES[damage](path)
+    assert ctl("backup", carrier, tmp_path / "backup").is_ok
+    assert ctl("restore", tmp_path / "backup", tmp_path / "restored").is_ok
+    with virtual_machine(at_present=True) as machine:
+        alpha = VirtualCarrier(tmp_path, "alpha", machine)
+        alpha.continue_in(tmp_path / "restored")
+        alpha.start()
+        try:
+            alpha.post_cdrs([cdr(2)])
+            # A restored node signs nothing for two minutes.
+            alpha.advance(150)
+            alpha.wait_until_idle()
+            assert "alpha pays beta 0.02 EUR" in alpha.command("account", "beta")
+        finally:
+            alpha.stop()
+
+
+def test_key_outside_the_backup_is_named(node, intact, tmp_path):
+    intact(node)
+    moved = (node / "b.pem").rename(tmp_path / "b.pem")
+    (node / "node.toml").write_text((node / "node.toml").read_text().replace(str(node / "b.pem"), str(moved)))
+    result = ctl("backup", node, tmp_path / "backup")
+    assert (result.is_ok, f"{moved} is not in the backup" in result.output) == (True, True)
