@@ -1,7 +1,9 @@
-# One carrier's service, `ledgerd serve`. See docs/start/install.md, "In a container".
+# Runs a carrier's service by default, or a node. See docs/start/install.md, "In a container".
 
 # Debian 13 has Python 3.13. For the 3.11 of Debian 12, LevelDB has no arm64 wheel.
-FROM docker.io/library/debian:trixie-slim AS build
+ARG BASE=docker.io/library/debian:trixie-slim
+
+FROM ${BASE} AS build
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev libssl-dev python3-dev python3-venv
 COPY requirements.lock /source/
@@ -11,15 +13,16 @@ COPY . /source/
 RUN /opt/ledgerd/bin/pip install --no-cache-dir --no-deps --no-build-isolation /source \
     && install -m 755 /source/scripts/packaging/ledgerd-container /opt/ledgerd/bin/
 
-FROM docker.io/library/debian:trixie-slim
+FROM ${BASE}
+# Any user ID may write to the volume, because platforms choose their own. What ledgerd creates there is private.
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates fonts-dejavu-core libstdc++6 passwd python3 tzdata \
     && rm -r /var/lib/apt/lists/* \
     && groupadd --gid 10001 ledgerd \
     && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/ledgerd ledgerd \
-    && install -d -o ledgerd -g ledgerd -m 700 /var/lib/ledgerd
+    && install -d -o ledgerd -g ledgerd -m 1777 /var/lib/ledgerd
 COPY --from=build /opt/ledgerd /opt/ledgerd
-ENV PATH=/opt/ledgerd/bin:/usr/local/bin:/usr/bin:/bin LANG=C.UTF-8 LEDGERD_HOME=/var/lib/ledgerd/carrier
+ENV PATH=/opt/ledgerd/bin:/usr/local/bin:/usr/bin:/bin LANG=C.UTF-8 HOME=/var/lib/ledgerd LEDGERD_HOME=/var/lib/ledgerd/carrier
 USER 10001:10001
 WORKDIR /var/lib/ledgerd
 VOLUME /var/lib/ledgerd

@@ -5,8 +5,9 @@ Source: docs/develop/api.md, "Access".
 
 from __future__ import annotations
 
+import asyncio
 import hmac
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from hashlib import sha256
@@ -17,7 +18,16 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 
 from ledger.errors import ConfigError
-from ledgerd.base.http.errors import Forbidden, Overloaded, TooLarge, Unauthorized, UnknownHost, UnsupportedMediaType
+from ledgerd.base.http.errors import (
+    Forbidden,
+    Overloaded,
+    TooLarge,
+    TooSlow,
+    Unauthorized,
+    UnknownHost,
+    UnsupportedMediaType,
+)
+from ledgerd.base.http.probes import PROBE_PATHS
 from ledgerd.base.runtime.keyfile import Token, with_included_roles
 
 LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "::1"})
@@ -25,6 +35,10 @@ PRIVATE_ROLE: Final = "private"
 TOKEN_CHARACTERS_MAX: Final = 512
 BODIES_BYTES_MAX: Final = 256 * 1024 * 1024
 """Maximum size of all request bodies in memory: one body may have 64 MiB, and clients may send slowly."""
+BODY_PAUSE_S: Final = 30.0
+"""The longest wait for more of a body."""
+BODY_BYTES_PER_S_MIN: Final = 1024
+"""Each wait uses up some of BODY_PAUSE_S, and this many bytes earn a second of it back."""
 
 
 @dataclass(slots=True)
@@ -148,7 +162,7 @@ def host_check_middleware(hosts: Collection[str]) -> Middleware:
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        if host_name(request.headers.get(hdrs.HOST, "")) not in known:
+        if host_name(request.headers.get(hdrs.HOST, "")) not in known and not _is_probe(request):
             raise UnknownHost(
                 "this host name is not allowed",
                 where="Host",
@@ -158,6 +172,10 @@ def host_check_middleware(hosts: Collection[str]) -> Middleware:
         return await handler(request)
 
     return middleware
+
+
+def _is_probe(request: web.Request) -> bool:
+    return request.method in {hdrs.METH_GET, hdrs.METH_HEAD} and request.rel_url.raw_path in PROBE_PATHS
 
 
 def _parse_allowed_host(host: str) -> str:
@@ -191,11 +209,28 @@ def count_body_memory(request: web.Request, body: bytes) -> Iterator[None]:
         bodies.size -= len(body)
 
 
+async def body_chunks(request: web.Request) -> AsyncIterator[bytes]:
+    """Yield a body as it arrives. Raises TooSlow if it stalls or only trickles, however fast it began."""
+    clock = asyncio.get_running_loop().time
+    left_s = BODY_PAUSE_S
+    while not request.content.at_eof():
+        began_s = clock()
+        try:
+            async with asyncio.timeout(left_s):
+                chunk = await request.content.readany()
+        except TimeoutError:
+            expected = f"at least {BODY_BYTES_PER_S_MIN} bytes a second, with no pause over {BODY_PAUSE_S:.0f} s"
+            raise TooSlow("timed out reading the request", where="body", expected=expected) from None
+        left_s = min(BODY_PAUSE_S, left_s - (clock() - began_s) + len(chunk) / BODY_BYTES_PER_S_MIN)
+        if chunk:
+            yield chunk
+
+
 async def read_body(request: web.Request, *, content_type: str, bytes_max: int) -> bytes:
     """Return the body of a request.
 
     Raises UnsupportedMediaType for another type or a compressed body, TooLarge if the body exceeds ``bytes_max``,
-    and Overloaded if the bodies of all requests together need too much memory.
+    TooSlow if it stalls, and Overloaded if the bodies of all requests together need too much memory.
     """
     if request.content_type != content_type:
         raise UnsupportedMediaType(
@@ -215,7 +250,7 @@ async def read_body(request: web.Request, *, content_type: str, bytes_max: int) 
         raise too_large
     bodies, parts = request.app[BODY_MEMORY], bytearray()
     try:
-        async for chunk in request.content.iter_any():
+        async for chunk in body_chunks(request):
             parts += chunk
             bodies.size += len(chunk)
             if len(parts) > bytes_max:

@@ -31,13 +31,16 @@ def problem_response(error: LedgerError, **more: Any) -> web.Response:
     document = msgspec.structs.replace(problem_of(error), **more)
     status = document.status
     headers = {}
-    if status in {429, 503, 507}:
+    if status in {408, 429, 503, 507}:
         headers["Retry-After"] = str(RETRY_AFTER_S)
     if isinstance(error, AllowanceExceeded):
         headers["Retry-After"] = str(max(1, -(-(error.until_ms - now_ms()) // 1000)))
     if status == 401:
         headers["WWW-Authenticate"] = 'Bearer realm="ledgerd"'
-    return json_response(document, status=status, content_type=PROBLEM_TYPE, headers=headers)
+    response = json_response(document, status=status, content_type=PROBLEM_TYPE, headers=headers)
+    if status == 408:
+        response.force_close()
+    return response
 
 
 def json_response(

@@ -21,6 +21,7 @@ ERRORS: Final = {
     401: "The token is missing, invalid or expired.",
     403: "The token or signature does not permit this request.",
     404: "Not found.",
+    408: "The request body stopped arriving; see `Retry-After`.",
     409: "The request conflicts with an earlier submission or with the current state.",
     413: "The request body is too large.",
     415: "Unsupported media type.",
@@ -65,6 +66,22 @@ def make_document(
     )
 
 
+def mount_document(document: bytes, *, base: str, needs_token: Callable[[str, str], bool]) -> bytes:
+    """Return a document for an API that is served at ``base``, behind a check of tokens.
+
+    needs_token: by method and path, whether that check applies, even where the API itself needs no role.
+    """
+    mounted = msgspec.json.decode(document)
+    mounted["servers"] = [{"url": base}]
+    for path, operations in mounted["paths"].items():
+        for method, operation in operations.items():
+            security = operation.get("security", [{}])
+            if {} in security and needs_token(method.upper(), path):
+                operation["security"] = [option or {"token": []} for option in security]
+                operation["responses"].setdefault("401", {"$ref": "#/components/responses/Problem401"})
+    return msgspec.json.encode(mounted)
+
+
 def _operation(route: Route, builder: SchemaBuilder) -> JsonObject:
     operation: JsonObject = {"operationId": route.operation_id, "summary": route.summary}
     if route.description:
@@ -92,7 +109,7 @@ def _error_statuses(route: Route) -> set[int]:
     return {
         *(400, 421, 500, *route.errors),
         *((401, 403) if route.roles else ()),
-        *((413, 415) if route.body else ()),
+        *((408, 413, 415) if route.body else ()),
         *((429,) if route.is_public else ()),
     } - route.responses.keys()
 

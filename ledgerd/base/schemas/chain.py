@@ -180,6 +180,14 @@ class Health(Struct):
     """Why the node is unhealthy."""
 
 
+class Probe(Struct):
+    """The answer to a liveness or readiness probe."""
+
+    status: Annotated[str, choices("ok", "unavailable")]
+    reason: str | UnsetType = UNSET
+    """Why CDRs cannot be stored."""
+
+
 class FinalProof(Struct):
     """The proof of the latest final block."""
 

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Collection
 from contextlib import suppress
 from functools import cache, partial
+from http import HTTPStatus
 from types import SimpleNamespace
 from typing import Any, Final, Literal, cast
 
@@ -21,7 +22,8 @@ from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, host_check_middlew
 from ledgerd.base.http.errors import NotFound, Unauthorized
 from ledgerd.base.http.json_responses import json_response, problem_middleware, raw_response
 from ledgerd.base.http.local_api import LOCAL_API
-from ledgerd.base.http.openapi import make_document
+from ledgerd.base.http.openapi import make_document, mount_document
+from ledgerd.base.http.probes import probe_routes, readiness_response
 from ledgerd.base.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.base.schemas.types import Count, JsonObject, MemberName
 from ledgerd.carrier.accounts.former_vaults import query_vaults, vaults_of
@@ -31,7 +33,7 @@ from ledgerd.carrier.alarms.service.watch import AlarmWatch
 from ledgerd.carrier.app.access.forwarding import forward_to_former, forward_to_view, not_running
 from ledgerd.carrier.app.access.moving_accounts import find_with_earlier_calls, wait_for_moving_account
 from ledgerd.carrier.app.access.routes import ACCESS_ROUTES
-from ledgerd.carrier.app.access.sign_in import SIGN_IN, SignIn
+from ledgerd.carrier.app.access.sign_in import SIGN_IN, SignIn, is_open
 from ledgerd.carrier.app.status import collect_metrics, service_status
 from ledgerd.carrier.books.service.confirmation import CONFIRMATION_ROUTE
 from ledgerd.carrier.books.service.entry_routes import BOOKS_ROUTES
@@ -164,6 +166,14 @@ async def get_health(request: web.Request) -> web.Response:
     return json_response(health, status=200 if health.status == "ok" else 503)
 
 
+async def get_readiness(request: web.Request) -> web.Response:
+    """Return whether the service can store CDRs."""
+    router = request.app[SERVICE].router
+    if router.failure is not None:
+        return readiness_response("the intake has failed; see the log")
+    return readiness_response("" if router.has_room else "the disk is full")
+
+
 async def get_metrics(request: web.Request) -> web.Response:
     """Return the metrics of all chains; those with amounts only to a user who may read amounts."""
     service, roles = request.app[SERVICE], None
@@ -240,15 +250,33 @@ def service_document() -> bytes:
     """Return the OpenAPI 3.1 document of the service's own routes."""
     description = (
         "The service-level routes of `ledgerd serve`. Each chain's API is under `/chains/NAME`, and is "
-        "described by `/chains/NAME/openapi.json`. By default, every route except `/healthz` requires a "
-        "token."
+        "described by `/chains/NAME/openapi.json`. By default, every route except `/healthz`, `/livez` and "
+        "`/readyz` requires a token."
     )
     return make_document({"title": "ledgerd serve", "description": description}, ROUTES)
 
 
-async def get_openapi(_request: web.Request) -> web.Response:
+async def get_openapi(request: web.Request) -> web.Response:
     """Return the OpenAPI document of the service's own routes."""
-    return raw_response(await asyncio.to_thread(service_document))
+    return await _as_served(request, await asyncio.to_thread(service_document), base="/")
+
+
+async def get_chain_openapi(request: web.Request) -> web.StreamResponse:
+    """Return a chain's OpenAPI document, with its base URL and the tokens that the service requires."""
+    response = await forward_to_chain(request)
+    document = response.body if isinstance(response, web.Response) else None
+    if response.status != HTTPStatus.OK or not isinstance(document, bytes):
+        return response
+    return await _as_served(request, document, base=request.rel_url.raw_path.rpartition("/")[0])
+
+
+async def _as_served(request: web.Request, document: bytes, *, base: str) -> web.Response:
+    is_closed = request.app[SERVICE].carrier.settings.token_for_reading
+
+    def needs_token(method: str, path: str) -> bool:
+        return is_closed and not is_open(method, path)
+
+    return raw_response(await asyncio.to_thread(mount_document, document, base=base, needs_token=needs_token))
 
 
 CHAIN_ROUTES: Final = (
@@ -259,6 +287,7 @@ CHAIN_ROUTES: Final = (
     web.post("/chains/{chain}/v1/reconciliation/release", post_release),
     web.post("/chains/{chain}/v1/reconciliation/routes", post_routes),
     web.post("/chains/{chain}/v1/reconciliation/handover", post_handover),
+    web.get("/chains/{chain}/{rest:openapi[.]json}", get_chain_openapi),
     web.route("*", "/chains/{chain}/{rest:.*}", forward_to_chain),
 )
 """The routes under ``/chains/NAME``, which are not in the service's OpenAPI document."""
@@ -318,6 +347,7 @@ ROUTES: Final[tuple[Route, ...]] = (
             503: Content(ServiceHealth, "The service is out of disk space or has failed."),
         },
     ),
+    *probe_routes(get_readiness),
     Route(
         "GET",
         "/metrics",

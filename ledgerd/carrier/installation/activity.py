@@ -7,7 +7,6 @@ Source: docs/operate/access.md, "Activity".
 
 from __future__ import annotations
 
-import getpass
 import os
 from collections.abc import Iterator
 from contextlib import suppress
@@ -19,6 +18,7 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.user_name import user_name
 from ledgerd.carrier.installation.books_log import make_entry, open_books_log
 from ledgerd.carrier.installation.directory import Carrier
 
@@ -68,7 +68,4 @@ def read_activity(carrier: Carrier) -> Iterator[Activity]:
 
 def present_actor() -> str:
     """Return the user whose request is being served, or who runs the command."""
-    try:
-        return ACTOR.get() or getpass.getuser()
-    except (KeyError, OSError):
-        return f"user {os.getuid()}"
+    return ACTOR.get() or user_name()

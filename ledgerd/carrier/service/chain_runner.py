@@ -24,6 +24,7 @@ from ledger.partner_references import AgreementStarts
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.connection_limits import PortLimits
+from ledgerd.base.http.draining import drain_on_shutdown
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.base.runtime.logs import get_log, run_in_background
@@ -512,6 +513,7 @@ class ChainRunner:
             return await serve_app(stack, app, address, option, tls, limits, clients)
         if CONTEXT in app and (writer := app[CONTEXT].writer) is not None:
             app[CDR_INTAKE] = lambda partner: RoutedIntake(self.chain.name, writer, lambda: self._host.router, partner)
+        drain_on_shutdown(app, STOP_SECONDS)
         runner = web.AppRunner(app, shutdown_timeout=STOP_SECONDS)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)

@@ -5,7 +5,6 @@ Source: docs/settle/rates.md, "Change the rates".
 
 from __future__ import annotations
 
-import getpass
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
@@ -14,6 +13,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.user_name import user_name
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.output import print_line
@@ -80,6 +80,6 @@ def upload_decks(home: Path | None, name: str, first_day: str, options: UploadOp
                 return
             check_answered(drafts)
             refuse_implausible([] if options.is_confirmed else warnings)
-            saved = account.save(request, drafts, actor=getpass.getuser())
+            saved = account.save(request, drafts, actor=user_name())
     for note in saved.notes:
         print_line(note)

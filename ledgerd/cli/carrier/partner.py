@@ -5,7 +5,6 @@ Source: docs/settle/own-records.md.
 
 from __future__ import annotations
 
-import getpass
 from pathlib import Path
 from typing import Annotated, Any, cast
 
@@ -13,6 +12,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.user_name import user_name
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.trunks.trunks_file import direction_warnings, parse_trunk
 from ledgerd.cli.carrier.deck_upload import Preview, Prices, Product, TheirPrices, UploadOptions, upload_decks
@@ -89,9 +89,7 @@ def add(
             with draft_first_rates(carrier, name, terms, request) as drafts:
                 show_previews(drafts, None)
             return
-        saved = add_partner(
-            carrier, name, terms, request, trunks=trunks, payment_days=payment_days, actor=getpass.getuser()
-        )
+        saved = add_partner(carrier, name, terms, request, trunks=trunks, payment_days=payment_days, actor=user_name())
     typer.echo(f"Added {name}. Its account is based on your records alone, on the chain {saved.chain}.")
     for note in (*saved.notes, *direction_warnings(name, trunks)):
         print_line(note)
@@ -196,7 +194,7 @@ def undo(
 
     carrier = Carrier.open(home)
     with keep_owner(carrier.path):
-        OwnRates(carrier, name).undo(upload, actor=getpass.getuser())
+        OwnRates(carrier, name).undo(upload, actor=user_name())
     typer.echo(
         f"Undid upload {upload}. Its calls are rerated; for closed periods, the next statement has the difference."
     )
@@ -224,7 +222,7 @@ def rate_by(
         raise ConfigError("invalid direction", where="--direction", expected="incoming or outgoing", actual=direction)
     carrier = Carrier.open(home)
     with keep_owner(carrier.path):
-        tariff = OwnRates(carrier, name).set_rate_by(cast("Any", number), direction, product, actor=getpass.getuser())
+        tariff = OwnRates(carrier, name).set_rate_by(cast("Any", number), direction, product, actor=user_name())
     calls = f"{product} calls {'from' if tariff.direction == 'incoming' else 'to'} {name}".lstrip()
     typer.echo(f"Ported {calls} are now rated by {'LRN' if number == 'lrn' else 'the dialled number'}.")
     typer.echo("For closed periods, the next statement has the difference.")

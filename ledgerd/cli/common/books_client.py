@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
 from collections.abc import Iterable, Sequence
 from datetime import date
 from pathlib import Path
@@ -14,6 +13,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors
+from ledgerd.base.runtime.user_name import user_name
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.output import escape_unprintable, print_line
@@ -32,7 +32,7 @@ def connect(home: Path | None) -> Client:
 
 def post(home: Path | None, path: str, **fields: Any) -> Any:
     """Change the books in the user's name."""
-    return connect(home).post(path, msgspec.json.encode({**fields, "person": getpass.getuser()}))
+    return connect(home).post(path, msgspec.json.encode({**fields, "person": user_name()}))
 
 
 def parse_day(text: str, option: str) -> date:

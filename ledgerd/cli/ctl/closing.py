@@ -5,7 +5,6 @@ Source: docs/operate/leaving.md.
 
 from __future__ import annotations
 
-import getpass
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -19,6 +18,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.user_name import user_name
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import billing_today, resolve_days
 from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options
@@ -241,7 +241,7 @@ def carry_over(
             open_final_accounts(closed, [partner]) as (account,),
             ledgerd.Client(chain.api_url, token, retry_s=RETRY_S) as intake,
         ):
-            transfer = AccountTransfer(closed, account, successor, intake, getpass.getuser(), longest)
+            transfer = AccountTransfer(closed, account, successor, intake, user_name(), longest)
             for line in transfer.run(first_day, accept_partner_periods=accept_partner_periods):
                 typer.echo(line)
 

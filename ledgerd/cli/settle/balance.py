@@ -383,13 +383,11 @@ def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
 
 def current_user() -> str:
     """Return the name that is recorded with the steps that a command signs."""
-    import getpass
     import os
 
-    try:
-        return os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):
-        return f"user {os.getuid()}"
+    from ledgerd.base.runtime.user_name import user_name
+
+    return os.environ.get("SUDO_USER") or user_name()
 
 
 @contextmanager

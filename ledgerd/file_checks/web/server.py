@@ -19,7 +19,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from ledger.errors import ConfigError
-from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware, read_body
+from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens, body_chunks, host_check_middleware, read_body
 from ledgerd.base.http.errors import ApiError, Forbidden, NotFound
 from ledgerd.base.http.json_responses import json_response, problem_middleware, raw_response
 from ledgerd.base.http.page_headers import CONTENT_TYPES, HEADERS
@@ -185,7 +185,7 @@ async def _upload_file(request: web.Request) -> web.Response:
     if request.content_length is None or "Content-Encoding" in request.headers:
         raise ApiError("An upload must have a Content-Length header and no Content-Encoding header")
     role, name = request.match_info["role"], request.query.get("name", "")
-    await _find_check(request).add_file(role, name, request.content_length, request.content.iter_any())
+    await _find_check(request).add_file(role, name, request.content_length, body_chunks(request))
     return json_response({}, status=201)
 
 

@@ -142,7 +142,13 @@ class AgentHttpApi(StatusPages):
         self._adapters = {f"{INGEST_PATH}{name}".encode(): adapter for name, adapter in agent.adapters.by_name.items()}
         self._types = {path: adapter.accepted_types() for path, adapter in self._adapters.items()}
         self._token_check = TokenCheck(tokens)
-        self._pages = {b"/healthz": self.health, b"/metrics": self.metrics_page}
+        self._pages = {
+            b"/healthz": self.health,
+            b"/livez": lambda: Reply(200, b'{"status":"ok"}'),
+            # An agent is healthy as long as it can store CDRs.
+            b"/readyz": self.health,
+            b"/metrics": self.metrics_page,
+        }
 
     def set_tokens(self, tokens: Sequence[KnownToken]) -> None:
         """Replace the accepted tokens."""

@@ -18,7 +18,9 @@ from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.routes import route_of
 from ledgerd.base.runtime.spelling import check_names
 
-UNCHECKED_ROUTES: Final = frozenset({"/", "/explorer/{file}", "/explorer/{directory}/{file}", "/healthz", "/metrics"})
+UNCHECKED_ROUTES: Final = frozenset(
+    {"/", "/explorer/{file}", "/explorer/{directory}/{file}", "/healthz", "/livez", "/readyz", "/metrics"}
+)
 """Routes that ignore all query parameters, because browsers and monitoring probes often add some."""
 
 INGEST_PREFIX: Final = "/v1/ingest/"

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from consensus.engine_output import BlockFinal, Event, FaultProven, HeadChanged, TransactionDropped
+from ledger.block import Header, block_id_of
 from ledger.crypto import key_id_of
 from ledger.readable_json import to_readable
 
@@ -79,6 +80,19 @@ class EventHub:
             subscription.offer(readable)
 
 
+def final_event(header: Header) -> dict[str, Any]:
+    """Return the event that a block has become final."""
+    return {
+        "event": "final",
+        "height": header.height,
+        "id": block_id_of(header).hex(),
+        "slot": header.slot,
+        "producer_key_id": header.producer_key_id.hex(),
+        "transactions": header.tx_count,
+        "totals": to_readable(header.totals),
+    }
+
+
 def readable_event(event: Event) -> dict[str, Any]:
     """Return an event of the engine as a JSON object for subscribers."""
     match event:
@@ -94,17 +108,8 @@ def readable_event(event: Event) -> dict[str, Any]:
                 "totals": totals,
                 "reorganisation": is_reorg,
             }
-        case BlockFinal(node, block):
-            header = block.sealed.header
-            return {
-                "event": "final",
-                "height": node.height,
-                "id": node.block_id.hex(),
-                "slot": node.slot,
-                "producer_key_id": header.producer_key_id.hex(),
-                "transactions": len(block.body),
-                "totals": to_readable(header.totals),
-            }
+        case BlockFinal(_, block):
+            return final_event(block.sealed.header)
         case TransactionDropped(tx_id, reason):
             return {"event": "dropped", "tx_id": tx_id.hex(), "reason": reason}
         case FaultProven(member_id, evidence):

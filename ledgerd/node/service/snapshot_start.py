@@ -22,7 +22,9 @@ from ledger.texts import Command, Text
 from ledgerd.base.http.access import host_check_middleware
 from ledgerd.base.http.errors import Joining
 from ledgerd.base.http.json_responses import json_response, problem_middleware, problem_response
+from ledgerd.base.http.probes import unready_routes
 from ledgerd.base.http.request_log import log_requests
+from ledgerd.base.http.routes import add_routes
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.node.core.snapshot_join import SnapshotJoin, has_partial_snapshot, is_empty
@@ -122,5 +124,6 @@ def make_progress_api(joining: SnapshotJoin, hosts: tuple[str, ...]) -> web.Appl
 
     app = web.Application(middlewares=[log_requests, problem_middleware, host_check_middleware(hosts)])
     app.router.add_get("/healthz", get_health)
+    add_routes(app, unready_routes("the node is fetching a snapshot"))
     app.router.add_route("*", "/{path:.*}", refuse)
     return app

@@ -25,7 +25,9 @@ from ledger.storage.rebuilt_rows import begin_rebuild, open_damaged_rows, replac
 from ledger.storage.store import WriteBatch
 from ledgerd.base.http.access import host_check_middleware
 from ledgerd.base.http.json_responses import json_response, problem_middleware, problem_response
+from ledgerd.base.http.probes import unready_routes
 from ledgerd.base.http.request_log import log_requests
+from ledgerd.base.http.routes import add_routes
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.base.runtime.logs import get_log
@@ -182,6 +184,7 @@ async def _serve_progress(config: NodeConfig, progress: _Progress, listen: Liste
 
     app = web.Application(middlewares=[log_requests, problem_middleware, host_check_middleware(config.allowed_hosts)])
     app.router.add_get("/healthz", get_health)
+    add_routes(app, unready_routes("the node is rebuilding its index"))
     app.router.add_get("/metrics", get_metrics)
     app.router.add_route("*", "/{path:.*}", refuse)
     async with AsyncExitStack() as stack:

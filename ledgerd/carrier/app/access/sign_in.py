@@ -22,7 +22,7 @@ from ledgerd.carrier.installation.activity import ACTOR, record_activity
 from ledgerd.carrier.service.carrier_service import CarrierService
 
 _SAFE_METHODS: Final = frozenset({hdrs.METH_GET, hdrs.METH_HEAD})
-_OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")
+_OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/livez|/readyz|/explorer/.+)?")
 """Matches the paths that need no token: the files of web pages, and health checks."""
 _JSON_WEB_TOKEN: Final = re.compile(r"eyJ[\w-]+(?:\.[\w-]*){2,4}", re.ASCII)
 _CHAIN: Final = re.compile(r"(?:/v1)?/chains/([^/]+)/")
@@ -36,6 +36,11 @@ _READINGS: Final = {
     "/receipt": "Downloaded a receipt",
 }
 """What a request with the private role did, by a part of its path."""
+
+
+def is_open(method: str, path: str) -> bool:
+    """Return whether a request needs no token, even if reading does."""
+    return method in _SAFE_METHODS and _OPEN_PATH.fullmatch(path) is not None
 
 
 class SignIn:
@@ -53,7 +58,7 @@ class SignIn:
     async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Identify the user, and refuse an unknown one if reading needs a token."""
         service = self._service
-        if request.method in _SAFE_METHODS and _OPEN_PATH.fullmatch(request.rel_url.raw_path):
+        if is_open(request.method, request.rel_url.raw_path):
             return await handler(request)
         if VISIT in request and request[VISIT].is_local:
             return await handler(request)

@@ -11,6 +11,7 @@ from typing import Final
 from aiohttp import web
 
 from ledger.errors import FieldError
+from ledgerd.base.http.access import body_chunks
 from ledgerd.base.http.errors import UnsupportedMediaType
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.carrier.service.carrier_service import SERVICE
@@ -45,7 +46,7 @@ async def post_upload(request: web.Request) -> UploadState:
     if not request.content_length:
         raise FieldError("the file is empty")
     name, owner = request.query.get("name", ""), bearer.digest or bearer.name
-    return (await request.app[UPLOADS].add(name, owner, request.content_length, request.content.iter_any())).state
+    return (await request.app[UPLOADS].add(name, owner, request.content_length, body_chunks(request))).state
 
 
 async def get_upload(request: web.Request) -> UploadState:

@@ -15,15 +15,18 @@ from ledger.errors import EncodingError
 from ledger.genesis import genesis_to_json
 from ledger.readable_json import to_readable
 from ledger.rules.record_flags import DISTANCE_KM_MAX, flags_of
+from ledger.storage.leveldb import RESERVE_BYTES
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.json_responses import json_response
+from ledgerd.base.http.probes import readiness_response
+from ledgerd.base.runtime.disk_usage import free_bytes
 from ledgerd.base.schemas import chain as schemas
 from ledgerd.base.schemas.types import JsonObject, Readable
 from ledgerd.intake.vault.packed_transactions import find_expired
 from ledgerd.node.api import views
 from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.ingest.record_parsing import private_part_view
-from ledgerd.node.core.monitoring.node_status import NodeStatus, PeerInfo
+from ledgerd.node.core.monitoring.node_status import KEY_REFUSED, NodeStatus, PeerInfo
 
 TX_ID: Final = re.compile("[0-9a-f]{64}")
 STATUSES_MAX: Final = 64
@@ -153,6 +156,26 @@ async def get_health(request: web.Request) -> web.Response:
     state, reason = views.health_of(status)
     document = schemas.Health(state, status.head.height, status.final.height, reason or msgspec.UNSET)
     return json_response(document, status=503 if reason else 200)
+
+
+async def get_readiness(request: web.Request) -> web.Response:
+    """Return 200 if the node can store CDRs, which needs no quorum; else 503 with the reason."""
+    return readiness_response(_intake_problem(request.app[CONTEXT]))
+
+
+def _intake_problem(context: Context) -> str:
+    if context.writer is None or context.parts.profile is None:
+        return "the node has no submit key or no member secret"
+    status = context.node.status()
+    if status.is_disk_full or free_bytes(context.writer.vault.directory) < RESERVE_BYTES:
+        return "the disk is full"
+    if status.member_id is None:
+        return "the node is waiting to be admitted"
+    if status.is_key_refused:
+        return KEY_REFUSED
+    if context.node.engine.pool.is_full:
+        return "too many records are waiting for finality"
+    return status.submit_key_problem
 
 
 async def get_metrics(request: web.Request) -> web.Response:

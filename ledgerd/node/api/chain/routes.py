@@ -10,6 +10,7 @@ from ledger.codec import INT_MAX
 from ledger.commitment import PRIVATE_FIELDS
 from ledger.rules.record_flags import DISTANCE_KM_MAX
 from ledgerd.audit.light.client import HEADERS_MAX
+from ledgerd.base.http.probes import probe_routes
 from ledgerd.base.http.routes import Content, Parameter, Route, between, file_response, text
 from ledgerd.base.schemas.chain import Health, Transaction
 from ledgerd.base.schemas.types import JsonObject, matching
@@ -278,9 +279,10 @@ ROUTES: Final = (
         "getEvents",
         "Stream live events",
         "Sends `block`, `final`, `dropped` and `fault` events, and a comment every 15 seconds. A client that "
-        "falls too far behind is disconnected.",
+        "falls too far behind is disconnected. With a `Last-Event-ID` header, the stream begins with the `final` "
+        "events since that event.",
         responses=file_response("text/event-stream", "Server-Sent Events."),
-        errors=[503],
+        errors=[404, 503],
         allows_head=False,
     ),
     Route(
@@ -330,4 +332,5 @@ ROUTES: Final = (
         "Check the node's health",
         responses={200: Content(Health, "Healthy."), 503: Content(Health, "Unhealthy; see `reason`.")},
     ),
+    *probe_routes(endpoints.get_readiness),
 )

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
+from itertools import count
 from typing import Any, Final
 
 import msgspec
-from aiohttp import web
+from aiohttp import hdrs, web
 
 from ledger.errors import EncodingError
 from ledgerd.audit.archive.archive_file import make_archive, span_of_file
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.base.http.errors import NotFound, Overloaded
 from ledgerd.node.api.backend import Subscription
+from ledgerd.node.api.chain.event_replay import ResumedEvents
 from ledgerd.node.api.chain.transparency_log import check_history_ready
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.query_parameters import number_in
@@ -41,20 +43,28 @@ EXPORT_SLOTS: web.AppKey[asyncio.Semaphore] = web.AppKey("exports", asyncio.Sema
 
 
 async def get_events(request: web.Request) -> web.StreamResponse:
-    """Stream live events, such as new blocks and final ones."""
-    return await stream_events(request, request.app[CONTEXT].node.subscribe())
+    """Stream live events, such as new blocks and final ones, after those final ones that the client has missed."""
+    events = ResumedEvents(request.app[CONTEXT].node, request.headers.get(hdrs.LAST_EVENT_ID, ""))
+    return await stream_events(request, events, events.event_id)
 
 
-async def stream_events(request: web.Request, subscription: Subscription) -> web.StreamResponse:
-    """Stream events until they end or the client disconnects."""
+async def stream_events(
+    request: web.Request, subscription: Subscription, event_id: Callable[[], str] | None = None
+) -> web.StreamResponse:
+    """Stream events until they end or the client disconnects.
+
+    event_id: returns the position after the latest event. Without it, events are numbered from 0.
+    """
     live = request.app[OPEN_STREAMS]
     live.add(subscription)
     response = web.StreamResponse(headers={"Cache-Control": "no-store", "X-Accel-Buffering": "no"})
     response.content_type = "text/event-stream"
     try:
         await response.prepare(request)
-        await write_with_timeout(request, response, b": ledgerd\n\n", EVENT_TIMEOUT_S)
-        await _write_events(request, response, subscription.__aiter__())
+        # A client that is cut off before the first event can resume too.
+        position = b"" if event_id is None else f"id: {event_id()}\n".encode()
+        await write_with_timeout(request, response, b": ledgerd\n%s\n" % position, EVENT_TIMEOUT_S)
+        await _write_events(request, response, subscription.__aiter__(), event_id or map(str, count()).__next__)
     except ConnectionError:
         # The client has disconnected, as every browser does in the end.
         pass
@@ -72,10 +82,12 @@ async def end_streams(app: web.Application) -> None:
 
 
 async def _write_events(
-    request: web.Request, response: web.StreamResponse, events: AsyncIterator[dict[str, Any]]
+    request: web.Request,
+    response: web.StreamResponse,
+    events: AsyncIterator[dict[str, Any]],
+    event_id: Callable[[], str],
 ) -> None:
     """Write events until they end, and a comment as keep-alive if there are none for a while."""
-    number = 0
     pending = asyncio.ensure_future(events.__anext__())
     try:
         while True:
@@ -87,11 +99,12 @@ async def _write_events(
                 event = pending.result()
             except StopAsyncIteration:
                 return
+            # Before the next event moves the position.
+            position = event_id().encode()
             pending = asyncio.ensure_future(events.__anext__())
             data = msgspec.json.encode(to_json_value(event))
-            lines = b"id: %d\nevent: %s\ndata: %s\n\n" % (number, _event_name(event), data)
+            lines = b"id: %s\nevent: %s\ndata: %s\n\n" % (position, _event_name(event), data)
             await write_with_timeout(request, response, lines, EVENT_TIMEOUT_S)
-            number += 1
     finally:
         pending.cancel()
 

@@ -571,11 +571,11 @@ async def test_event_stream_delivers_block_events_and_closes(api):
         assert await response.content.readline() == b": ledgerd\n"
         await api.post("/v1/records", document(1))
         await api.node.tick()
-        await response.content.readline()
+        await response.content.readuntil(b"\n\n")
         lines = [(await response.content.readline()).decode().strip() for _ in range(3)]
         api.node.events.close()
         await response.content.read()
-    assert lines[:2] == ["id: 0", "event: block"]
+    assert lines[:2] == [f"id: final-{api.node.chain_id.hex()[:8]}-0", "event: block"]
     assert json.loads(lines[2].removeprefix("data: "))["height"] == 1
 
 
