@@ -47,6 +47,7 @@ CI_TESTS = (
     "tests/integration/node/test_without_billing.py",
     "tests/integration/node/api/test_api.py",
     "tests/integration/node/api/test_expired_records.py",
+    "tests/integration/node/api/test_supervision.py",
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
     "tests/integration/cluster/test_governance.py",
     "tests/integration/carrier/leaving/test_lost_quorum.py",

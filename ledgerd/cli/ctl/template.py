@@ -22,7 +22,7 @@ def template(
         str, typer.Argument(help="Template to print. [default: list all templates]", show_default=False)
     ] = "",
 ) -> None:
-    """Print a systemd unit, or a configuration for Kamailio, OpenSIPS, Asterisk, Prometheus or Grafana.
+    """Print a systemd unit, or a configuration for Kamailio, OpenSIPS, Asterisk, Prometheus, Grafana or Kubernetes.
 
     Example: ledgerctl template systemd/ledgerd-serve.service
     """

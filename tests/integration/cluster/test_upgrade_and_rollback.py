@@ -42,7 +42,7 @@ def hand_in(node: Machine, call_id: str) -> None:
 
 def type_section(section: str, node: Machine) -> None:
     """Type the commands of a section of the manual, except for systemctl and apt, on the machine of a node."""
-    (block,) = (one for one in blocks_of("docs/operate/separate-services.md") if one.section == section)
+    (block,) = (one for one in blocks_of("docs/operate/node.md") if one.section == section)
     for line in logical_lines(block.commands):
         if not re.match(r"systemctl|apt ", line):
             subprocess.run(line.replace("/var/lib/ledgerd", str(node.place.data)), shell=True, check=True)

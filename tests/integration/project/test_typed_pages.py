@@ -26,6 +26,7 @@ from tests.integration.typing_desk import Desk
 pytestmark = pytest.mark.xdist_group("documents")
 
 VERIFY = "tests/ledgerd/cli/verify"
+NODE_PAGE = "tests/integration/operations/test_node_page.py"
 ELSEWHERE = {
     ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
@@ -81,7 +82,7 @@ ELSEWHERE = {
         "tests/integration/project/test_wheel.py",
     ),
     ("README.md", "Run a cluster"): (3, "tests/integration/cluster/test_development_network.py"),
-    ("docs/operate/separate-services.md", "Upgrade a node or agent"): (
+    ("docs/operate/node.md", "Upgrade a node or agent"): (
         1,
         "tests/integration/cluster/test_upgrade_and_rollback.py",
     ),
@@ -89,11 +90,17 @@ ELSEWHERE = {
         1,
         "tests/integration/upgrades/adoption/test_adopt.py",
     ),
-    ("docs/operate/separate-services.md", "Roll back a node or agent"): (
+    ("docs/operate/node.md", "Roll back a node or agent"): (
         1,
         "tests/integration/cluster/test_upgrade_and_rollback.py",
     ),
     ("docs/operate/separate-services.md", "Separate services"): (1, "tests/integration/operations/test_runbook.py"),
+    ("docs/operate/node.md", "Run it as a service"): (3, NODE_PAGE),
+    ("docs/operate/node.md", "Connect Kamailio"): (2, NODE_PAGE),
+    ("docs/operate/node.md", "Back up and restore"): (1, NODE_PAGE),
+    ("docs/operate/node.md", "After a lost disk"): (1, NODE_PAGE),
+    ("docs/operate/node.md", "Repair the store"): (1, NODE_PAGE),
+    ("docs/operate/node.md", "Change keys and members"): (2, NODE_PAGE),
     ("docs/operate/members.md", "Practise"): (1, "tests/integration/cluster/test_govern_alone.py"),
     ("docs/connect/own-number.md", "1. A key and a number certificate (5 minutes)"): (
         2,
@@ -116,6 +123,7 @@ NOT_TYPED = {
         "changes the machine; tests/integration/project/test_wheel.py installs in a folder"
     ),
     r"docker ": "needs a container engine; tests/integration/project/test_container.py runs the image's commands",
+    r"kubectl ": "needs a cluster",
     r"(systemctl|journalctl) ": "there is no systemd",
     r"(?s).*install .*-o |(chown|chmod|cd /usr/share)\b": "these users are not on every machine",
     r"(fs_cli|kamailio|opensips|prometheus|printf) |.*(kamcmd|promtool)|sed .*(opensips|alerts\.yml)": (

@@ -1,0 +1,1 @@
+../../../docs/kubernetes/node.yaml
