@@ -85,6 +85,9 @@ spec:
         - name: node
           image: registry.example/ledgerd:VERSION
           command: [ledgerd, --config, /etc/ledgerd/node.toml]
+          env:
+            # The image sets this for a carrier's service. Commands would look for a carrier there.
+            - {name: LEDGERD_HOME, value: ""}
           ports:
             - name: api
               containerPort: 8080

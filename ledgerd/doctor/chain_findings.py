@@ -206,8 +206,8 @@ def _check_halt(best: NodeAnswers) -> Iterator[Finding]:
     what = f"the chain will halt {when}: the new voting set has no quorum without "
     what += ", ".join(best.status.election_waits_for)
     todo = (
-        "Start these producers, or undo the change before then. See docs/operate/runbook.md, "
-        "The next election would halt the chain"
+        "Start these producers, or undo the change before then. "
+        "See docs/operate/runbook.md, The next election would halt the chain"
     )
     yield bad("votes", "chain", what, todo)
 

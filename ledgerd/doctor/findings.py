@@ -47,7 +47,7 @@ CHECKS: Final = {
     "sync": "whether nodes that report being in sync are up to date",
     "finality": "time since the last final block",
     "delivery": "the age of the oldest acknowledged call that is not final or in its account",
-    "votes": "which producers are not voting, and since which height",
+    "votes": "which producers are not voting, and whether the next election would halt the chain",
     "slots": "which producers are missing slots",
     "signing": "whether each node can vote and produce blocks",
     "standby": "how far the standby is behind",

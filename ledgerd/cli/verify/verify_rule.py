@@ -22,6 +22,7 @@ from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, load_gen
 from ledgerd.cli.verify.verify_audit import run_audit
 
 if TYPE_CHECKING:
+    from ledger.genesis import Genesis
     from ledgerd.audit.chain.raw_blocks import RawBlock
     from ledgerd.audit.chain.report import AuditReport
     from ledgerd.base.schemas.governance import MonthlyShare
@@ -52,9 +53,6 @@ def rule(
 
     Example: ledger-verify rule http://127.0.0.1:8080 'not has(mos) or mos<3.6' --max-share 2% --genesis genesis.json
     """
-    from ledger.block import SealedHeader
-    from ledger.codec import decode
-    from ledger.state.transition import block_time_ms
     from ledgerd.audit.chain.report import format_time
     from ledgerd.audit.chain.verify import KnownBlock
     from ledgerd.cli.verify.auditor_files import read_earlier_states
@@ -91,8 +89,7 @@ def rule(
     shares = [one for one in counter.shares() if member in {"", one.member_id} and month in {"", one.month}]
     _print_shares(text, shares)
     height = to_height or report.height
-    slot = decode(last_block[0].sealed, SealedHeader).header.slot if last_block else 0
-    time_ms = block_time_ms(trusted, slot)
+    time_ms = _time_of(last_block[0], trusted) if last_block else trusted.genesis_time_ms
     incomplete = _incomplete_months({month} if month else {one.month for one in shares}, time_ms)
     status, line = _verdict(shares, limit, f"block {height:,}, dated {format_time(time_ms)}")
     if incomplete:
@@ -140,6 +137,14 @@ def _check_complete(report: AuditReport, to_height: int | None) -> None:
         raise ConfigError(
             "the chain does not have this block", where="--to-height", expected=f"<= {report.height}", actual=to_height
         )
+
+
+def _time_of(block: RawBlock, genesis: Genesis) -> int:
+    from ledger.block import SealedHeader
+    from ledger.codec import decode
+    from ledger.state.transition import block_time_ms
+
+    return block_time_ms(genesis, decode(block.sealed, SealedHeader).header.slot)
 
 
 def _incomplete_months(months: set[str], time_ms: int) -> list[str]:

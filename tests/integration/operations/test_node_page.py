@@ -62,7 +62,7 @@ class Member:
         block = [block for block in blocks_of(PAGE) if block.section == section][number]
         environment = {
             "PATH": f"{PROGRAMS}{os.pathsep}{os.environ['PATH']}",
-            "LEDGERD_HOME": str(self.root / "no-carrier"),
+            "HOME": str(self.root),
             "LEDGERCTL_URL": self.place.url,
             "LEDGERCTL_TOKEN": self.place.token,
         }
@@ -126,6 +126,8 @@ def test_a_node_goes_through_a_rotation_a_lost_disk_and_a_repair(tmp_path):
         for member in members[1:]:
             member.start()
         alpha.type("Run it as a service")
+        for member in members:
+            member.wait_in_step()
         wait_until("all vote", lambda: all(m.get("/v1/status")["signing"]["state"] == "clear" for m in members))
         assert "in-step" in alpha.type("Run it as a service", 1)
         assert "lt_" in alpha.type("Run it as a service", 2)

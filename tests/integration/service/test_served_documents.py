@@ -1,4 +1,4 @@
-"""A client that follows the OpenAPI documents of ``ledgerd serve`` finds each route, and knows when it needs a token."""
+"""A client that follows the OpenAPI documents of ``ledgerd serve`` finds each route, with the right token."""
 
 from tests.integration.service.virtual_kit import virtual_carrier
 

@@ -598,7 +598,7 @@ async def test_live_streams_end_when_the_node_stops(api):
     async with api.client.get("/v1/events") as response:
         assert await response.content.readline() == b": ledgerd\n"
         await api.client.app.shutdown()
-        assert await response.content.read() == b"\n"
+        assert await response.content.read() == f"id: final-{api.node.chain_id.hex()[:8]}-0\n\n".encode()
 
 
 async def test_export_is_readable_by_an_audit(api):
