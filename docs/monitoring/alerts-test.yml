@@ -312,6 +312,9 @@ tests:
         values: "0 0 0 1 0x6"
     promql_expr_test:
       - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 30s
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
         eval_time: 2m
         exp_samples:
           - labels: '{alertname="LedgerElectionWouldHalt", instance="ill"}'

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import ROUND_HALF_UP, Decimal
 from fractions import Fraction
@@ -16,6 +17,7 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError, FieldError, LedgerError
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.cli.common.output import print_line, print_rows
 from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since, print_verdict
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, load_genesis, open_source
@@ -26,6 +28,26 @@ if TYPE_CHECKING:
     from ledgerd.audit.chain.raw_blocks import RawBlock
     from ledgerd.audit.chain.report import AuditReport
     from ledgerd.base.schemas.governance import MonthlyShare
+    from ledgerd.remote.rule_trial import ShareCounter
+
+
+@dataclass
+class _BlockCounter:
+    """Counts the blocks up to a height while they are audited."""
+
+    totals: ShareCounter
+    to_height: int | None
+    last_block: RawBlock | None = None
+    read_error: LedgerError | None = None
+
+    def add(self, block: RawBlock) -> None:
+        # The block has not been checked yet, and the audit says best what is wrong with it.
+        try:
+            if self.to_height is None or block.height <= self.to_height:
+                self.totals.add(block)
+                self.last_block = block
+        except LedgerError as error:
+            self.read_error = self.read_error or error
 
 
 def rule(
@@ -53,7 +75,6 @@ def rule(
 
     Example: ledger-verify rule http://127.0.0.1:8080 'not has(mos) or mos<3.6' --max-share 2% --genesis genesis.json
     """
-    from ledgerd.audit.chain.report import format_time
     from ledgerd.audit.chain.verify import KnownBlock
     from ledgerd.cli.verify.auditor_files import read_earlier_states
     from ledgerd.remote.rule_trial import ShareCounter
@@ -62,34 +83,22 @@ def rule(
     limit = _parse_share(max_share) if max_share else None
     if month and not re.fullmatch(r"[0-9]{4}-(0[1-9]|1[0-2])", month):
         raise ConfigError("invalid month", where="--month", expected="YYYY-MM", actual=month)
-    counter = ShareCounter(text)
-    read_errors: list[LedgerError] = []
-    last_block: list[RawBlock] = []
-
-    def count(block: RawBlock) -> None:
-        # The block has not been checked yet, and the audit says best what is wrong with it.
-        try:
-            if to_height is None or block.height <= to_height:
-                counter.add(block)
-                last_block[:] = [block]
-        except LedgerError as error:
-            read_errors.append(error)
-
+    counter = _BlockCounter(ShareCounter(text), to_height)
     with closing(open_source(path_or_url, archive)) as source:
         trusted = load_genesis(source, path_or_url, genesis)
         earlier = read_earlier_states(since or [], trusted)
         known = [KnownBlock(one.height, one.block_id, one.history_root) for one in earlier]
-        report = run_audit(source, trusted, known, on_block=count)
+        report = run_audit(source, trusted, known, on_block=counter.add)
     if not report.ok:
         line = f"NOT OK: the chain, {report.sentence().removeprefix('NOT OK: ')}"
         raise typer.Exit(print_verdict(NOT_OK, line, report.to_json(), json_file))
-    if read_errors:
-        raise read_errors[0]
+    if counter.read_error is not None:
+        raise counter.read_error
     _check_complete(report, to_height)
-    shares = [one for one in counter.shares() if member in {"", one.member_id} and month in {"", one.month}]
+    shares = [one for one in counter.totals.shares() if member in {"", one.member_id} and month in {"", one.month}]
     _print_shares(text, shares)
     height = to_height or report.height
-    time_ms = _time_of(last_block[0], trusted) if last_block else trusted.genesis_time_ms
+    time_ms = _time_of(counter.last_block, trusted) if counter.last_block else trusted.genesis_time_ms
     incomplete = _incomplete_months({month} if month else {one.month for one in shares}, time_ms)
     status, line = _verdict(shares, limit, f"block {height:,}, dated {format_time(time_ms)}")
     if incomplete:

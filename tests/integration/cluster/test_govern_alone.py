@@ -115,7 +115,9 @@ def test_transaction_signed_elsewhere_can_be_submitted(chain: Chain, walked: lis
     assert walked
     out = tmp_path / "signed.tx"
     offline = ["--genesis", chain.data / "dev" / "genesis.json", "--member", "dev", "--node", "http://127.0.0.1:1"]
-    told = chain.ctl("delegate", "dev=4", "--out", out, *offline, *chain.govern)
+    done = chain.run("delegate", "dev=4", "--out", out, *offline, *chain.govern, "--json")
+    assert (done.returncode, "cannot be checked offline" in done.stderr) == (0, True)
+    told = json.loads(done.stdout)
     assert decode(out.read_bytes(), Transaction).envelope.kind is Kind.DELEGATE
     handed = chain.ctl("submit-transaction", out)
     assert (handed["tx_id"], handed["state"]) == (told["tx_id"], "final")
