@@ -32,7 +32,7 @@ from ledgerd.cli.common.options import (
     warn_unused_options,
 )
 from ledgerd.cli.common.output import print_facts, print_json, read_file, write_new_file
-from ledgerd.cli.ctl.halt_check import Force, check_transaction, warn_unchecked
+from ledgerd.cli.ctl.halt_check import check_transaction, warn_unchecked
 from ledgerd.remote import Client
 from ledgerd.remote.governance import (
     ENDED_STATES,
@@ -122,7 +122,10 @@ class SigningOptions:
     valid_minutes: ValidMinutes = None
     wait: Wait = "final"
     timeout: Timeout = 120
-    is_forced: Force = False
+    is_forced: Annotated[
+        bool,
+        typer.Option("--force", help="Go ahead even if the change would halt the chain; with --out, replace the file."),
+    ] = False
     as_json: Json = False
 
 
@@ -133,8 +136,7 @@ class SubmitKeyOptions(SigningOptions):
     role: ClassVar[str] = "submit"
 
     key: SubmitKeyFile
-    # A submit key signs nothing that affects an election.
-    is_forced: Annotated[bool, typer.Option("--force", hidden=True)] = False
+    is_forced: Annotated[bool, typer.Option("--force", help="Replace the file given with --out.")] = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,9 +196,8 @@ def sign_and_submit(signer: TransactionSubmitter, change: Change, options: Signi
     if options.is_dry_run:
         print_payload(signer, change.kind, payload, as_json=options.as_json)
         return
-    if options.genesis is not None and options.out:
-        warn_unchecked(payload)
-    else:
+    is_offline = options.genesis is not None and bool(options.out)
+    if not is_offline:
         # A file changes nothing yet, and is checked again when it is submitted.
         check_transaction(
             signer.get,
@@ -209,8 +210,10 @@ def sign_and_submit(signer: TransactionSubmitter, change: Change, options: Signi
     minutes = options.valid_minutes or (VALID_MINUTES_MAX if options.out else VALID_MINUTES)
     transaction = signer.sign(change.kind, payload, lifetime_ms=minutes * 60_000)
     if options.out:
-        write_new_file(options.out, encode(transaction), force=False)
+        write_new_file(options.out, encode(transaction), force=options.is_forced)
         print_file_and_expiry(transaction, options)
+        if is_offline:
+            warn_unchecked(payload)
         return
     result = submit_and_follow(signer, transaction, options)
     if result["state"] == "final":
