@@ -47,10 +47,13 @@ CI_TESTS = (
     "tests/integration/node/test_without_billing.py",
     "tests/integration/node/api/test_api.py",
     "tests/integration/node/api/test_expired_records.py",
+    "tests/integration/node/api/test_supervision.py",
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
     "tests/integration/cluster/test_governance.py",
     "tests/integration/carrier/leaving/test_lost_quorum.py",
     "tests/integration/legs/test_true_health.py",
+    "tests/integration/node/api/governance/test_halt_check.py",
+    "tests/integration/operations/test_backup_verification.py::test_partial_backups_stay_verified_but_a_lost_vault_does_not",
     # Kamailio.
     "tests/integration/sip/test_existing_proxy.py",
     "tests/integration/sip/test_heard_quality.py::test_each_way_records_what_the_phones_heard[1]",

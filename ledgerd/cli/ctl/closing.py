@@ -5,7 +5,6 @@ Source: docs/operate/leaving.md.
 
 from __future__ import annotations
 
-import getpass
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -19,6 +18,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.user_name import user_name
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import billing_today, resolve_days
 from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options
@@ -34,6 +34,10 @@ SPARE_WINDOW_DAYS: Final = 30
 """Added to the record window that is suggested for a successor, because founding one takes time."""
 WINDOW_DAYS_MAX: Final = 366
 RETRY_S: Final = 300.0
+HALT_WARNING: Final = (
+    "your node stops voting, which halts the chain unless the other producers that are up are a quorum. To leave a "
+    "chain that is to go on, withdraw your candidacy and wait for the election first"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +134,10 @@ def close(
     from ledgerd.node.backup.files_to_copy import CLOSED_FILE
 
     files = at.find_files(is_closed=False)
-    if not yes and not (files.node.data / CLOSED_FILE).exists():
+    is_open = not (files.node.data / CLOSED_FILE).exists()
+    if is_open:
+        typer.echo(f"Warning: {HALT_WARNING}", err=True)
+    if is_open and not yes:
         if not sys.stdin.isatty():
             raise ConfigError("closing a chain cannot be undone, so --yes is required", where=str(files.node.data))
         typer.confirm(f"Close the chain in {files.node.data}? This cannot be undone.", abort=True, err=True)
@@ -234,7 +241,7 @@ def carry_over(
             open_final_accounts(closed, [partner]) as (account,),
             ledgerd.Client(chain.api_url, token, retry_s=RETRY_S) as intake,
         ):
-            transfer = AccountTransfer(closed, account, successor, intake, getpass.getuser(), longest)
+            transfer = AccountTransfer(closed, account, successor, intake, user_name(), longest)
             for line in transfer.run(first_day, accept_partner_periods=accept_partner_periods):
                 typer.echo(line)
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
+from dataclasses import dataclass
+from datetime import UTC, datetime
 from decimal import ROUND_HALF_UP, Decimal
 from fractions import Fraction
 from typing import TYPE_CHECKING, Annotated
@@ -15,15 +17,37 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError, FieldError, LedgerError
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.cli.common.output import print_line, print_rows
 from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since, print_verdict
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, load_genesis, open_source
 from ledgerd.cli.verify.verify_audit import run_audit
 
 if TYPE_CHECKING:
+    from ledger.genesis import Genesis
     from ledgerd.audit.chain.raw_blocks import RawBlock
     from ledgerd.audit.chain.report import AuditReport
     from ledgerd.base.schemas.governance import MonthlyShare
+    from ledgerd.remote.rule_trial import ShareCounter
+
+
+@dataclass
+class _BlockCounter:
+    """Counts the blocks up to a height while they are audited."""
+
+    totals: ShareCounter
+    to_height: int | None
+    last_block: RawBlock | None = None
+    read_error: LedgerError | None = None
+
+    def add(self, block: RawBlock) -> None:
+        # The block has not been checked yet, and the audit says best what is wrong with it.
+        try:
+            if self.to_height is None or block.height <= self.to_height:
+                self.totals.add(block)
+                self.last_block = block
+        except LedgerError as error:
+            self.read_error = self.read_error or error
 
 
 def rule(
@@ -59,37 +83,33 @@ def rule(
     limit = _parse_share(max_share) if max_share else None
     if month and not re.fullmatch(r"[0-9]{4}-(0[1-9]|1[0-2])", month):
         raise ConfigError("invalid month", where="--month", expected="YYYY-MM", actual=month)
-    counter = ShareCounter(text)
-    read_errors: list[LedgerError] = []
-
-    def count(block: RawBlock) -> None:
-        # The block has not been checked yet, and the audit says best what is wrong with it.
-        try:
-            if to_height is None or block.height <= to_height:
-                counter.add(block)
-        except LedgerError as error:
-            read_errors.append(error)
-
+    counter = _BlockCounter(ShareCounter(text), to_height)
     with closing(open_source(path_or_url, archive)) as source:
         trusted = load_genesis(source, path_or_url, genesis)
         earlier = read_earlier_states(since or [], trusted)
         known = [KnownBlock(one.height, one.block_id, one.history_root) for one in earlier]
-        report = run_audit(source, trusted, known, on_block=count)
+        report = run_audit(source, trusted, known, on_block=counter.add)
     if not report.ok:
         line = f"NOT OK: the chain, {report.sentence().removeprefix('NOT OK: ')}"
         raise typer.Exit(print_verdict(NOT_OK, line, report.to_json(), json_file))
-    if read_errors:
-        raise read_errors[0]
+    if counter.read_error is not None:
+        raise counter.read_error
     _check_complete(report, to_height)
-    shares = [one for one in counter.shares() if member in {"", one.member_id} and month in {"", one.month}]
+    shares = [one for one in counter.totals.shares() if member in {"", one.member_id} and month in {"", one.month}]
     _print_shares(text, shares)
     height = to_height or report.height
-    status, line = _verdict(shares, limit, height)
+    time_ms = _time_of(counter.last_block, trusted) if counter.last_block else trusted.genesis_time_ms
+    incomplete = _incomplete_months({month} if month else {one.month for one in shares}, time_ms)
+    status, line = _verdict(shares, limit, f"block {height:,}, dated {format_time(time_ms)}")
+    if incomplete:
+        line += f"; incomplete, because that block is not after the month's end: {', '.join(incomplete)}"
     document = {
         "ok": status == OK,
         "rule": text,
         "max_share_percent": None if limit is None else float(limit),
         "to_height": height,
+        "to_time_ms": time_ms,
+        "incomplete_months": incomplete,
         "shares": [
             msgspec.to_builtins(one) | {"percent": _percent(one), "is_above": _is_above(one, limit)} for one in shares
         ],
@@ -126,6 +146,20 @@ def _check_complete(report: AuditReport, to_height: int | None) -> None:
         raise ConfigError(
             "the chain does not have this block", where="--to-height", expected=f"<= {report.height}", actual=to_height
         )
+
+
+def _time_of(block: RawBlock, genesis: Genesis) -> int:
+    from ledger.block import SealedHeader
+    from ledger.codec import decode
+    from ledger.state.transition import block_time_ms
+
+    return block_time_ms(genesis, decode(block.sealed, SealedHeader).header.slot)
+
+
+def _incomplete_months(months: set[str], time_ms: int) -> list[str]:
+    """Return the months that had not ended at a time."""
+    current = datetime.fromtimestamp(time_ms // 1000, UTC).strftime("%Y-%m")
+    return sorted(month for month in months if month >= current)
 
 
 def _percent(share: MonthlyShare) -> float | None:
@@ -169,16 +203,16 @@ def _print_shares(text: str, shares: list[MonthlyShare]) -> None:
         print_line(f"Unanswered calls that match, which are not part of any share: {unanswered:,}")
 
 
-def _verdict(shares: list[MonthlyShare], limit: Fraction | None, height: int) -> tuple[int, str]:
-    """Return the exit status and the last line."""
+def _verdict(shares: list[MonthlyShare], limit: Fraction | None, last_block: str) -> tuple[int, str]:
+    """Return the exit status and the last line. last_block: its height and time, in words."""
     answered = sum(one.answered for one in shares)
     if not answered:
-        return UNREADABLE, f"No verdict: no answered calls were selected up to block {height:,}"
-    counted = f"{sum(one.matched for one in shares):,} of {answered:,} answered calls match up to block {height:,}"
+        return UNREADABLE, f"No verdict: no answered calls were selected up to {last_block}"
+    counted = f"{sum(one.matched for one in shares):,} of {answered:,} answered calls match up to {last_block}"
     if limit is None:
         return OK, f"OK: {counted}"
     limit_text = f"{float(limit):g} %"
     if above := [one for one in shares if _is_above(one, limit)]:
         places = ", ".join(f"{one.member_id} in {one.month} ({_percent_text(one)})" for one in above)
-        return NOT_OK, f"NOT OK: the share is above {limit_text} for {places}"
+        return NOT_OK, f"NOT OK: the share is above {limit_text} for {places}, up to {last_block}"
     return OK, f"OK: {counted}, and no share is above {limit_text}"
