@@ -29,6 +29,7 @@ from ledgerd.base.http.errors import (
 )
 from ledgerd.base.http.probes import PROBE_PATHS
 from ledgerd.base.runtime.keyfile import Token, with_included_roles
+from p2p.addresses import is_loopback
 
 LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 PRIVATE_ROLE: Final = "private"
@@ -158,11 +159,12 @@ def host_check_middleware(hosts: Collection[str]) -> Middleware:
     This prevents DNS rebinding: a web page whose host name resolves to this machine could otherwise read the API
     from the visitor's browser. Raises ConfigError for an invalid host name.
     """
-    known = LOOPBACK_HOSTS | {_parse_allowed_host(host) for host in hosts}
+    known = {_parse_allowed_host(host) for host in hosts}
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        if host_name(request.headers.get(hdrs.HOST, "")) not in known and not _is_probe(request):
+        host = host_name(request.headers.get(hdrs.HOST, ""))
+        if not (host in known or is_loopback(host) or _is_probe(request)):
             raise UnknownHost(
                 "this host name is not allowed",
                 where="Host",

@@ -214,8 +214,10 @@ def restore(
             typer.echo(
                 f"warning: {remains.parents[1]} was damaged, and lacks blocks; its files are in {remains}", err=True
             )
-    if reader.about.roots:
+    if any(map(is_initialised, targets)):
         typer.echo(f"Start the services, and run ledgerctl doctor to see which CDRs since {made} you need to resend.")
+    elif reader.about.roots:
+        typer.echo(f"Start the services, and resend the CDRs since {made}. No call is counted twice.")
     for gap in filter(None, map(read_books_gap, targets)):
         typer.echo(f"{gap.text}. {REMEDY} with ledgerctl books confirm.")
 

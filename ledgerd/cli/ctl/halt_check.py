@@ -97,7 +97,8 @@ def _describe_halt(forecast: Mapping[str, Any]) -> str:
     down = sorted(forecast["down"])
     return (
         f"this change would halt the chain at the next election: finality would need {forecast['quorum']} of "
-        f"{', '.join(sorted(forecast['voters']))}, but {', '.join(down)} {'is' if len(down) == 1 else 'are'} down"
+        f"{', '.join(sorted(forecast['voters']))}, but {', '.join(down)} {'is' if len(down) == 1 else 'are'} down "
+        "or not voting"
     )
 
 

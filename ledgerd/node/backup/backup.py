@@ -125,7 +125,7 @@ def _prepare_directory(directory: Path) -> None:
             "is not empty",
             where=str(directory),
             actual=", ".join(sorted(names)[:5]),
-            hint="Back up to a new or empty directory",
+            hint="Move its files aside, or restore into another directory",
         )
     for name in names:
         path = directory / name

@@ -29,6 +29,8 @@ A heartbeat is the interval at which an idle chain has blocks.
 """
 REFUSAL_VALID_MS: Final = 60_000
 """How long a peer's refusal of this node's key counts. Nodes dial every few seconds."""
+REFUSAL_MIN_MS: Final = 10_000
+"""How long refusals must go on. In a rotation, peers refuse the next key until they have its first block."""
 
 
 class NodeKeys:
@@ -52,7 +54,8 @@ class NodeKeys:
         self._keys = keys
         self._current = keys[0]
         self._was_known = False
-        self._refused_at_ms: int | None = None
+        self._first_refusal_ms = 0
+        self._last_refusal_ms: int | None = None
         self._log = get_log("node")
         self._check_owner(is_joining)
 
@@ -120,12 +123,18 @@ class NodeKeys:
     def note_failed_dial(self, reason: str) -> None:
         """Note why a connection to a configured peer failed. Others must not be believed: refusals are not signed."""
         if "other side closed" in reason and UNKNOWN_KEY in reason:
-            self._refused_at_ms = steady_ms()
+            if not self._was_just_refused():
+                self._first_refusal_ms = steady_ms()
+            self._last_refusal_ms = steady_ms()
+
+    def _was_just_refused(self) -> bool:
+        return self._last_refusal_ms is not None and steady_ms() - self._last_refusal_ms < REFUSAL_VALID_MS
 
     @property
-    def was_just_refused(self) -> bool:
-        """Return whether a configured peer has just said that no member has this node's key."""
-        return self._refused_at_ms is not None and steady_ms() - self._refused_at_ms < REFUSAL_VALID_MS
+    def is_refused(self) -> bool:
+        """Return whether configured peers keep saying that no member has this node's key."""
+        duration_ms = (self._last_refusal_ms or 0) - self._first_refusal_ms
+        return self._was_just_refused() and duration_ms >= REFUSAL_MIN_MS
 
     def node_key(self, key_id: bytes) -> KeyEntry | None:
         """Return a key by its id if a peer may use it now, else None; see ``node_key_in``."""

@@ -237,7 +237,7 @@ class Node:
 
         A peer that is far behind also refuses a valid key, so a refusal counts only while no peer accepts it.
         """
-        if not self.identity.was_just_refused or not self.identity.is_known or self._connected_peers():
+        if not self.identity.is_refused or not self.identity.is_known or self._connected_peers():
             return False
         return not self.engine.is_quorum(self.identity.voting_keys_of_members(self.engine.ids_of_own_keys))
 

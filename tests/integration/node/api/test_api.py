@@ -667,7 +667,7 @@ async def test_writing_needs_a_token_with_the_role(api, path):
     ("host", "expected"),
     [("node.test", 200), ("NODE.test:8080", 200), ("localhost:1", 200), ("127.0.0.1", 200), ("[::1]:80", 200),
      ("evil.test", 421), ("node.test.evil.test", 421), ("", 421), ("a@node.test", 421), ("node.test:x", 421),
-     ("[", 421)],
+     ("[", 421), ("127.0.0.72:8080", 200), ("127.0.0.1.evil.test", 421)],
 )  # fmt: skip
 async def test_unknown_host_header_is_refused(api, host, expected):
     status, answer = await api.get("/v1/head", Host=host)

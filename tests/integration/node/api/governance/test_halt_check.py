@@ -137,9 +137,15 @@ def test_connected_producer_that_has_stopped_voting_is_down():
     assert members_up(["alpha", "beta", "gamma", "delta", "new"], last_votes) == {"alpha", "beta", "delta", "new"}
 
 
-def test_refusal_of_the_node_key_counts_only_while_no_peer_accepts_it():
+@pytest.mark.parametrize(
+    ("seconds", "is_refused"),
+    [((0,), False), ((0, 1, 3), False), ((0, 3600), False), ((0, 4, 8, 12), True)],
+)
+def test_refusals_of_the_node_key_count_only_if_they_go_on_and_no_peer_accepts_it(monkeypatch, seconds, is_refused):
     node = make_node("beta")
-    node.identity.note_failed_dial(f"the other side closed the connection: {UNKNOWN_KEY}")
+    for second in seconds:
+        monkeypatch.setattr("ledgerd.node.core.node_keys.steady_ms", lambda second=second: 1000 * (second + 1))
+        node.identity.note_failed_dial(f"the other side closed the connection: {UNKNOWN_KEY}")
     assert not node.status().is_key_refused
     node.driver.transport.peers.clear()
-    assert node.status().is_key_refused
+    assert node.status().is_key_refused == is_refused
