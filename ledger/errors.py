@@ -78,6 +78,11 @@ class LedgerError(Exception):
         self.hint_text = hint if isinstance(hint, Text) else Text(hint)
         super().__init__(self.sentence())
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Errors cross from worker processes. By default, pickle would call the class with the sentence alone, which
+        # fails for every subclass that takes other arguments.
+        return _restore_error, (type(self), self.args), self.__dict__
+
     @property
     def hint(self) -> str:
         """Return the hint as it is worded for a terminal."""
@@ -105,6 +110,13 @@ class LedgerError(Exception):
         """Return the error as one readable line."""
         text, hint = f"{self.where}: {self.summary()}" if self.where else self.summary(), self.hint
         return f"{text}. {hint}" if hint else text
+
+
+def _restore_error(kind: type[LedgerError], args: tuple[object, ...]) -> LedgerError:
+    """Return an error without calling its ``__init__``; pickle then sets its attributes."""
+    error = kind.__new__(kind)
+    error.args = args
+    return error
 
 
 def _printable(value: object) -> str:
