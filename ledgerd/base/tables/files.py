@@ -10,6 +10,7 @@ import codecs
 import csv
 import errno
 import gzip
+import lzma
 import os
 import re
 import shutil
@@ -50,6 +51,8 @@ CODE_PAGE_SAMPLE_BYTES: Final = 1 << 16
 _ZIP: Final = b"PK\x03\x04"
 _ENCRYPTED_FLAG: Final = 1
 _ZIP_METHODS: Final = frozenset({zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA})
+DAMAGED_ARCHIVE_ERRORS: Final = (EOFError, zlib.error, lzma.LZMAError, zipfile.BadZipFile, NotImplementedError)
+"""What the methods of compression raise for damaged data. bzip2 and gzip raise OSError instead."""
 _GZIP: Final = b"\x1f\x8b"
 _OLD_EXCEL: Final = b"\xd0\xcf\x11\xe0"
 _OTHER_FILE_NAMES: Final = re.compile(
@@ -65,7 +68,7 @@ def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
     """
     try:
         return [(title, _to_utf8(path, folder)) for title, path in _unpack(file, folder, _Unpacker(file))]
-    except (EOFError, zlib.error, zipfile.BadZipFile, NotImplementedError) as error:
+    except DAMAGED_ARCHIVE_ERRORS as error:
         hint = "The file may be damaged or truncated. Request a new copy"
         raise InputError("cannot decompress the file", where=str(file), actual=error, hint=hint) from None
     except EncodingError as error:

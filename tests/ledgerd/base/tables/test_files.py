@@ -149,3 +149,14 @@ def test_a_workbook_that_repeats_a_long_text_too_often_is_refused(tmp_path, rows
         book.add_worksheet().write_column(0, 0, ["note", *["x" * 32_000] * rows])
     with pytest.raises(ConfigError, match="too much long text") if is_refused else nullcontext():
         assert len(extract_tables(tmp_path / "calls.xlsx", tmp_path)[0][1].read_text().split()) == rows + 1
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+def test_a_damaged_archive_is_refused_whatever_its_compression(tmp_path: Path, method: int) -> None:
+    file = tmp_path / "rates.zip"
+    with zipfile.ZipFile(file, "w", method) as archive:
+        archive.writestr("rates.csv", "".join(f"{44000 + number},0.1\n" for number in range(3000)))
+    data = file.read_bytes()
+    file.write_bytes(data[:60] + b"\xff" * 10 + data[70:])
+    with pytest.raises(ConfigError, match=r"cannot (decompress|read) the file"):
+        extract_tables(file, tmp_path)
