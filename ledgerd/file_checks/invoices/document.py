@@ -32,6 +32,8 @@ SAMPLE_LINES: Final = 200
 """Number of lines by which the delimiter is chosen."""
 
 _NUMBER: Final = re.compile(
+    # Letters before a percentage are no currency: "VAT 15%" names a column.
+    r"(?![A-Z].*%)"
     r"\W{0,2}(?:[A-Z]{1,3} ?)?\W{0,2}[0-9][0-9.,:' \u00a0\u202f\u2019]*(?:[^\W\d_]{0,7}\W{0,3})"
 )
 

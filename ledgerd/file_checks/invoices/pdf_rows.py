@@ -34,6 +34,8 @@ LEADING_MAX: Final = 1.75
 """In font sizes: lines that are further apart do not belong to one cell."""
 
 _NUMBER: Final = re.compile(
+    # Letters before a percentage are no currency: "VAT 15%" names a column.
+    r"(?![A-Z].*%)"
     r"[-\u2212(]?(?:[A-Z]{0,3} ?[$€£¥]? ?)[-\u2212]?[0-9][0-9.,:' \u00a0\u202f\u2019]*"
     r"(?: ?(?:[^\W\d_]{1,4}\.?|[$€£%]))?[-)]?"
 )

@@ -68,3 +68,24 @@ def test_a_protected_or_damaged_file_is_refused(tmp_path):
         (tmp_path / "invoice.pdf").write_bytes(content)
         with pytest.raises(ConfigError, match="damaged or password-protected"):
             read_document(tmp_path / "invoice.pdf")
+
+
+@pytest.mark.parametrize("tax", ["VAT 15%", "GST 15 %", "VAT (15%)", "Tax"])
+def test_columns_for_net_tax_and_gross_leave_no_doubt(tax, tmp_path):
+    rows = [["Destination", "Minutes", "Rate", "Net (EUR)", tax, "Gross (EUR)"]]
+    for number, name in enumerate(NAMES[:5], 1):
+        rows.append(
+            [name, f"{200 * number}.00", "0.1000", f"{20 * number}.00", f"{3 * number}.00", f"{23 * number}.00"]
+        )
+    pdf = FPDF()
+    pdf.add_page()
+    pdf.set_font("helvetica", size=8)
+    with pdf.table(rows, col_widths=(3, 1, 1, 1, 1, 1), borders_layout="NONE"):
+        pass
+    pdf.ln(10)
+    pdf.cell(text="Amount due: 345.00 EUR")
+    pdf.output(tmp_path / "invoice.pdf")
+    invoice = InvoiceFile(read_document(tmp_path / "invoice.pdf"), Choices(), Period.from_option("2026-11"))
+    lines = invoice.read_lines()
+    assert sum(line.amount for line in lines if line.kind == "calls") == 3_000_000
+    assert [guess.reading for guess in invoice.guesses(lines, reconcile(lines))] == []
