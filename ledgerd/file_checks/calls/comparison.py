@@ -311,6 +311,13 @@ class Comparison(PricedFiles):
         )
         return [matched, *(others.get(name, OutcomeTotals(name, 0, 0, 0)) for name in OUTCOMES)]
 
+    def count_paired_attempts(self) -> tuple[int, int]:
+        """Return how many calls that both carriers recorded as unanswered match, and how many differ."""
+        (paired,) = self.first_row("""SELECT count(*) FROM pair
+            ANTI JOIN ours_price a ON a.row = pair.ours ANTI JOIN theirs_price b ON b.row = pair.theirs""")
+        differing = next(each.unanswered for each in self.outcomes() if each.outcome == "differs")
+        return paired - differing, differing
+
     def count_answered(self) -> tuple[int, int]:
         """Return the number of answered calls of each carrier."""
         ours, theirs = (self.first_row(f"SELECT count(*) FROM {name}_price")[0] for name in self.sides)

@@ -119,12 +119,16 @@ class ComparisonReport:
         comparison = self.comparison
         summary, (ours, theirs, *_) = comparison.summary, comparison.totals().amounts.values()
         odd = summary.differs + summary.only_ours + summary.only_theirs
-        noun, outcomes = "call", comparison.outcomes()
-        attempts = [outcome.unanswered for outcome in outcomes if outcome.unanswered]
-        if len(attempts) == 1 and not any(outcome.unanswered for outcome in outcomes[:2]):
-            # One of the files lists only answered calls.
-            noun, odd = "answered call", odd - attempts[0]
-        calls = format_count(summary.matched + odd, noun)
+        noun = "call"
+        compared = summary.matched + odd
+        lone_attempts = sum(each.unanswered for each in comparison.outcomes() if each.outcome.startswith("only_"))
+        matched_attempts, differing_attempts = comparison.count_paired_attempts()
+        if lone_attempts > matched_attempts + differing_attempts:
+            # Most attempts have no counterpart, so one of the files lists only answered calls, or hardly any others.
+            noun = "answered call"
+            odd -= lone_attempts + differing_attempts
+            compared -= lone_attempts + differing_attempts + matched_attempts
+        calls = format_count(compared, noun)
         matches = f"{odd:,} of {calls} {'does' if odd == 1 else 'do'} not match" if odd else f"every {noun} matches"
         if not comparison.price_list.lengths:
             gap = f"{abs(theirs - ours):,} s {'longer' if theirs > ours else 'shorter'} than"

@@ -163,3 +163,12 @@ def test_a_file_of_only_extensions_has_internal_calls(tmp_path):
     assert reconciliation.part("internal") == ("internal", 2, 120)
     assert "2 calls to extensions" in guess.reading
     assert str(guess.statement()).endswith("--ours-columns called=NAME")
+
+
+@pytest.mark.parametrize("their_attempts", [0, 1])
+def test_unanswered_attempts_are_no_mismatches_even_if_one_is_repeated_or_listed_by_both(tmp_path, their_attempts):
+    attempts = calls(LONDON, time="2026-11-10 12:{:02}:00", seconds=0)
+    extra = calls(LONDON[:1], time="2026-11-10 09:{:02}:00")
+    ours = [HEADER, *calls(LONDON), *attempts, attempts[-1]]
+    theirs = [HEADER, *calls(LONDON), *extra, *attempts[:their_attempts]]
+    assert report(tmp_path, ours, theirs)["verdict"].endswith(f"1 of {len(LONDON) + 1} answered calls does not match.")
