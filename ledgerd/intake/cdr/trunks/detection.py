@@ -50,6 +50,7 @@ def detect_plans(numbers: Mapping[str, str], regions: Sequence[str]) -> dict[Dia
     countries = dict.fromkeys(filter(None, [*regions, *(region for region, _ in called.most_common(COUNTRIES_MAX))]))
     formats = [INTERNATIONAL, *EXIT_CODES, *(NATIONAL + country for country in countries)]
     points = {dialled: _points_of(dialled, known, formats) for dialled, known in numbers.items()}
+    _drop_chance_prefixes(points)
     by_prefix: dict[str, tuple[str, list[str]]] = {}
     for _ in range(PLANS_MAX):
         totals = sum(points.values(), Counter[DialPlan]())
@@ -64,6 +65,22 @@ def detect_plans(numbers: Mapping[str, str], regions: Sequence[str]) -> dict[Dia
             del own[best]
     by_prefix.setdefault("", ("", []))[1].extend(points)
     return {DialPlan(prefix, name): explained for prefix, (name, explained) in by_prefix.items() if explained}
+
+
+def _drop_chance_prefixes(points: Mapping[str, Counter[DialPlan]]) -> None:
+    """If most numbers are valid as they stand, let no number of a possible length suggest a tech prefix.
+
+    The number library lacks some ranges. Behind their country code, such numbers are often valid elsewhere by chance. A
+    prefix that a separator or the call's other side confirms is no guess, and stays.
+    """
+    as_dialled = {dialled: read_as(dialled, INTERNATIONAL) for dialled in points}
+    fits = {dialled: reading.fit for dialled, reading in as_dialled.items() if reading is not None}
+    if 2 * sum(fit == VALID for fit in fits.values()) <= len(points):
+        return
+    for dialled, fit in fits.items():
+        guesses = [plan for plan, score in points[dialled].items() if plan.tech_prefix and score < _CONFIRMED_POINTS]
+        for plan in guesses if fit >= POSSIBLE else ():
+            del points[dialled][plan]
 
 
 def _explains(plan: DialPlan, dialled: str, points: Counter[DialPlan]) -> bool:

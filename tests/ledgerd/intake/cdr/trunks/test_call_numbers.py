@@ -183,3 +183,16 @@ def test_supplier_has_the_number_that_asterisk_dialled(supplier, arguments, expe
     row = {"dst": "02079460100", "lastapp": "Dial", "lastdata": arguments, "dstchannel": "PJSIP/gamma-0000001a"}
     sides = reader_for("GB", None, supplier)(row["dst"], **row)
     assert [called.number for called in sides] == ["+442079460100", f"+{expected}"]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_country_code_is_not_proposed_as_a_tech_prefix(seed):
+    """The library lacks the ranges for fiction, which are valid German and Austrian numbers behind 44 and 3."""
+    dice = random.Random(seed)
+    unknown = [f"{start}{dice.randrange(1000):03}" for start in ("447700900", "33199001", "33639981") for _ in range(9)]
+    valid = [number[1:] for number in dice.sample(sorted(EXAMPLES), 60)]
+    plans = detect_plans(dict.fromkeys([*valid, *unknown], ""), ["DE", "AT"])
+    assert list(plans) == [DialPlan("", "international")]
+    # A real prefix beside them makes its numbers too long.
+    prefixed = ["77021" + FRENCH[:-2] + f"{number:02}" for number in range(9)]
+    assert DialPlan("77021", "international") in detect_plans(dict.fromkeys([*valid, *unknown, *prefixed], ""), ["DE"])
