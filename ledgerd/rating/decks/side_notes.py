@@ -6,12 +6,12 @@ import csv
 import html
 import re
 import zipfile
-import zlib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from ledgerd.base.tables.column_names import guess_columns
+from ledgerd.base.tables.files import DAMAGED_ARCHIVE_ERRORS
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 
@@ -68,7 +68,7 @@ def _read_cell_notes(file: Path) -> list[str]:
             for name in list(filter(_NOTES_FILE.fullmatch, archive.namelist()))[:PARTS_MAX]:
                 with archive.open(name) as stream:
                     notes += stream.read(NOTES_BYTES_MAX).decode(errors="replace").split("</comment>")
-    except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError):
+    except (*DAMAGED_ARCHIVE_ERRORS, OSError, RuntimeError):
         # The rates were read, so only the notes are damaged.
         return []
     texts = (html.unescape("".join(_NOTE_TEXT.findall(note))) for note in notes)

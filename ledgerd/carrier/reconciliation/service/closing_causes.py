@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.sentences import split_first_sentence
 from ledgerd.carrier.billing.postings.views import Obstacle
 from ledgerd.carrier.installation.reconciliation import Worth
 from ledgerd.carrier.reconciliation.findings import Finding, format_days, question_id
@@ -132,7 +133,7 @@ class CauseCollector:
         if first.question is not None:
             days = format_days(finding.from_ms // DAY_MS for finding in found.findings)
             sentences = first.question.summary.replace("{days}", days) or first.question.text
-            text, _, remedy = sentences.removesuffix(".").partition(". ")
+            text, remedy = split_first_sentence(sentences)
         return ClosingCause(
             id=_id_of(first),
             kind=item.kind,
