@@ -40,6 +40,8 @@ class Question(NamedTuple):
     """Notes that the source is no longer used; None unless it has been silent since."""
     summary: str = ""
     """The text for several periods and partners together, if ``text`` differs between them. May contain ``{days}``."""
+    confirm_always: Callable[[], None] | None = None
+    """Confirms it for the source's later files too; None if ``confirm`` is the only choice."""
 
 
 class Finding(NamedTuple):

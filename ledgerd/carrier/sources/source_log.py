@@ -90,9 +90,10 @@ class SourceLog:
         self.senders = Senders()
 
     def read_titles(self) -> Callable[[str], str]:
-        """Return a function that names a source for a person: exports by their first file or its watch."""
+        """Return a function that names a source for a person: exports by their first and last file, or their watch."""
         files = sorted(self.files.files().values(), key=lambda file: -file.changed_ms)
         first = {file.source: file for file in files if file.name}
+        last = {file.source: file for file in reversed(files) if file.name}
         for watched in self.files.watched():
             if watched.number and watched.source in first and watched.read_ms < first[watched.source].changed_ms:
                 del first[watched.source]
@@ -100,7 +101,12 @@ class SourceLog:
         sources = {file.source for file in files if file.number >> FILE_BITS} | self.counts.read_exports()
         for source in sorted(sources, key=lambda name: (first[name].changed_ms if name in first else 0, name)):
             sender = self.counts.read_sender(source) or "a watch"
-            title = f"exports like {first[source].name}" if source in first else f"exports from {sender}"
+            if source not in first:
+                title = f"exports from {sender}"
+            elif first[source].name == last[source].name:
+                title = f"the file {first[source].name}"
+            else:
+                title = f"the files {first[source].name} to {last[source].name}"
             taken[title] += 1
             titles[source] = title if taken[title] == 1 else f"{title} (format {taken[title]})"
         return lambda source: titles.get(source, source)

@@ -78,6 +78,9 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
 def confirm(
     question_id: Annotated[str, typer.Argument(metavar="ID", help="The question's ID.")],
     is_retired: Annotated[bool, typer.Option("--retired", help="The source is no longer used.")] = False,
+    is_permanent: Annotated[
+        bool, typer.Option("--always", help="Also stop comparing the switch's charges in later files of the source.")
+    ] = False,
     home: Home = None,
 ) -> None:
     """Confirm that no calls are missing, wrong or repeated, so that a question no longer stops any closing.
@@ -85,7 +88,8 @@ def confirm(
     Example: ledgerctl sources confirm 5c1f09ab
     """
     path = f"/v1/sources/questions/{quote(question_id, safe='')}/confirmation"
-    question = connect(home).post(path, msgspec.json.encode({"is_retired": is_retired}))
+    decision = {"is_retired": is_retired} | ({"is_permanent": True} if is_permanent else {})
+    question = connect(home).post(path, msgspec.json.encode(decision))
     print_line(f"Confirmed that {'the source is no longer used' if is_retired else question['finding']}.")
 
 

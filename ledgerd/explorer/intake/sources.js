@@ -88,18 +88,20 @@ function questionView(question, { mayEdit, refresh }) {
   const [subject, ifStopped] = DECISIONS[question.kind] ?? ["Calls may be missing", "Periods can then be closed without them."];
   const title = question.stops_closing ? subject : `Notice: ${subject.toLowerCase()}`;
   const effect = question.stops_closing ? ifStopped : "This notice is then removed.";
-  const decide = async (/** @type {boolean} */ isRetired) => {
-    const retirement = "Stop expecting calls from this source until it sends another? Periods can then be closed without them.";
-    if (!await ask(isRetired ? retirement : `Confirm that ${question.finding}? ${effect}`, "Confirm")) return;
+  const decide = async (/** @type {object} */ body, /** @type {string} */ prompt) => {
+    if (!await ask(prompt, "Confirm")) return;
     await runForm(form, async () => {
-      await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body: { is_retired: isRetired } });
+      await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body });
       await refresh();
     });
   };
-  const form = signingForm(title, () => decide(false),
+  const retire = () => decide({ is_retired: true }, "Stop expecting calls from this source until it sends another? Periods can then be closed without them.");
+  const stopComparing = () => decide({ is_permanent: true }, "Stop comparing this switch's charges, for all partners and all later files? This cannot be undone.");
+  const form = signingForm(title, () => decide({}, `Confirm that ${question.finding}? ${effect}`),
     h("p", { class: question.stops_closing ? "banner warn" : "banner" }, `${question.text} ${size}.`),
     mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, capitalised(question.finding)),
-      question.can_retire ? h("button", { type: "button", onclick: () => decide(true) }, "The source is no longer used") : null) : null);
+      question.can_retire ? h("button", { type: "button", onclick: retire }, "The source is no longer used") : null,
+      question.can_confirm_permanently ? h("button", { type: "button", onclick: stopComparing }, "Stop comparing this source") : null) : null);
   return form;
 }
 

@@ -17,6 +17,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.sentences import split_first_sentence
 from ledgerd.base.schemas.types import Count
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.reconciliation.findings import Finding
@@ -50,6 +51,8 @@ class SourceDecision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     is_retired: bool = False
     """The source is no longer used, so do not ask about it again unless it sends further calls."""
+    is_permanent: bool = False
+    """The switch's own charges in this source are not to be compared any more, for any partner."""
 
 
 async def get_sources(request: web.Request) -> SourceList:
@@ -109,6 +112,7 @@ def _describe_question(
         worth=item.worth,
         can_confirm=question.confirm is not None,
         can_retire=question.retire is not None,
+        can_confirm_permanently=question.confirm_always is not None,
         finding=_CONFIRMATIONS.get(item.kind, "no calls are missing"),
         stops_closing=any(finding.stops_closing for finding in findings),
     )
@@ -127,10 +131,13 @@ async def post_decision(request: web.Request) -> QuestionView:
         raise FieldError("this question cannot be decided", hint="Fix the cause of the delay")
     if (decide := question.retire if asked.is_retired else question.confirm) is None:
         raise FieldError("only a source that has had no call since can be retired", where="is_retired")
+    if asked.is_permanent and (decide := question.confirm_always) is None:
+        raise FieldError("only a difference from the switch's charges has this choice", where="is_permanent")
     view = _describe_question(service, findings, await _read_priced(service))
     await asyncio.to_thread(decide)
     decision = f"the source ({question.source}) is no longer used" if asked.is_retired else view.finding
-    text = f"Confirmed that {decision} ({view.size}): {question.text.partition('. ')[0]}"
+    scope = ", also in later files" if asked.is_permanent else ""
+    text = f"Confirmed that {decision}{scope} ({view.size}): {split_first_sentence(question.text)[0]}"
     await asyncio.to_thread(record_activity, service.carrier, "books", text)
     return view
 

@@ -25,7 +25,7 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.uploads.job_process import Progress
 from ledgerd.carrier.sources.file_log import DIGEST_BYTES, ImportRun, SkippedRows, SourceFile
 from ledgerd.carrier.sources.kept_files import kept_directory, read_kept, write_kept
-from ledgerd.carrier.sources.service.checks.call_tags import tag_charges
+from ledgerd.carrier.sources.service.checks.call_tags import tag_accounts, tag_charges
 from ledgerd.carrier.sources.service.checks.charge_comparison import ChargeCheck, list_notes
 from ledgerd.carrier.sources.service.import_messages import Batch, ImportJob, ImportReport, ReadDocument
 from ledgerd.carrier.sources.service.rereading.imported_rows import skipped_as_reread
@@ -193,12 +193,13 @@ class ImportProgress:
             each.id for each in log.runs() if each.digest == run.digest and not (self.path.parent / each.id).exists()
         ]
         waiting = tag_charges(self._service.carrier, self.charges.waiting if self.charges else [])
+        accounts = tag_accounts(self._service.carrier, self.charges)
         with router.vault.transaction() as db:
             log.write(db, file, ended=[run.id, *stopped])
             log.forget_skipped(db, file.number)
             log.add_skipped(db, skipped)
             router.store.sources.doubts.forget(db, file.number)
-            router.store.sources.doubts.add(db, file.number, file.source, report.doubts)
+            router.store.sources.doubts.add(db, file.number, file.source, report.doubts, accounts)
             if not report.source.is_talk_time_assumed:
                 router.store.sources.doubts.settle_talk_time(db, file.source, report.doubts, calls=report.calls)
             router.store.sources.charges.save(db, file.number, file.source, waiting)

@@ -105,6 +105,8 @@ class QuestionView(msgspec.Struct, frozen=True, kw_only=True):
     """What a confirmation states, such as `no calls are missing`."""
     stops_closing: bool = True
     """Whether the periods of these calls cannot be closed until it is decided."""
+    can_confirm_permanently: bool = False
+    """Whether a confirmation can also stop the comparison of the source's later files."""
 
 
 class SourceList(msgspec.Struct, frozen=True):

@@ -66,6 +66,7 @@ CHECKS: Final[dict[Check, View]] = {
     # Suspicions.
     feeds.find_thin_days: _PERIOD_OR_QUESTIONS,
     feeds.find_late_start: View.PERIOD,
+    feeds.find_missing_last_day: View.PERIOD,
     stages.find_unpaired_legs: View.PERIOD,
     repeats.find_uncompared_feeds: _PERIOD_OR_QUESTIONS,
     repeats.find_timed_out_calls: View.PERIOD,

@@ -24,6 +24,8 @@ FOREVER: Final = 1 << 32
 """Ends the quiet hours of a feed that is no longer used. They lapse with its next call."""
 FEED_DAYS_MIN: Final = 3
 """A feed with calls on fewer days may have been a trial, so its end stops no closing."""
+LAST_DAY_CALLS_MIN: Final = 10
+"""A feed with fewer answered calls in four weeks has no call on most days."""
 _COMPARED_HOURS: Final = COMPARED_DAYS * DAY_HOURS
 _EMPTY_DAYS: Final = (
     "No calls of {days} (UTC) have arrived, although such days are usually busy. Import the calls of these days, or "
@@ -146,6 +148,41 @@ def _about_end(facts: Facts, source: str, pace: Pace, silent: range, *, stops_cl
         question=question,
         advice=advice,
     )
+
+
+def find_missing_last_day(facts: Facts) -> Iterator[Finding]:
+    """Point out a feed without a call on the last day of a period that has ended, or later.
+
+    A silence of a day is too common to stop a closing, but an export that ends a day early looks the same.
+    """
+    span = facts.span_hours
+    last_day = range(span.stop - DAY_HOURS, span.stop)
+    if not facts.is_period or facts.until_ms > facts.now_ms:
+        return
+    reported = {finding.question.source for finding in facts.findings if finding.question and finding.advice}
+    for source, hours in sorted(facts.hours.items()):
+        last_hour = max(hours)
+        has_just_ended = span.start - DAY_HOURS <= last_hour < last_day.start
+        is_confirmed = any(last_day[-1] in quiet for quiet in facts.quiet_hours.get(source, ()))
+        is_recorded_elsewhere = any(day > last_hour // DAY_HOURS for day in facts.settled_days - {*facts.calls_by_day})
+        if not has_just_ended or is_confirmed or is_recorded_elsewhere or source in reported | facts.unrelated_sources:
+            continue
+        pace = Pace.of(hours, range(last_hour + 1 - _COMPARED_HOURS, last_hour + 1))
+        silent = range(max(last_hour + 1, span.start), span.stop)
+        text = (
+            f"No calls that began after {format_minute((last_hour + 1) * HOUR_MS)} UTC have arrived from "
+            f"{facts.title_of(source)}, so the period's last day has none. If there were any, import them."
+        )
+        if pace.totals.calls >= LAST_DAY_CALLS_MIN:
+            yield Finding(
+                kind="silent_days",
+                partner="",
+                from_ms=silent.start * HOUR_MS,
+                until_ms=silent.stop * HOUR_MS,
+                size=_size_at(pace, len(silent)),
+                stops_closing=False,
+                question=Question(question_id("last day", source, last_hour), source, text),
+            )
 
 
 def find_late_start(facts: Facts) -> Iterator[Finding]:

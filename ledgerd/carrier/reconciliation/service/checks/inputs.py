@@ -6,7 +6,7 @@ Source: docs/settle/checks.md, "Facts".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,11 +19,11 @@ from ledgerd.carrier.installation.reconciliation import ItemKind, Size
 from ledgerd.carrier.reconciliation.findings import NAMES_MAX, Finding, Question, format_minute, list_names, question_id
 from ledgerd.carrier.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.routed_calls.manifests import RowSource
-from ledgerd.carrier.routed_calls.quotes import Quote
+from ledgerd.carrier.sources.doubts import StoredAccount
 from ledgerd.carrier.sources.dropped_copies import DroppedGroup
 from ledgerd.carrier.sources.file_log import FailedFile, ImportRun, without_numbers
 from ledgerd.carrier.sources.service.checks.charge_figures import describe_figures, value_differences
-from ledgerd.carrier.sources.service.checks.later_comparison import compare_waiting_charges
+from ledgerd.carrier.sources.service.checks.later_comparison import compare_accounts_again, compare_waiting_charges
 from ledgerd.carrier.sources.service.checks.removed_files import find_removed_files
 from ledgerd.carrier.sources.service.checks.unread_files import (
     ROW_BYTES,
@@ -36,19 +36,20 @@ from ledgerd.carrier.sources.service.checks.unread_files import (
 )
 from ledgerd.carrier.sources.service.source_list import STOPPED, is_resumable
 from ledgerd.carrier.sources.source_counts import HourCount, source_name
-from ledgerd.intake.agent.inputs.file_summary import DoubtSubject
+from ledgerd.intake.agent.inputs.file_summary import CallDoubt, DoubtSubject
 from ledgerd.intake.agent.inputs.watched_files import FolderSettings, FollowedFileSettings, parse_file_watch_settings
 from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
 
 _FILE_TEXTS: Final[dict[Problem, str]] = {
-    "failed": "The watch {watch} could not read {files} to the end. Each file is in failed/, beside its reason. Fix "
-    "the cause and move it back, or import it. If the watch has since read a good copy under the same name, delete the "
-    "one in failed/.",
-    "unmatched": "The watch {watch} does not read {files}, which may contain calls. Import each file, or give it a "
-    "name and a place that the watch reads.",
-    "empty": "The watch {watch} found nothing in {files}, not even column names, so a transfer may have failed. Send "
-    "each file again, then remove the empty one from done/.",
-    "stuck": "The watch {watch} should have read {files} by now. Check the permissions, and the service log.",
+    "failed": "{files} in the watched folder '{watch}' could not be read to the end. Each file is in failed/, beside "
+    "its reason. Fix the cause and move it back, or import it. If a good copy has since been read under the same name, "
+    "delete the one in failed/.",
+    "unmatched": "{files} in the watched folder '{watch}' may contain calls, but will not be read. Import each file, "
+    "or give it a name and a place that the watch reads.",
+    "empty": "Nothing was found in {files} in the watched folder '{watch}', not even column names, so a transfer may "
+    "have failed. Send each file again, then remove the empty one from done/.",
+    "stuck": "{files} in the watched folder '{watch}' should have been read by now. Check the permissions, and the "
+    "service log.",
 }
 _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "short_numbers": "Answered calls to names or to numbers of up to six digits, such as extensions and short codes, "
@@ -206,32 +207,68 @@ def find_misread_calls(facts: Facts) -> Iterator[Finding]:
     """Find the calls whose files may have been read wrongly. That a duration may include ringing is only a notice."""
     if facts.has_start:
         compare_waiting_charges(facts.service, (facts.from_ms, facts.until_ms), facts.router)
+        compare_accounts_again(facts.service, facts.partner, facts.router)
     log = facts.router.store.sources.doubts
-    for (source, subject), by_file in log.read().items():
+    accounts = log.read_accounts()
+    for (source, subject), doubts in log.read().items():
         if source in facts.unrelated_sources:
             continue
-        text = _DOUBT_TEXTS[subject].format(source=facts.title_of(source))
-        differences: Sequence[Quote | None] = [None] * len(by_file)
-        if subject == "charges":
-            figures = log.read_figures(source)
-            text += describe_figures(each for of_file in figures.values() for each in of_file)
-            differences = value_differences([figures[file] for file in by_file])
-        if names := {facts.name_of(file) for file in by_file if file}:
-            text += f" This concerns {list_names(names)}."
+        own = [each for each in accounts if subject == "charges" and each.source == source and each.file in doubts]
+        yield from _about_accounts(facts, source, own, doubts)
+        # Release 1.4 did not store which accounts differ.
+        by_file = {file: doubt for file, doubt in doubts.items() if all(each.file != file for each in own)}
+        text = _DOUBT_TEXTS[subject].format(source=facts.title_of(source)) + _name_files(facts, by_file)
         text += " A confirmation also applies to later files."
         question = Question(question_id("doubt", source, subject), source, text, partial(log.accept, source, subject))
-        for doubt, difference in zip(by_file.values(), differences, strict=True):
+        for doubt in by_file.values():
             yield Finding(
                 kind="skipped_rows" if subject == "short_numbers" else "misread",
                 partner="",
                 from_ms=doubt.from_ms,
                 until_ms=doubt.until_ms,
                 size=Size(doubt.calls, doubt.seconds),
-                price=difference,
-                wording="other_charges" if difference else "",
                 stops_closing=subject != "talk_time",
                 question=question,
             )
+
+
+def _about_accounts(
+    facts: Facts, source: str, accounts: Sequence[StoredAccount], doubts: Mapping[int, CallDoubt]
+) -> Iterator[Finding]:
+    """Yield the findings about the accounts whose charges differ from a source's, with a question for each partner."""
+    log = facts.router.store.sources.doubts
+    for partner in sorted({each.account.partner for each in accounts}):
+        own = [each for each in accounts if each.account.partner == partner]
+        text = _DOUBT_TEXTS["charges"].format(source=facts.title_of(source))
+        question = Question(
+            id=question_id("charges", source, partner),
+            source=source,
+            text=text
+            + describe_figures(each.account for each in own)
+            + _name_files(facts, [each.file for each in own]),
+            confirm=partial(log.accept_accounts, own),
+            confirm_always=partial(log.accept, source, "charges"),
+        )
+        for stored, difference in zip(own, value_differences([[each.account] for each in own]), strict=True):
+            account = stored.account
+            # Release 1.5 stored the span and the size only for the whole file.
+            doubt = doubts[stored.file]
+            size = Size(account.differing_calls, account.differing_seconds)
+            yield Finding(
+                kind="misread",
+                partner=partner,
+                from_ms=account.from_ms or doubt.from_ms,
+                until_ms=account.until_ms or doubt.until_ms,
+                size=size if account.until_ms else Size(doubt.calls, doubt.seconds),
+                price=difference,
+                wording="other_charges" if difference else "",
+                question=question,
+            )
+
+
+def _name_files(facts: Facts, files: Iterable[int]) -> str:
+    names = {facts.name_of(file) for file in files if file}
+    return f" This concerns {list_names(names)}." if names else ""
 
 
 def find_dropped_copies(facts: Facts) -> Iterator[Finding]:

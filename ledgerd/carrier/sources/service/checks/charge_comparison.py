@@ -10,16 +10,21 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
+from hashlib import sha256
 from typing import Final, NamedTuple
+
+import msgspec
 
 from ledger.partner_references import caller_prefix
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.routed_calls.quotes import QuotedCall
 from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls, rates_of
+from ledgerd.carrier.sources.doubts import DifferingAccount
 from ledgerd.carrier.sources.service.checks.source_messages import (
     ChargeComparison,
     ComparedAccount,
     ComparedDay,
+    StatedCharge,
     StatedCharges,
     UnpricedCharge,
 )
@@ -61,6 +66,8 @@ class ChargeCheck(NamedTuple):
     doubts: list[CallDoubt]
     waiting: list[UnpricedCharge]
     """The figures of the calls that have no trunk or rate yet."""
+    differing: list[tuple[DifferingAccount, list[UnpricedCharge]]]
+    """Each account that differs, still without its ``charges``, and the figures of its calls."""
 
 
 def check_charges(service: ChainHost, stated: StatedCharges) -> ChargeCheck:
@@ -69,7 +76,10 @@ def check_charges(service: ChainHost, stated: StatedCharges) -> ChargeCheck:
     priced = [(each, quote) for each, quote in zip(stated.charges, quotes, strict=True) if quote is not None]
     billed = _billed_seconds(service, [each.call for each, _ in priced if each.billed_s is not None])
     accounts = defaultdict[tuple[str, str, str, tuple[str, ...]], list[_ComparedCall]](list)
-    for (call, amount, billed_s, columns, _), quote in priced:
+    charges = defaultdict[tuple[str, str, str, tuple[str, ...]], list[StatedCharge]](list)
+    for charge, quote in priced:
+        call, amount, billed_s, columns, _ = charge
+        charges[call.partner, call.direction, quote.currency, columns].append(charge)
         amounts = _compare_amounts(Decimal(amount), quote.units) if amount else None
         has_seconds = billed_s is not None and call in billed
         seconds = _Pair(Decimal(billed_s or 0), billed[call], Decimal(ROUNDING_S)) if has_seconds else None
@@ -81,13 +91,46 @@ def check_charges(service: ChainHost, stated: StatedCharges) -> ChargeCheck:
         step=stated.step,
     )
     differing = {(each.partner, each.direction) for each in comparison.accounts if each.differs}
-    figures = [
-        _figures_of(key[0], key[2], calls, stated.step) for key, calls in accounts.items() if key[:2] in differing
-    ]
+    figures = {
+        key: _figures_of(key[0], key[2], calls, stated.step) for key, calls in accounts.items() if key[:2] in differing
+    }
     unpriced = (each.waiting for each, quote in zip(stated.charges, quotes, strict=True) if quote is None)
     return ChargeCheck(
-        comparison, _find_doubts(stated, comparison, figures), [*stated.waiting, *filter(None, unpriced)]
+        comparison=comparison,
+        doubts=_find_doubts(stated, comparison, list(figures.values())),
+        waiting=[*stated.waiting, *filter(None, unpriced)],
+        differing=[
+            (
+                _describe_difference(service, own, charges[key], _add_up("", accounts[key]).differing),
+                [charge.waiting for charge in charges[key] if charge.waiting is not None],
+            )
+            for key, own in figures.items()
+        ],
     )
+
+
+def _describe_difference(
+    service: ChainHost, figures: ChargeFigures, charges: Sequence[StatedCharge], differing: int
+) -> DifferingAccount:
+    calls = [charge.call for charge in charges]
+    account = DifferingAccount(
+        **msgspec.structs.asdict(figures),
+        from_ms=min(call.answer_ms for call in calls),
+        until_ms=max(call.answer_ms for call in calls) + 1,
+        differing_calls=figures.step * differing,
+        differing_seconds=figures.step * differing * sum(call.talk_ms for call in calls) // (1000 * len(calls)),
+        tariffs=sorted({Tariff(call.partner, call.direction, call.product) for call in calls}),
+    )
+    return msgspec.structs.replace(account, rates_digest=digest_of_rates(service, account))
+
+
+def digest_of_rates(service: ChainHost, account: DifferingAccount) -> bytes:
+    """Return a digest that changes whenever a deck for the account's calls is added or undone. Raises StoreError."""
+    uploads = [
+        rates_of(service, tariff, account.from_ms).uploads_between(account.from_ms, account.until_ms)
+        for tariff in account.tariffs
+    ]
+    return sha256(repr(uploads).encode()).digest()
 
 
 def _figures_of(partner: str, currency: str, calls: Sequence[_ComparedCall], step: int) -> ChargeFigures:

@@ -1,4 +1,4 @@
-"""Compares the switch's own figures for calls that got their trunk or rate only after their file was read.
+"""Compares the switch's figures for calls that got their trunk or rate, or other rates, after their file was read.
 
 Each call is found in the accounts by its times and its tag, and priced by the digits that its account has.
 
@@ -10,7 +10,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from fractions import Fraction
 from typing import Final
+
+from msgspec.structs import replace
 
 from ledger.errors import StoreError
 from ledger.partner_references import NO_CALLER_NUMBER, NUMBER_DIGITS, UNKNOWN_ORIGIN
@@ -20,11 +23,13 @@ from ledgerd.carrier.routed_calls.quotes import QuotedCall
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls
 from ledgerd.carrier.service.recorded_calls import query_calls
+from ledgerd.carrier.sources.doubts import DifferingAccount
 from ledgerd.carrier.sources.service.checks.call_tags import TAGS
-from ledgerd.carrier.sources.service.checks.charge_comparison import check_charges
-from ledgerd.carrier.sources.service.checks.source_messages import StatedCharge, StatedCharges
+from ledgerd.carrier.sources.service.checks.charge_comparison import ChargeCheck, check_charges, digest_of_rates
+from ledgerd.carrier.sources.service.checks.source_messages import StatedCharge, StatedCharges, UnpricedCharge
 from ledgerd.carrier.sources.waiting_charges import WaitingCharge
 
+COMPARED_SHARE_MIN: Final = Fraction(9, 10)
 _QUERY: Final = """
     SELECT setup_ms, call_id, partner, direction, coalesce(product, ''), prefix, origin, answer_ms, talk_ms
     FROM (
@@ -54,11 +59,45 @@ def compare_waiting_charges(service: ChainHost, span_ms: tuple[int, int], router
     for (source, file), charges in by_file.items():
         if not (own := {key: charges[key] for key in charges.keys() & priced}):
             continue
-        stated = [StatedCharge(calls[key], charge.amount, charge.billed_s, ()) for key, charge in own.items()]
-        doubts = check_charges(service, StatedCharges(stated, 0, max(each.step for each in own.values()))).doubts
+        check = _check(service, [(calls[key], charge) for key, charge in own.items()])
         with router.vault.transaction() as db:
-            sources.doubts.add(db, file, source, doubts)
+            sources.doubts.add(db, file, source, check.doubts, _differing_accounts(check))
             sources.charges.remove(db, own)
+
+
+def compare_accounts_again(service: ChainHost, partner: str, router: Router) -> None:
+    """Compare the accounts that differ again if their rates have changed. Blocks; raises StoreError.
+
+    partner: whose accounts to compare; empty for all.
+    """
+    doubts = router.store.sources.doubts
+    for stored in doubts.read_accounts():
+        account = stored.account
+        is_concerned = partner in {"", account.partner} and bool(account.charges)
+        if not is_concerned or digest_of_rates(service, account) == account.rates_digest:
+            continue
+        sides = _read_sides(service, {charge.setup_ms for charge in account.charges})
+        found = [(call, charge) for charge in account.charges if (call := _find_side(charge, sides, ()))]
+        check = _check(service, found)
+        # A few calls have no single side. If many lack one or a price, the account cannot be judged at present.
+        if len(found) - check.comparison.unpriced < COMPARED_SHARE_MIN * len(account.charges):
+            continue
+        # The digest stays, so that the next comparison sees calls that are still being priced again.
+        accounts = [replace(each, rates_digest=account.rates_digest) for each in _differing_accounts(check)]
+        if accounts != [account]:
+            doubts.replace_account(stored, accounts)
+
+
+def _check(service: ChainHost, charges: Sequence[tuple[QuotedCall, WaitingCharge]]) -> ChargeCheck:
+    # The charges have their tags already, so they need no Call-ID.
+    stated = [
+        StatedCharge(call, charge.amount, charge.billed_s, (), UnpricedCharge("", charge)) for call, charge in charges
+    ]
+    return check_charges(service, StatedCharges(stated, 0, max((charge.step for _, charge in charges), default=1)))
+
+
+def _differing_accounts(check: ChargeCheck) -> list[DifferingAccount]:
+    return [replace(account, charges=[each.charge for each in charges]) for account, charges in check.differing]
 
 
 def _read_held_setups(router: Router) -> set[int]:

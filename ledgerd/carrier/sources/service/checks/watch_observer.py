@@ -14,7 +14,7 @@ from ledgerd.carrier.routed_calls.manifests import RowSource
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.partner_rates import ChainHost
 from ledgerd.carrier.sources.file_log import WatchedFile, without_numbers
-from ledgerd.carrier.sources.service.checks.call_tags import tag_charges
+from ledgerd.carrier.sources.service.checks.call_tags import tag_accounts, tag_charges
 from ledgerd.carrier.sources.service.checks.charge_comparison import check_charges, list_notes
 from ledgerd.carrier.sources.service.checks.removed_files import note_moved_files
 from ledgerd.carrier.sources.service.checks.stated_charges import route_charges
@@ -40,6 +40,7 @@ class WatchObserver:
             doubts = [*doubts, *check.doubts]
         notes = list_notes(check, is_talk_time_assumed=summary.is_talk_time_assumed)
         waiting = tag_charges(self._carrier, check.waiting if check else [])
+        accounts = tag_accounts(self._carrier, check)
         shown = without_numbers(name.encode(errors="replace").decode()) if number else ""
         if number and any(known.name != shown for known in sources.files.watched(number)):
             # The same content keeps its first name.
@@ -48,7 +49,7 @@ class WatchObserver:
             sources.files.add_watched(db, WatchedFile(number, source, shown, summary.skipped, now_ms()))
             if not summary.is_continued:
                 sources.doubts.forget(db, number)
-            sources.doubts.add(db, number, source, doubts)
+            sources.doubts.add(db, number, source, doubts, accounts)
             if number and not summary.is_talk_time_assumed:
                 sources.doubts.settle_talk_time(db, source, doubts, calls=summary.calls)
             sources.charges.save(db, number, source, waiting)

@@ -45,7 +45,7 @@ def test_disguised_copies_are_a_notice_until_their_import_is_undone(tmp_path):
             False,
             12,
         )
-        assert "exports like sbc.csv and kamailio have calls with the same partners" in read_notice(alpha)
+        assert "the file sbc.csv and kamailio have calls with the same partners" in read_notice(alpha)
         undo(alpha, file_id)
         assert (read_questions(alpha), review(alpha)["notices"]) == ([], [])
         assert alpha.close_day() == amounts_of(calls)

@@ -86,7 +86,7 @@ def test_empty_days_stop_the_closing(alpha, remedy):
 def test_a_decision_about_a_small_feed_does_not_excuse_the_empty_days_of_the_main_one(alpha):
     alpha.deliver(make_days(8, 7, 6, 0, -1), "live")
     alpha.deliver(make_days(8, 7, 6, switch=1), "file")
-    alpha.command("sources", "confirm", find_question(alpha, "from exports like calls.csv")["id"])
+    alpha.command("sources", "confirm", find_question(alpha, "from the file calls.csv")["id"])
     alpha.deliver(make_days(-1, switch=1), "file")
     with pytest.raises(RefusedError, match=EMPTY):
         close(alpha)
@@ -142,7 +142,7 @@ def test_a_feed_that_ends_while_another_goes_on_is_a_notice_for_its_own_partners
     without_trunks = "".join(line.rsplit(",", 2)[0] + "\n" for line in export(ended).splitlines())
     alpha.import_file(without_trunks, "gamma.csv", choices={"timezone": "UTC"}, partner="gamma")
     alpha.deliver(live, "live")
-    assert "have arrived from exports like gamma.csv" in read_notice(alpha, PERIOD, "gamma")
+    assert "have arrived from the file gamma.csv" in read_notice(alpha, PERIOD, "gamma")
     assert not find_question(alpha, "gamma.csv")["stops_closing"]
     assert (review(alpha, PERIOD, "gamma")["obstacles"], review(alpha, PERIOD)["notices"]) == ([], [])
     assert review(alpha, DAY, "gamma")["notices"] == []
@@ -150,7 +150,7 @@ def test_a_feed_that_ends_while_another_goes_on_is_a_notice_for_its_own_partners
     # A new trunk may take over calls that the export had.
     alpha.request("PUT", "/v1/declared-trunks/new", {"partner": "beta", "address": ["198.51.100.77"]})
     alpha.wait_until_idle()
-    assert "have arrived from exports like gamma.csv" in read_notice(alpha, PERIOD)
+    assert "have arrived from the file gamma.csv" in read_notice(alpha, PERIOD)
     assert close(alpha) == amounts_of(live)["beta"]
 
 
@@ -192,3 +192,13 @@ def test_days_before_the_terms_are_no_late_start(tmp_path):
         alpha.deliver(make_days(2, 1, 0), "file")
         statement = review(alpha, PERIOD)
         assert (statement["obstacles"], statement["notices"]) == ([], [])
+
+
+def test_an_export_that_ends_a_day_early_is_a_notice_until_that_day_arrives(alpha):
+    calls = make_days(5, 4, 3, 2, 1)
+    alpha.deliver(calls, "file")
+    assert "so the period's last day has none" in read_notice(alpha, PERIOD)
+    assert review(alpha, PERIOD)["obstacles"] == []
+    assert review(alpha, f"{DAY - timedelta(5)}..{DAY - timedelta(1)}")["notices"] == []
+    alpha.deliver(make_days(0), "file")
+    assert review(alpha, PERIOD)["notices"] == []
