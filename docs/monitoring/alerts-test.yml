@@ -265,6 +265,27 @@ tests:
           - labels: '{alertname="LedgerAllowanceNearlyUsed", instance="ill"}'
             value: 1
 
+  # LedgerCertificateExpires: two weeks before the end; a certificate for one day is not due with 20 hours left
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_certificate_remaining_seconds{job="ledgerd",instance="ill",option="api_tls_certificate"}'
+        values: "1210200-60x30"
+      - series: 'ledgerd_certificate_lifetime_seconds{job="ledgerd",instance="ill",option="api_tls_certificate"}'
+        values: "7776000x30"
+      - series: 'ledgerd_certificate_remaining_seconds{job="ledgerd",instance="well",option="api_tls_certificate"}'
+        values: "72000-60x30"
+      - series: 'ledgerd_certificate_lifetime_seconds{job="ledgerd",instance="well",option="api_tls_certificate"}'
+        values: "86400x30"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - labels: '{alertname="LedgerCertificateExpires", instance="ill"}'
+            value: 1
+
   # LedgerDiskRots: what peers have not replaced within an hour
   - interval: 1m
     input_series:

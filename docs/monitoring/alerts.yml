@@ -130,6 +130,17 @@ groups:
           description: "Once it runs out, records are queued until midnight UTC. If the traffic is genuine, propose a higher allowance; otherwise a submit key may have been stolen. See docs/operate/runbook.md, A member has used up its daily allowance."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-member-has-used-up-its-daily-allowance"
 
+      - alert: LedgerCertificateExpires
+        expr: >-
+          ledgerd_certificate_remaining_seconds < 14 * 86400
+          and ledgerd_certificate_remaining_seconds < ledgerd_certificate_lifetime_seconds / 4
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The {{ $labels.option }} of {{ $labels.instance }} expires soon, or has expired"
+          description: "Replace the certificate and its key, and send SIGHUP to the program. See docs/operate/runbook.md, Set-up that needs attention."
+          runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
+
       - alert: LedgerDiskRots
         expr: ledgerd_scrub_damaged > 0 or ledger_agent_vault_damaged > 0
         for: 1h # allows time for the repair from peers

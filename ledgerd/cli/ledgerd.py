@@ -22,7 +22,9 @@ OPTION_SECTIONS: Final = {
     "Options": "config dev genesis data site_country log_level log_format _version help",
     "Keys": "key next_key submit_key member_secret",
     "Peers": "listen peers endpoint tls_certificate tls_key allow_plaintext await_admission initial_sync",
-    "API and explorer": "api tokens allowed_hosts public_api trusted_proxies settle_folder",
+    "API and explorer": (
+        "api api_tls_certificate api_tls_key tokens allowed_hosts public_api trusted_proxies settle_folder"
+    ),
     "Storage": "retention archive records_retention records_archive scrub_interval rebuild",
     "Embedded agent": "agent_spool agent_listen region",
     "Call verification": "calls_api calls_listen refuse_calls number_status",

@@ -17,6 +17,7 @@ from ledgerd.client.connection_errors import add_certificate, no_answer_error, t
 from ledgerd.client.default_tokens import default_token_for
 from ledgerd.client.errors import NodeError
 from ledgerd.client.node_requests import Answer, Request, response_error
+from ledgerd.client.tls import pinned_context
 
 IDLE_MAX: Final = 8
 """Maximum number of idle connections that stay open for the next requests."""
@@ -134,7 +135,8 @@ class BlockingHttp:
     def _new_connection(self, url: str, timeout_s: float) -> http.client.HTTPConnection:
         parts = urlsplit(url)
         if parts.scheme == "https":
-            return http.client.HTTPSConnection(parts.hostname or "", parts.port, timeout=timeout_s, context=self._tls)
+            context = pinned_context(url) or self._tls
+            return http.client.HTTPSConnection(parts.hostname or "", parts.port, timeout=timeout_s, context=context)
         return http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout_s)
 
     @cached_property

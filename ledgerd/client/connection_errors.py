@@ -107,6 +107,12 @@ def add_certificate(error: NoAnswer) -> NoAnswer:
 
 def describe_certificate_at(url: str) -> str:
     """Connect to a server, and return a description of its certificate; empty if it sends none."""
+    certificate = fetch_certificate(url)
+    return "" if certificate is None else describe_certificate(certificate)
+
+
+def fetch_certificate(url: str) -> x509.Certificate | None:
+    """Connect to a server, and return its certificate without verifying it; None if it sends none."""
     from cryptography import x509
 
     context = ssl.create_default_context()
@@ -117,9 +123,9 @@ def describe_certificate_at(url: str) -> str:
             socket.create_connection((parts.hostname or "", parts.port or 443), timeout=TIMEOUT_S) as plain,
             context.wrap_socket(plain, server_hostname=parts.hostname) as wrapped,
         ):
-            return describe_certificate(x509.load_der_x509_certificate(wrapped.getpeercert(binary_form=True) or b""))
+            return x509.load_der_x509_certificate(wrapped.getpeercert(binary_form=True) or b"")
     except (OSError, ValueError):
-        return ""
+        return None
 
 
 def describe_certificate(certificate: x509.Certificate) -> str:

@@ -11,10 +11,40 @@ from __future__ import annotations
 import os
 import re
 import ssl
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 _INCOMPLETE: Final = re.compile("Key Identifier|not marked critical|not include key usage extension")
 """Finds OpenSSL's messages for certificates that are only refused with ``VERIFY_X509_STRICT``."""
+_NO_CHECK_TIME: Final = 0x200000
+"""OpenSSL's ``X509_V_FLAG_NO_CHECK_TIME``, for which Python has no name."""
+_pinned_files: dict[str, Path] = {}
+"""By host and port."""
+
+
+def pin_certificate(url: str, file: Path) -> None:
+    """From now on, accept only the certificate in a file from the server at ``url``, whatever its names and dates.
+
+    Commands reach their own service this way: its certificate is not issued for a loopback address, and they must go on
+    working after it has expired.
+    """
+    _pinned_files[urlsplit(url).netloc] = file
+
+
+def pinned_context(url: str) -> ssl.SSLContext | None:
+    """Return the context for a server whose certificate is pinned; None for other servers."""
+    file = _pinned_files.get(urlsplit(url).netloc)
+    if file is None:
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | _NO_CHECK_TIME
+    # Without the file, the server has never run, and nothing is trusted.
+    with suppress(OSError):
+        context.load_verify_locations(file)
+    return context
 
 
 def make_tls_context(ca_file: str | os.PathLike[str] | None = None) -> ssl.SSLContext:

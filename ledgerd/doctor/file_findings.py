@@ -108,6 +108,7 @@ def _checks_of_carrier(carrier: Carrier) -> _Checks:
         # The governance key may be kept offline.
         carrier.govern_key: lambda: carrier.govern_key.exists() and read_key(carrier.govern_key, is_dev=False),
         carrier.tls_certificate: partial(read_certificate, carrier.tls_certificate, carrier.tls_key),
+        carrier.link_key: lambda: carrier.link_key.exists() and read_certificate(carrier.link_key, carrier.link_key),
         carrier.tokens: partial(read_tokens, carrier.tokens),
         carrier.admin_token: partial(_check_token, carrier.admin_token, carrier.tokens),
         carrier.trunks: lambda: (read_trunks(carrier), read_declared_trunks(carrier)),

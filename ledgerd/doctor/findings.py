@@ -40,6 +40,7 @@ class Finding:
 CHECKS: Final = {
     "files": "whether keys, settings and vaults in the carrier's directory are missing or damaged",
     "answer": "whether each address responds, and whether it is a node or an agent",
+    "certificate": "whether a TLS certificate expires soon",
     "chain": "whether all nodes are on the same chain, and whether it matches the genesis file",
     "proof": "the final block, verified from the genesis file alone",
     "disk": "free space, growth, days left, and how long a sync takes",

@@ -22,6 +22,7 @@ from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStat
 from ledgerd.carrier.service.sole_copy import RESTORE_EVERYTHING, is_sole_copy
 from ledgerd.carrier.standby.link import WAITING_ADVICE
 from ledgerd.client.default_tokens import use_default_tokens
+from ledgerd.doctor.certificate_findings import examine_certificates
 from ledgerd.doctor.chain_findings import NO_TOLERANCE
 from ledgerd.doctor.connection_causes import CONSEQUENCES, STOP_THE_COPY
 from ledgerd.doctor.examine import examine
@@ -56,6 +57,7 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
     chain_name: examine only this chain, and keep each of its good findings instead of one summary.
     """
     of_files = [*examine_files(carrier), *(() if chain_name else examine_mail(carrier, timeout_s))]
+    of_files += examine_certificates(carrier)
     of_files += examine_standby(carrier.path, now_ms())
     try:
         token = carrier.read_admin_token()

@@ -14,6 +14,7 @@ from unittest.mock import MagicMock
 
 from prometheus_client.core import Metric
 
+from ledgerd.base.http.server_tls import CertificateMetrics
 from ledgerd.carrier.accounts import metrics as settlement
 from ledgerd.carrier.alarms.service.views import alarm_metric
 from ledgerd.carrier.app import status
@@ -36,7 +37,7 @@ class Placeholder(MagicMock):
 def collect_families() -> dict[str, list[Metric]]:
     """Return the metrics of each program."""
     return {
-        "node": list(_with_placeholders(node.Metrics).registry.collect()),
+        "node": [*_with_placeholders(node.Metrics).registry.collect(), *CertificateMetrics([]).collect()],
         "agent": list(_with_placeholders(agent.Metrics).collect()),
         "settlement": list(_with_placeholders(settlement.SettlementMetrics).collect()),
         "service": [

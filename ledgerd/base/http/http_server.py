@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import ssl
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -39,6 +40,7 @@ REQUEST_S: Final = 30.0
 BODY_BYTES_PER_S_MIN: Final = 64 * 1024
 """Minimum speed of long bodies: the time limit grows by a second each time that this many bytes have arrived."""
 KEEP_ALIVE_S: Final = 75.0
+TLS_HANDSHAKE_S: Final = 5.0
 LINGER_S: Final = 2.0
 """How long data is still read from a connection before it is closed: otherwise the client may lose the response."""
 TIMEOUT_CHECK_S: Final = 1.0
@@ -115,10 +117,18 @@ class HttpServer:
         self._task: asyncio.Task[None] | None = None
         self._emptied = asyncio.Event()
 
-    async def start(self, host: str, port: int) -> int:
+    async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
         """Listen; return the port, which the system chooses if ``port`` is 0. Raises OSError."""
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: _Connection(self), host, port, backlog=backlog_allowed(BACKLOG))
+        self._server = await loop.create_server(
+            lambda: _Connection(self),
+            host,
+            port,
+            backlog=backlog_allowed(BACKLOG),
+            ssl=tls,
+            ssl_handshake_timeout=TLS_HANDSHAKE_S if tls else None,
+            ssl_shutdown_timeout=LINGER_S if tls else None,
+        )
         self._task = asyncio.create_task(self._check_all_timeouts(), name="http-late")
         return int(self._server.sockets[0].getsockname()[1])
 
@@ -229,7 +239,9 @@ class _Connection(asyncio.Protocol):
     def eof_received(self) -> bool:
         """Keep the connection open until all received requests are answered."""
         self._is_half_closed = True
-        return self._at_work is not None or bool(self._waiting)
+        # TLS connections cannot stay half open.
+        can_stay_open = self._transport is not None and self._transport.get_extra_info("sslcontext") is None
+        return can_stay_open and (self._at_work is not None or bool(self._waiting))
 
     def pause_writing(self) -> None:
         """Start no more requests, because the client does not read its responses."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import ssl
 import sys
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -20,7 +19,6 @@ from typing import Final
 from aiohttp import web
 
 from ledger.errors import LedgerError
-from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import now_ms
@@ -43,6 +41,7 @@ from ledgerd.carrier.installation.last_run import check_clock, keep_noting_run
 from ledgerd.carrier.overview import OVERVIEW
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_settings import node_options, settlement_options
+from ledgerd.carrier.service.service_tls import open_peer_tls
 from ledgerd.carrier.sources.service.intake import running_intake
 from ledgerd.carrier.standby.follower import follow
 from ledgerd.carrier.standby.link import WAITING_ADVICE
@@ -83,9 +82,14 @@ async def _serve(carrier: Carrier) -> int:
     had_terminal = sys.stderr.isatty()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    # Files are reloaded without a signal, so SIGHUP only matters if the terminal was closed.
-    loop.add_signal_handler(signal.SIGHUP, lambda: stop.set() if had_terminal and not sys.stderr.isatty() else None)
-    await serve_carrier(carrier, stop, _announce)
+    reload = asyncio.Event()
+
+    def on_hangup() -> None:
+        is_terminal_closed = had_terminal and not sys.stderr.isatty()
+        (stop if is_terminal_closed else reload).set()
+
+    loop.add_signal_handler(signal.SIGHUP, on_hangup)
+    await serve_carrier(carrier, stop, _announce, reload)
     return 0
 
 
@@ -97,24 +101,34 @@ def _announce(service: CarrierService) -> None:
         "ready",
         api=service.local_url,
         listen=f"wss://{service.listen}",
-        agent=f"http://{service.intake.listen}",
+        agent=f"{service.tls.api.scheme}://{service.intake.listen}",
         member=carrier.name,
     )
-    if not service.intake.listen.is_loopback:
+    if not service.intake.listen.is_loopback and service.tls.api.server is None:
         log.warning("CDRs come in unencrypted from other machines", listen=str(service.intake.listen))
     sys.stdout.write(f"{service.local_url}/\n")
     sys.stdout.flush()
 
 
-async def serve_carrier(carrier: Carrier, stop: asyncio.Event, on_ready: Callable[[CarrierService], None]) -> None:
-    """Run the service until ``stop`` is set or the standby takes over. Raises LedgerError if it cannot start."""
+async def serve_carrier(
+    carrier: Carrier,
+    stop: asyncio.Event,
+    on_ready: Callable[[CarrierService], None],
+    reload: asyncio.Event | None = None,
+) -> None:
+    """Run the service until ``stop`` is set or the standby takes over. Raises LedgerError if it cannot start.
+
+    reload: set whenever the certificates are to be read again.
+    """
     log = get_log("service")
     with closing(Primary(carrier.path, on_retired=stop.set)) as primary:
         while not stop.is_set() and not primary.is_released:
             if not primary.may_serve():
                 await _serve_only_standby(carrier, primary, stop)
                 continue
-            async with running_service(carrier, primary) as service:
+            async with running_service(carrier, primary) as service, AsyncExitStack() as tasks:
+                if reload is not None:
+                    tasks.callback(run_in_background(_reload_certificates(service, reload)).cancel)
                 on_ready(service)
                 await service.run(stop)
                 log.info("stopping", reason="take-over" if primary.is_retired else "signal")
@@ -124,12 +138,19 @@ async def serve_carrier(carrier: Carrier, stop: asyncio.Event, on_ready: Callabl
                 stop.clear()
 
 
+async def _reload_certificates(service: CarrierService, reload: asyncio.Event) -> None:
+    """Reload on each request, including one that came while the service was starting."""
+    while True:
+        await reload.wait()
+        reload.clear()
+        service.reload_certificates()
+
+
 async def _serve_only_standby(carrier: Carrier, primary: Primary, stop: asyncio.Event) -> None:
     """Answer the standby until it has either taken over or shown that it has not."""
     where, app = f"{carrier.settings_file}: listen", web.Application()
     app.router.add_routes([primary.route])
-    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    read_certificate(carrier.tls_certificate, carrier.tls_key).load_into(tls)
+    tls = open_peer_tls(carrier).context
     async with AsyncExitStack() as port:
         await serve_app(port, app, parse_address(carrier.settings.listen, where=where), where, tls, FOR_PEERS)
         port.callback(asyncio.create_task(_report_waiting(primary)).cancel)
@@ -164,11 +185,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
     hosts = load_config(node_options(settings.node, file), {}).allowed_hosts
     settlement_options(carrier)
     check_clock(carrier, now_ms())
-    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     service = CarrierService(carrier, running_intake)
-    certificate = read_certificate(carrier.tls_certificate, carrier.tls_key)
-    certificate.load_into(tls)
-    service.certificate = certificate.der
     peers = web.Application()
     peers.router.add_routes(
         [web.get(PATH, PeerPort(service.transport_of, service.is_closed).handle), *invitation_routes(carrier)]
@@ -181,6 +198,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
         stack.push_async_callback(service.close)
         # The intake first: its lock tells a second service on this directory why it cannot start.
         await service.start()
+        service.tls.publish_api_certificate()
         # Company details of release 1.4 get their digests. The doctor and each closing report any damage.
         with suppress(LedgerError):
             await asyncio.to_thread(save_contacts, carrier, {})
@@ -190,8 +208,8 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
         await stack.enter_async_context(service.traffic.running())
         gateway = make_gateway(service, (*hosts, api.host))
         limits = PortLimits(header_bytes=HEADER_BYTES_MAX) if carrier.settings.auth_proxy else FOR_CLIENTS
-        service.api = await serve_app(ports, gateway, api, f"{file}: api", limits=limits)
-        service.listen = await serve_app(ports, peers, listen, f"{file}: listen", tls, FOR_PEERS)
+        service.api = await serve_app(ports, gateway, api, f"{file}: api", service.tls.api.context, limits)
+        service.listen = await serve_app(ports, peers, listen, f"{file}: listen", service.tls.peers.context, FOR_PEERS)
         await stack.enter_async_context(sending_notifications(service, gateway[MONEY], gateway[ALARMS]))
         await stack.enter_async_context(gateway[OVERVIEW].refreshing())
         await stack.enter_async_context(completing_moves(service))

@@ -238,6 +238,7 @@ async def collect_metrics(service: CarrierService) -> list[Metric]:
     add(service_metrics(await service_status(service)))
     add(reconciliation_metrics(await reconcile(service)))
     add(service.intake.api.metrics.collect())
+    add(service.tls.metrics.collect())
     for name, runner in list(service.chains.items()):
         if runner.api is not None and CONTEXT in runner.api.app:
             own = runner.api.app[CONTEXT].metrics.registry.collect()

@@ -27,7 +27,16 @@ from ledgerd.setup.carrier_location import is_initialised
 CERTIFICATE_DAYS: Final = 3650
 INCOMPLETE_MARK: Final = ".incomplete"
 """Present while the directory is being created, so that another attempt may overwrite what an interrupted one left."""
-_OPTIONAL: Final = ("other_calls", "page_url", "daily_summary", "mail", "node", "settlement")
+_OPTIONAL: Final = (
+    "api_tls_certificate",
+    "api_tls_key",
+    "other_calls",
+    "page_url",
+    "daily_summary",
+    "mail",
+    "node",
+    "settlement",
+)
 _COMMENTS: Final = {
     "name": "your name on every chain; do not change it",
     "endpoint": "the address that partners connect to; empty for outbound connections only",

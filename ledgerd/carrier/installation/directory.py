@@ -5,6 +5,8 @@
     carrier.toml          CarrierSettings
     govern.pem            governance key, to be taken offline; govern.pub stays
     tls.pem, tls.key      certificate of the port for partners
+    link.key              the copy of both that the standby and the workers have pinned
+    api-in-use.pem        the certificate that the API presents, if it has TLS; commands trust only this one
     secret                encrypts what the agent keeps before a call is assigned to a chain
     tokens.json           hashes of all tokens, for every chain and for the agent
     admin.token           token with every role, for commands on this machine
@@ -70,6 +72,7 @@ from ledgerd.carrier.installation.own_chains import (
     account_names,
     read_own_partner,
 )
+from ledgerd.client.tls import pin_certificate
 from ledgerd.intake.config.option_values import convert_table
 from ledgerd.intake.config.options import parse_address, read_toml
 from ledgerd.node.backup.installation import TRAFFIC_DATABASE
@@ -103,6 +106,9 @@ class CarrierSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The one TLS port for the peers of all chains and for invitations."""
     api: str = "127.0.0.1:8080"
     agent_listen: str = "127.0.0.1:8090"
+    api_tls_certificate: str = ""
+    """With ``api_tls_key``, makes ``api`` and ``agent_listen`` serve HTTPS. Relative to the directory."""
+    api_tls_key: str = ""
     token_for_reading: bool = True
     other_calls: str = ""
     """The chain for calls without a partner: a shared one, or ``name`` for a chain of this carrier alone."""
@@ -256,6 +262,9 @@ class Carrier:
         self.govern_public_key = path / "govern.pub"
         self.tls_certificate = path / "tls.pem"
         self.tls_key = path / "tls.key"
+        self.workers = path / "workers.json"
+        self.link_key = path / "link.key"
+        self.api_certificate_in_use = path / "api-in-use.pem"
         self.secret = path / "secret"
         self.tokens = path / "tokens.json"
         self.admin_token = path / "admin.token"
@@ -305,9 +314,27 @@ class Carrier:
         return cls(path, settings)
 
     @property
+    def api_tls_files(self) -> tuple[Path | None, Path | None]:
+        """The certificate and the key of the API and the intake, as far as they are set."""
+        names = (self.settings.api_tls_certificate, self.settings.api_tls_key)
+        certificate, key = (self.path / os.path.expanduser(name) if name else None for name in names)  # noqa: PTH111
+        return certificate, key
+
+    def _local_url(self, address_text: str, option: str) -> str:
+        """Return the URL of one of the service's addresses, whose certificate this process trusts from now on."""
+        address = parse_address(address_text, where=f"{self.settings_file}: {option}")
+        host = _WILDCARDS.get(address.host, address.host)
+        location = f"[{host}]:{address.port}" if ":" in host else f"{host}:{address.port}"
+        if not self.settings.api_tls_certificate:
+            return f"http://{location}"
+        url = f"https://{location}"
+        pin_certificate(url, self.api_certificate_in_use)
+        return url
+
+    @property
     def api_url(self) -> str:
         """The URL at which programs on this machine reach the service's API and page."""
-        return _local_url(self.settings.api, f"{self.settings_file}: api")
+        return self._local_url(self.settings.api, "api")
 
     @property
     def page_url(self) -> str:
@@ -317,7 +344,7 @@ class Carrier:
     @property
     def agent_url(self) -> str:
         """The URL at which programs on this machine post CDRs."""
-        return _local_url(self.settings.agent_listen, f"{self.settings_file}: agent_listen")
+        return self._local_url(self.settings.agent_listen, "agent_listen")
 
     def read_admin_token(self) -> str:
         """Return the token for commands on this machine. Raises ConfigError."""
@@ -393,9 +420,3 @@ def find_own_chain(carrier: Carrier, partner: str) -> Chain | None:
 
 def _read_settings(file: Path, kind: type[S]) -> S:
     return convert_table(read_toml(file), kind, where=str(file))
-
-
-def _local_url(text: str, where: str) -> str:
-    address = parse_address(text, where=where)
-    host = _WILDCARDS.get(address.host, address.host)
-    return f"http://[{host}]:{address.port}" if ":" in host else f"http://{host}:{address.port}"

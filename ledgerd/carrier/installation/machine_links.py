@@ -7,22 +7,20 @@ import secrets
 from pathlib import Path
 from typing import Final, TypeVar
 
-from cryptography import x509
-
 from ledger.errors import ConfigError, StoreDamaged
 from ledger.storage.durable_files import read_json_file
 from ledger.util.time_units import HOUR_MS
-from ledgerd.base.http.certificates import read_certificate
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
+from ledgerd.carrier.installation.link_key import certificate_to_pin
 
 CODE_LIFETIME_MS: Final = HOUR_MS
 S = TypeVar("S")
 
 
 def new_code(carrier: Carrier, endpoint: str) -> Code:
-    """Return a code with a new secret. Raises ConfigError."""
-    certificate = x509.load_der_x509_certificate(read_certificate(carrier.tls_certificate, carrier.tls_key).der)
+    """Return a code with a new secret. Raises LedgerError, OSError."""
+    certificate = certificate_to_pin(carrier).first
     return Code(endpoint, pin_of(certificate), secrets.token_bytes(SECRET_BYTES))
 
 

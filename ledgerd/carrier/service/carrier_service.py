@@ -47,6 +47,7 @@ from ledgerd.carrier.service.closing_notice import announce_closing
 from ledgerd.carrier.service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier.service.former_chains import FormerChains
 from ledgerd.carrier.service.platform import OpenIntake, RunningIntake, vault_of
+from ledgerd.carrier.service.service_tls import ServiceTls
 from ledgerd.carrier.service.traffic_upkeep import TrafficService
 from ledgerd.carrier.trunks.move_gate import MoveGate
 from ledgerd.carrier.trunks.trunks_file import check_for_older_trunks
@@ -83,14 +84,13 @@ class CarrierService:
 
     api: Address
     listen: Address
-    certificate: bytes
-    """The TLS certificate (DER) of ``listen``."""
     intake: RunningIntake
 
     def __init__(self, carrier: Carrier, running_intake: OpenIntake) -> None:
         """Read the directory. Raises ConfigError."""
         self.carrier = carrier
         self._running_intake = running_intake
+        self.tls = ServiceTls(carrier)
         self.chains: dict[str, ChainRunner] = {}
         self.closed: dict[str, ChainFacts] = {}
         self.problems: dict[Path, str] = {}
@@ -129,6 +129,24 @@ class CarrierService:
     def local_url(self) -> str:
         """The URL of the API on this machine."""
         return f"{self.carrier.api_url.rpartition(':')[0]}:{self.api.port}"
+
+    @property
+    def certificate(self) -> bytes:
+        """The TLS certificate (DER) of ``listen``."""
+        return self.tls.peers.certificate.der
+
+    def reload_certificates(self) -> None:
+        """Present the certificates in the files to new connections. An invalid one is logged, and does not apply."""
+        for reload in (self.tls.reload_peer_certificate, self.tls.reload_api_certificate):
+            try:
+                reload()
+            except LedgerError as error:
+                self._log.error("configuration reload failed", error=error.sentence())
+        # Each handshake signs the fingerprint of the certificate that its connection has.
+        for runner in self.chains.values():
+            if runner.running is not None and (transport := runner.running.node.driver.transport) is not None:
+                transport.certificate = self.certificate
+        self._log.info("configuration reloaded")
 
     async def read_router(self, read: Callable[[Router], T]) -> T:
         """Return ``read(router)``, called in a thread. Waits while the router is being replaced."""
@@ -324,7 +342,9 @@ class CarrierService:
             self.reload_trunks()
 
     async def _open_intake(self, platform: AgentConfig) -> None:
-        intake = self._running_intake(self.carrier, platform, self.trunks, self.tokens_in_force, accounts=self)
+        intake = self._running_intake(
+            self.carrier, platform, self.trunks, self.tokens_in_force, accounts=self, tls=self.tls.api.context
+        )
         self.intake = await self._intake_stack.enter_async_context(intake)
         self.router.plans.builders, self.router.plans.pricing = self._builder_copies, self._pricing_copy
         self.router.before_step = partial(self._before_step, self.router)

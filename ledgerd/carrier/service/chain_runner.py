@@ -87,7 +87,6 @@ class ChainHost(Protocol):
 
     api: Address
     listen: Address
-    certificate: bytes
     local_api: LocalApi
     outbox: MailOutbox | None
     tokens_in_force: Sequence[Token]
@@ -99,6 +98,10 @@ class ChainHost(Protocol):
     @property
     def local_url(self) -> str:
         """The URL of the API on this machine."""
+
+    @property
+    def certificate(self) -> bytes:
+        """The TLS certificate (DER) of ``listen``."""
 
     @property
     def router(self) -> Router:
@@ -348,7 +351,7 @@ class ChainRunner:
         ) as running:
             assert running.agent is not None
             assert running.node.driver.transport is not None
-            # The port still has the certificate that it started with, even if the file was replaced since.
+            # Until the next SIGHUP, the port keeps its certificate, even if the file was replaced.
             running.node.driver.transport.certificate = self._host.certificate
             farewells = running.node.driver.transport.farewells
             if not running.node.status().peers:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
@@ -38,6 +39,7 @@ class OpenIntake(Protocol):
         tokens: Sequence[Token],
         *,
         accounts: ChainHost,
+        tls: ssl.SSLContext | None,
     ) -> AbstractAsyncContextManager[RunningIntake]:
         """Return a context that accepts and routes CDRs. Raises ConfigError or StoreError."""
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import http.client
 import io
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from http import HTTPStatus
 from typing import Final
 
 import msgspec
 
 from ledger.errors import PeerError
-from ledgerd.carrier.installation.invitations.connection import connection_to, pin_of_server
+from ledgerd.carrier.installation.link_key import connect_pinned
 from ledgerd.carrier.standby.changes import Inventory
 from ledgerd.carrier.standby.link import PATH, PrimaryLink, StandbyRequest, Step
 
@@ -60,11 +60,13 @@ def ask_primary(
 ) -> Iterator[http.client.HTTPResponse]:
     """Yield the response to a request. Raises PeerError."""
     body = msgspec.msgpack.encode(StandbyRequest(step, link.sequence, link.copied_ms, inventory))
-    with closing(connection_to(link.endpoint, TIMEOUT_S)) as connection:
+    with ExitStack() as stack:
         try:
-            connection.connect()
-            if pin_of_server(connection) not in link.pins:
-                raise PrimaryUnreachable("the server's TLS key is not the primary's", where=link.endpoint)
+            connection = connect_pinned(link.endpoint, link.pins, TIMEOUT_S)
+            if connection is None:
+                hint = "If the primary has lost its link.key, run ledgerctl standby remove there, and join again"
+                raise PrimaryUnreachable("the server's TLS key is not the primary's", where=link.endpoint, hint=hint)
+            stack.enter_context(closing(connection))
             headers = {"Authorization": f"Bearer {link.credential.hex()}", "Content-Length": str(len(body))}
             # As a file, so that the timeout applies to each part of a large inventory.
             connection.request("POST", PATH, io.BytesIO(body), headers)

@@ -113,7 +113,7 @@ def _apply_stored_changes(home: Path, link: PrimaryLink) -> PrimaryLink:
 def _record_commit(home: Path, link: PrimaryLink, commit: Commit) -> PrimaryLink:
     pins = link.pins
     with suppress(FileNotFoundError, ValueError):
-        # The primary uses a replaced certificate from its next start.
+        # Knowing the renewed key saves a second connection for each update.
         pin = pin_of(x509.load_pem_x509_certificate((home / STANDBY_COPY / "tls.pem").read_bytes()))
         pins = pins if pin in pins else [*pins, pin]
     link = replace(link, pins=pins, sequence=commit.sequence, copied_ms=commit.copied_ms, error="")

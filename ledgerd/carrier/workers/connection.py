@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import http.client
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from http import HTTPStatus
 from typing import Final, TypeVar
@@ -13,7 +13,7 @@ import msgspec
 from ledger.errors import PeerError
 from ledgerd.base.runtime.program_version import program_version
 from ledgerd.base.runtime.threads import run_in_thread
-from ledgerd.carrier.installation.invitations.connection import connection_to, pin_of_server
+from ledgerd.carrier.installation.link_key import connect_pinned
 from ledgerd.carrier.workers.enrolment import ServiceLink
 from ledgerd.carrier.workers.messages import PATH, SESSION_HEADER, VERSION_HEADER, CdrBatch, Request, ScheduleRequest
 
@@ -32,12 +32,13 @@ def ask_service(link: ServiceLink, request: Request, kind: type[T], session: str
         VERSION_HEADER: program_version(),
         SESSION_HEADER: session,
     }
-    with closing(connection_to(where, TIMEOUT_S)) as connection:
+    with ExitStack() as stack:
         try:
-            connection.connect()
-            if pin_of_server(connection) != link.pin:
-                hint = "If the service has a new key, add this worker again"
+            connection = connect_pinned(where, [link.pin], TIMEOUT_S)
+            if connection is None:
+                hint = "If the service has lost its link.key, add this worker again"
                 raise PeerError("the server's TLS key is not the service's", where=where, hint=hint)
+            stack.enter_context(closing(connection))
             connection.sock.settimeout(
                 BATCH_TIMEOUT_S if isinstance(request, CdrBatch | ScheduleRequest) else TIMEOUT_S
             )

@@ -67,6 +67,7 @@ def doctor(
         with use_default_tokens(dict.fromkeys(addresses, read_token("", token_file)) if token_file else {}):
             answers = gather(addresses, genesis=trusted, timeout_s=timeout)
         findings = [_explain_untrusted_certificate(one) for one in examine(answers)]
+        findings += _examine_certificates(addresses)
     level = worst_level(findings)
     shown = [finding for finding in findings if not quiet or finding.level is not Level.OK]
     if as_json:
@@ -97,6 +98,14 @@ def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[Fi
         file = home_path(home) / SETTINGS_FILE
         return [damaged_file(file, error if file.exists() else ConfigError("the file is missing"))]
     return examine_service(carrier, timeout_s=timeout_s, chain_name=chain and carrier.chain(chain).name)
+
+
+def _examine_certificates(urls: Sequence[str]) -> list[Finding]:
+    if not any(url.startswith("https://") for url in urls):
+        return []
+    from ledgerd.doctor.certificate_findings import examine_certificates_at
+
+    return list(examine_certificates_at(urls))
 
 
 def _explain_untrusted_certificate(finding: Finding) -> Finding:

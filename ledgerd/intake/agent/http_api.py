@@ -24,6 +24,7 @@ from prometheus_client.core import (
     InfoMetricFamily,
     Metric,
 )
+from prometheus_client.registry import Collector
 
 from ledger.errors import FieldError, LedgerError
 from ledgerd.base.http import errors
@@ -125,6 +126,10 @@ class StatusPages:
         if self._watches:
             health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
         return Reply(200 if is_well else 503, msgspec.json.encode(health))
+
+    def add_metrics(self, collector: Collector) -> None:
+        """Add further metrics to those of ``GET /metrics``."""
+        self._registry.register(collector)
 
     def metrics_page(self) -> Reply:
         """Return the reply to ``GET /metrics``."""

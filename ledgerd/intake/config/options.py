@@ -216,6 +216,13 @@ class NodeConfig:
     """Port 0 selects a free port."""
     api: Address = option(Address("127.0.0.1", 8080), parse_address, "HOST:PORT of the API and the explorer.")
     """Port 0 selects a free port."""
+    api_tls_certificate: Path | None = option(
+        None, parse_path, "PEM certificate with which --api and --agent-listen serve HTTPS.", reloadable=True
+    )
+    """Intermediate certificates follow it in the file. See docs/operate/network.md, "TLS for the API"."""
+    api_tls_key: Path | None = option(
+        None, parse_path, "PEM file of that certificate's private key.", secret=True, reloadable=True
+    )
     public_api: Address | None = option(
         None, parse_address, "HOST:PORT of a restricted API that can be exposed to customers and the internet."
     )
@@ -384,9 +391,16 @@ class AgentConfig:
     """The configuration of an agent, the service that reads a SIP platform's CDRs and submits records to nodes."""
 
     listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT where proxies post their CDRs.")
-    """Port 0 selects a free port and prints it. Connections are not encrypted, so use a TLS proxy if the address is
-    reachable from other machines.
+    """Port 0 selects a free port and prints it. Set ``api_tls_certificate`` if the address is reachable from other
+    machines.
     """
+    api_tls_certificate: Path | None = option(
+        None, parse_path, "PEM certificate with which --listen serves HTTPS.", reloadable=True
+    )
+    """Intermediate certificates follow it in the file. See docs/operate/network.md, "TLS for the API"."""
+    api_tls_key: Path | None = option(
+        None, parse_path, "PEM file of that certificate's private key.", secret=True, reloadable=True
+    )
     spool: Path = option(
         Path("ledger-agent-spool"),
         parse_path,

@@ -10,6 +10,7 @@ from contextlib import AbstractAsyncContextManager
 
 from ledger.errors import ConfigError
 from ledgerd.base.http.local_api import LocalApi
+from ledgerd.base.http.server_tls import ApiTls
 from ledgerd.intake.agent.agent import Agent
 from ledgerd.intake.agent.chain_agent import AgentSettings
 from ledgerd.intake.agent.delivery.node_client import LocalNode
@@ -27,6 +28,7 @@ def agent_in_node(
     node: Node,
     api: Address,
     local_api: LocalApi,
+    tls: ApiTls,
     vault: Vault | None,
     profile_of: Callable[[bytes], CarrierProfile],
     *,
@@ -43,6 +45,7 @@ def agent_in_node(
         read_proxy_tokens(config.tokens, "--tokens"),
         config.agent_listen,
         option="--agent-listen",
+        tls=tls,
         vault=vault,
         watch=config.watch,
         kafka_config=config.kafka_config,
@@ -61,9 +64,10 @@ def _agent_settings(
     if node.member_id is None:
         raise ConfigError("this node's member is not registered on the chain yet", where="--agent-spool")
     host = "127.0.0.1" if api.host in {"0.0.0.0", "::", ""} else api.host  # noqa: S104 - compared, not bound
+    scheme = "https" if config.api_tls_certificate else "http"
     return AgentSettings(
         spool=config.agent_spool,
-        nodes=(f"http://{Address(host, api.port)}",),
+        nodes=(f"{scheme}://{Address(host, api.port)}",),
         genesis=node.genesis,
         member_id=node.member_id,
         submit_key=node.submit_key,

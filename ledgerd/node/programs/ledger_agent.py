@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import ssl
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -22,6 +23,7 @@ from ledger.state.rule_set_cache import RuleInputs
 from ledger.storage.durable_files import disk_errors, replace_file
 from ledgerd.base.http.http_server import HttpServer, listen_errors
 from ledgerd.base.http.messages import ROLE
+from ledgerd.base.http.server_tls import ApiTls, CertificateMetrics
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import size_of, warn_world_readable
 from ledgerd.base.runtime.file_limit import raise_file_limit
@@ -91,19 +93,20 @@ async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig], re
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    async with running_agent(config, read_export) as (agent, listen):
-        reloading.reload_on_sighup(stop.set)
+    tls = ApiTls(config.api_tls_certificate, config.api_tls_key)
+    async with running_agent(config, read_export, tls) as (agent, listen):
+        reloading.reload_on_sighup(stop.set, lambda fresh: tls.reload(fresh.api_tls_certificate, fresh.api_tls_key))
         log_missing_modules("ledger-agent")
         raise_file_limit()
-        log.info("ready", listen=f"http://{listen}")
+        log.info("ready", listen=f"{tls.scheme}://{listen}")
         # The files of CDR sources were checked when these were opened.
         warn_world_readable(
             path for path in secret_paths(config) if path not in {config.radius_clients, config.hep_key_file}
         )
-        if not listen.is_loopback:
+        if not listen.is_loopback and tls.server is None:
             log.warning("CDRs come in unencrypted from other machines", listen=str(listen))
         # A script that chose port 0 reads the actual address here.
-        sys.stdout.write(f"http://{listen}\n")
+        sys.stdout.write(f"{tls.scheme}://{listen}\n")
         sys.stdout.flush()
         waiting = [asyncio.create_task(event.wait()) for event in (stop, agent.ended)]
         await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
@@ -119,11 +122,11 @@ async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig], re
 
 @asynccontextmanager
 async def running_agent(
-    config: AgentConfig, read_export: ReadExport | None = None
+    config: AgentConfig, read_export: ReadExport | None = None, tls: ApiTls | None = None
 ) -> AsyncIterator[tuple[Agent, Address]]:
     """Run an agent with backups and regular checks of its vault while the context is open; yield it and its address.
 
-    Raises ConfigError or StoreError.
+    tls: given by a caller that reloads the certificate. Raises ConfigError or StoreError.
     """
     token = ReloadableFile(config.token_file, read_token) if config.token_file is not None else None
     settings = _agent_settings(config, (lambda: token.value) if token is not None else str)
@@ -135,6 +138,7 @@ async def running_agent(
             settings,
             tokens,
             config.listen,
+            tls=tls or ApiTls(config.api_tls_certificate, config.api_tls_key),
             watch=watch,
             kafka_config=config.kafka_config,
             partners=config.partners,
@@ -178,6 +182,7 @@ async def serving_agent(
     tokens: ReloadableFile[list[Token]],
     listen: Address,
     *,
+    tls: ApiTls,
     option: str = "--listen",
     vault: Vault | None = None,
     watch: Mapping[str, Mapping[str, Any]] | None = None,
@@ -198,6 +203,7 @@ async def serving_agent(
     watches = Watches(watched.open(agent, default_consumer_group(settings.genesis, settings.member_id)))
     trunks = None if partners is None else TrunkAssignments(agent, settings.member_id, partners, links)
     app = AgentHttpApiWithQueries(agent, tokens.value, watches.watches, trunks)
+    app.add_metrics(CertificateMetrics([tls.server]))
     server = HttpServer(app)
     tasks = [run_in_background(watch_file(tokens, "tokens of proxies", app.set_tokens))]
     try:
@@ -206,7 +212,7 @@ async def serving_agent(
             tasks.append(run_in_background(trunks.watch_links()))
         agent.start()
         watches.start()
-        yield agent, await start_server(server, listen, option)
+        yield agent, await start_server(server, listen, option, tls.context)
     finally:
         for task in tasks:
             task.cancel()
@@ -216,10 +222,10 @@ async def serving_agent(
         await agent.stop()
 
 
-async def start_server(server: HttpServer, address: Address, option: str) -> Address:
+async def start_server(server: HttpServer, address: Address, option: str, tls: ssl.SSLContext | None) -> Address:
     """Listen at ``address``; return it with the actual port. Raises ConfigError that names ``option``."""
     with listen_errors(f"{option} {address}"):
-        return Address(address.host, await server.start(address.host, address.port))
+        return Address(address.host, await server.start(address.host, address.port, tls))
 
 
 def _agent_settings(config: AgentConfig, token: Callable[[], str]) -> AgentSettings:

@@ -26,10 +26,12 @@ from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUIL
 from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage, open_storage
 from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, parse_note_key
+from ledgerd.base.http.certificates import ServerCertificate, has_expired, read_certificate
 from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.connection_limits import PortLimits, PortListener
 from ledgerd.base.http.http_server import listen_errors
 from ledgerd.base.http.local_api import LOCAL_API, LocalApi
+from ledgerd.base.http.server_tls import PEER_OPTION, ApiTls, CertificateMetrics, ServerTls
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
@@ -77,7 +79,6 @@ from p2p.limits import HANDSHAKES_MAX
 from p2p.transport import PATH, Transport
 
 if TYPE_CHECKING:
-    from ledgerd.base.http.certificates import ServerCertificate
     from ledgerd.intake.agent.chain_agent import ChainAgent
 
 DATA_NAMES = frozenset(
@@ -180,7 +181,8 @@ async def _serve(config: NodeConfig, token: str, reloading: ConfigReloader[NodeC
                 raise
             damage = error
         try:
-            if not await rebuild_store(config, read_genesis(config), damage, serve_app, stop):
+            serve = _with_api_tls(ApiTls(config.api_tls_certificate, config.api_tls_key))
+            if not await rebuild_store(config, read_genesis(config), damage, serve, stop):
                 # Not tried again as long as the damaged index works: the chain lacks a node during each attempt.
                 config = replace(config, rebuild="no")
         except Stopped:
@@ -200,7 +202,9 @@ async def _serve_until_stopped(
     async with AsyncExitStack() as stack:
         running = await stack.enter_async_context(running_node(config, stop, extensions=extensions))
         reloading.reload_on_sighup(stop.set, running.apply_config)
-        api, listen = f"http://{running.api}", f"{'wss' if config.tls_certificate else 'ws'}://{running.listen}"
+        scheme = "https" if config.api_tls_certificate else "http"
+        api = f"{scheme}://{running.api}"
+        listen = f"{'wss' if config.tls_certificate else 'ws'}://{running.listen}"
         log_missing_modules("ledgerd")
         raise_file_limit()
         log.info("ready", api=api, listen=listen, chain=running.node.genesis.name, member=running.node.member_id)
@@ -214,14 +218,14 @@ async def _serve_until_stopped(
         if token:
             sys.stdout.write(f"API {api}  token {token}\n")
             sys.stdout.flush()
-        for event, name, address in (
-            ("public API ready", "public API", running.public_api),
-            ("calls ready", "calls", running.calls),
-            ("agent ready", "agent", running.agent_listen),
+        for event, name, its_scheme, address in (
+            ("public API ready", "public API", "http", running.public_api),
+            ("calls ready", "calls", "http", running.calls),
+            ("agent ready", "agent", scheme, running.agent_listen),
         ):
             if address is not None:
-                log.info(event, listen=f"http://{address}")
-                sys.stdout.write(f"{name} http://{address}\n")
+                log.info(event, listen=f"{its_scheme}://{address}")
+                sys.stdout.write(f"{name} {its_scheme}://{address}\n")
                 sys.stdout.flush()
         driver = running.node.start()
         if config.dev:
@@ -267,7 +271,9 @@ async def running_node(
     serve, start_agent, has_own_accounts: for a node that shares its process with other chains.
     vault: the node's vault, if the caller keeps it open.
     """
-    genesis, serve = read_genesis(config), serve or serve_app
+    genesis = read_genesis(config)
+    tls = _NodeTls(config, has_own_ports=serve is None)
+    serve = serve or _with_api_tls(tls.api)
     if config.key is None:
         raise ConfigError("a node key is required", where="--key", hint="Create one with: ledgerctl keygen FILE")
     key = read_key(config.key, is_dev=config.dev)
@@ -298,13 +304,13 @@ async def running_node(
         await asyncio.to_thread(delete_leftovers, config.data, keep_replaced=config.rebuild != "yes")
         _run_in_background(stack, _measure_disk_usage(node, config.data))
         _run_in_background(stack, measure_loop_lag(node.counters.loop_lag_s))
-        listen, transport, renew_certificate = await _serve_peers(stack, config, node, serve)
+        listen, transport = await _serve_peers(stack, config, node, serve, tls)
         stack.push_async_callback(node.stop)
-        apply_config, calls = await _serve_calls(stack, config, node, renew_certificate)
+        apply_config, calls = await _serve_calls(stack, config, node, partial(tls.reload, transport))
         # Before the driver starts: after a crash, missing vault entries are restored from pending transactions.
         vault = _open_vault(stack, config, node) if vault is None else vault
         app = _make_api(stack, config, node, tokens, vault, extensions, has_own_accounts=has_own_accounts)
-        api, public_api = await _serve_api(stack, config, app, serve)
+        api, public_api = await _serve_api(stack, config, app, serve, tls)
         # Connect to peers only after everything else has started.
         node.driver.attach(transport)
         await transport.start()
@@ -315,7 +321,7 @@ async def running_node(
         if vault is not None:
             _maintain_vault(stack, config, node, vault)
         stack.enter_context(serve_backups(BackupParts("node", config.data, store, vault, config.agent_spool)))
-        access = api, app[LOCAL_API]
+        access = api, app[LOCAL_API], tls.api
         agent, agent_listen = await _start_agent(stack, config, node, vault, access, start_agent, extensions)
         save_spool_path(config.data, config.agent_spool)
         yield RunningNode(node, api, listen, apply_config, index_damage, public_api, calls, agent, agent_listen)
@@ -333,11 +339,11 @@ async def _start_agent(
     config: NodeConfig,
     node: Node,
     vault: Vault | None,
-    access: tuple[Address, LocalApi],
+    access: tuple[Address, LocalApi, ApiTls],
     start_agent: StartAgent | None,
     extensions: Extensions,
 ) -> tuple[ChainAgent | None, Address | None]:
-    """Run the node's agent, if it has one; return it and its address. access: the API's address and routes."""
+    """Run the node's agent, if it has one; return it and its address. access: the API's address, routes and TLS."""
     if config.agent_spool is None:
         return None, None
     if start_agent is not None and vault is not None:
@@ -439,13 +445,50 @@ async def serve_app(
     return Address(address.host, listener.sockets[0].getsockname()[1])
 
 
-async def _serve_peers(
-    stack: AsyncExitStack, config: NodeConfig, node: Node, serve: ServeApp
-) -> tuple[Address, Transport, Callable[[NodeConfig], None]]:
-    """Listen for peers; return the address, the transport, and a function that applies a changed TLS certificate.
+def _with_api_tls(api_tls: ApiTls) -> ServeApp:
+    """Return ``serve_app`` with TLS for everything at the API's address, including pages that report progress."""
 
-    Raises ConfigError.
+    async def serve(
+        stack: AsyncExitStack,
+        app: web.Application,
+        address: Address,
+        option: str,
+        tls: ssl.SSLContext | None = None,
+        limits: PortLimits = FOR_CLIENTS,
+        clients: ClientLimits | None = None,
+    ) -> Address:
+        context = api_tls.context if option == "--api" else tls
+        return await serve_app(stack, app, address, option, context, limits, clients)
+
+    return serve
+
+
+class _NodeTls:
+    """The certificates of a node.
+
+    Attributes:
+        peer_certificate: that for peers, as it was at the start.
+        peers: None without that certificate, or if the node shares the ports of a service.
     """
+
+    def __init__(self, config: NodeConfig, *, has_own_ports: bool) -> None:
+        self.api = ApiTls(config.api_tls_certificate, config.api_tls_key)
+        self.peer_certificate = certificate = read_peer_certificate(config)
+        self.peers = ServerTls(PEER_OPTION, certificate) if certificate is not None and has_own_ports else None
+
+    def reload(self, transport: Transport, fresh: NodeConfig) -> None:
+        """Present the certificates of a configuration to new connections. Raises ConfigError."""
+        certificate = read_peer_certificate(fresh)
+        self.api.reload(fresh.api_tls_certificate, fresh.api_tls_key)
+        if self.peers is not None and certificate is not None:
+            self.peers.renew(certificate)
+            transport.certificate = certificate.der
+
+
+async def _serve_peers(
+    stack: AsyncExitStack, config: NodeConfig, node: Node, serve: ServeApp, node_tls: _NodeTls
+) -> tuple[Address, Transport]:
+    """Listen for peers; return the address and the transport. Raises ConfigError."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
         transport = node.driver.transport
@@ -453,31 +496,19 @@ async def _serve_peers(
 
     app = web.Application()
     app.router.add_get(PATH, handle)
-    tls = read_peer_certificate(config)
-    context = None
-    if tls is not None:
-        from ledgerd.base.http.certificates import has_expired
-
-        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        tls.load_into(context)
-        if has_expired(tls.first):
-            # Peers accept it, because they verify the node key.
-            get_log("peering").warning(
-                "certificate expired", file=str(tls.file), certificate=describe_certificate(tls.first)
-            )
+    tls = node_tls.peer_certificate
+    if tls is not None and has_expired(tls.first):
+        # Peers accept it, because they verify the node key.
+        get_log("peering").warning(
+            "certificate expired", file=str(tls.file), certificate=describe_certificate(tls.first)
+        )
+    context = None if node_tls.peers is None else node_tls.peers.context
     listen = await serve(stack, app, config.listen, "--listen", context, FOR_PEERS)
     # With port 0, the actual port is only known now.
     endpoint = config.endpoint or f"{'wss' if tls else 'ws'}://{listen}"
     transport = make_transport(node, config, "" if endpoint == NO_ENDPOINT else endpoint, tls.der if tls else None)
     stack.push_async_callback(transport.stop)
-
-    def apply_certificate(fresh: NodeConfig) -> None:
-        found = read_peer_certificate(fresh)
-        if context is not None and found is not None:
-            found.load_into(context)
-            transport.certificate = found.der
-
-    return listen, transport, apply_certificate
+    return listen, transport
 
 
 def read_peer_certificate(config: NodeConfig) -> ServerCertificate | None:
@@ -490,8 +521,6 @@ def read_peer_certificate(config: NodeConfig) -> ServerCertificate | None:
         return None
     if file is None or key_file is None:
         raise ConfigError("a TLS certificate and its key must be given together", where="--tls-certificate, --tls-key")
-    from ledgerd.base.http.certificates import read_certificate
-
     return read_certificate(file, key_file)
 
 
@@ -581,9 +610,10 @@ def _make_api(
 
 
 async def _serve_api(
-    stack: AsyncExitStack, config: NodeConfig, app: web.Application, serve: ServeApp
+    stack: AsyncExitStack, config: NodeConfig, app: web.Application, serve: ServeApp, tls: _NodeTls
 ) -> tuple[Address, Address | None]:
     """Serve the API and the public API; return their addresses."""
+    app[CONTEXT].metrics.registry.register(CertificateMetrics([tls.peers, tls.api.server]))
     api = await serve(stack, app, config.api, "--api")
     if config.public_api is None:
         return api, None

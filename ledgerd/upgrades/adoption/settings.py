@@ -51,12 +51,17 @@ class SettingsTranslator:
             endpoint = "" if node.endpoint == NO_ENDPOINT else f"wss://{node.endpoint.partition('://')[2]}"
         else:
             endpoint = "" if node.listen.host in _WILDCARDS or not node.listen.port else f"wss://{node.listen}"
+        # The service has one certificate for both addresses.
+        secured = node if node.api_tls_certificate else self._old.agent
+        certificate, key = secured.api_tls_certificate, secured.api_tls_key
         return CarrierSettings(
             name=self._member,
             endpoint=endpoint,
             listen=str(node.listen),
             api=str(node.api),
             agent_listen=str(self._old.agent.listen),
+            api_tls_certificate=self._absolute(certificate, "api_tls_certificate") if certificate else "",
+            api_tls_key=self._absolute(key, "api_tls_key") if key else "",
             token_for_reading=False,
             other_calls=chain,
             node={"allowed_hosts": list(node.allowed_hosts)} if node.allowed_hosts else {},

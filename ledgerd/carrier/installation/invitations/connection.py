@@ -52,12 +52,28 @@ def ask_inviter(code: Code, request: Request) -> Reply:
         raise PeerError("invalid reply from the inviter", where=code.endpoint, actual=error, hint=hint) from None
 
 
-def connection_to(endpoint: str, timeout_s: float) -> http.client.HTTPSConnection:
-    """Return a connection that accepts any certificate. Check ``pin_of_server`` before sending anything."""
+class _UnverifiedConnection(http.client.HTTPSConnection):
+    """A connection that accepts any certificate, because a pin takes the place of an authority."""
+
+    def __init__(self, host: str, port: int | None, timeout_s: float, server_name: str) -> None:
+        self._unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._unverified.check_hostname = False
+        self._unverified.verify_mode = ssl.CERT_NONE
+        self._server_name = server_name or host
+        super().__init__(host, port, timeout=timeout_s, context=self._unverified)
+
+    def connect(self) -> None:
+        http.client.HTTPConnection.connect(self)
+        self.sock = self._unverified.wrap_socket(self.sock, server_hostname=self._server_name)
+
+
+def connection_to(endpoint: str, timeout_s: float, *, server_name: str = "") -> http.client.HTTPSConnection:
+    """Return a connection that accepts any certificate. Check ``pin_of_server`` before sending anything.
+
+    server_name: the name to ask for in the TLS handshake; by default that of the host.
+    """
     parts = urlsplit(endpoint)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the pin takes the place of an authority
-    return http.client.HTTPSConnection(parts.hostname or "", parts.port, timeout=timeout_s, context=context)
+    return _UnverifiedConnection(parts.hostname or "", parts.port, timeout_s, server_name)
 
 
 def pin_of_server(connection: http.client.HTTPSConnection) -> bytes:

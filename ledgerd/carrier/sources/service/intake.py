@@ -5,6 +5,7 @@ Source: docs/operate/service.md, "Connect your platform".
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -33,7 +34,13 @@ from ledgerd.node.programs.ledger_agent import MIB, STOP_S, read_join_timeouts, 
 
 @asynccontextmanager
 async def running_intake(
-    carrier: Carrier, config: AgentConfig, table: RoutingTable, tokens: Sequence[Token], *, accounts: ChainHost
+    carrier: Carrier,
+    config: AgentConfig,
+    table: RoutingTable,
+    tokens: Sequence[Token],
+    *,
+    accounts: ChainHost,
+    tls: ssl.SSLContext | None,
 ) -> AsyncIterator[RunningIntake]:
     """Accept and route CDRs while the context is open. Raises ConfigError or StoreError."""
     adapters, where = Adapters(config.sources), f"{carrier.settings_file}: agent_listen"
@@ -62,7 +69,7 @@ async def running_intake(
         api = AgentHttpApi(router, tokens, watches.watches)
         server = HttpServer(api)
         stack.push_async_callback(server.close, STOP_S)
-        listen = await start_server(server, address, where)
+        listen = await start_server(server, address, where, tls)
         router.start()
         watches.start()
         yield RunningIntake(router, api, listen, workers)
