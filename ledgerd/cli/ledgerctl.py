@@ -83,6 +83,7 @@ class LedgerctlCommands(Program):
         },
         "Node files": {
             "keygen": ("ctl.keys:keygen", "Generate a key pair or a member secret."),
+            "passphrase": ("ctl.passphrase:passphrase", "Encrypt keys and secrets, or change their passphrase."),
             "key": ("ctl.keys:key_app", "Show, add, rotate or revoke member keys."),
             "genesis": ("ctl.genesis:genesis_app", "Create or inspect a genesis file."),
             "network": ("ctl.genesis:network_app", "Create a test network on this machine."),

@@ -10,17 +10,19 @@ from typing import Annotated, Any, Final, Literal
 import typer
 
 from ledger.errors import LedgerError, ProgramTooOld
+from ledgerd.base.runtime.keys.passphrases import KEYS
 from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.common.command_groups import Command, CommandGroup, Version, accept_old_options
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
 from ledgerd.cli.common.extensions import node_extensions
 from ledgerd.cli.common.option_spelling import command_line_spellings, options_as_given
+from ledgerd.cli.common.passphrase_options import PassphraseFile
 from ledgerd.intake.config.options import NodeConfig, load_config, option_origins
 from ledgerd.intake.config.renamed_options import RENAMED_NODE_OPTIONS
 
 OPTION_SECTIONS: Final = {
     "Options": "config dev genesis data site_country log_level log_format _version help",
-    "Keys": "key next_key submit_key member_secret",
+    "Keys": "key next_key submit_key member_secret passphrase_file",
     "Peers": "listen peers endpoint tls_certificate tls_key allow_plaintext await_admission initial_sync",
     "API and explorer": (
         "api api_tls_certificate api_tls_key tokens allowed_hosts public_api trusted_proxies settle_folder"
@@ -93,6 +95,7 @@ def serve(
         Literal["auto", "text", "json"],
         typer.Option(envvar="LEDGERD_LOG_FORMAT", help="Log format; auto uses text on a terminal and JSON otherwise."),
     ] = "auto",
+    passphrase_file: PassphraseFile = None,
 ) -> None:
     """Run the node, agent and settlement service for every chain in a carrier's directory.
 
@@ -104,6 +107,7 @@ def serve(
     from ledgerd.setup.carrier_location import home_path
 
     set_up_logs(log_level, log_format)
+    KEYS.use_file(passphrase_file)
     try:
         sys.exit(run_service(home_path(home)))
     except LedgerError as error:

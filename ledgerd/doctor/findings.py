@@ -39,6 +39,7 @@ class Finding:
 
 CHECKS: Final = {
     "files": "whether keys, settings and vaults in the carrier's directory are missing or damaged",
+    "keys": "which keys and secrets in the carrier's directory are not encrypted",
     "answer": "whether each address responds, and whether it is a node or an agent",
     "certificate": "whether a TLS certificate expires soon",
     "chain": "whether all nodes are on the same chain, and whether it matches the genesis file",

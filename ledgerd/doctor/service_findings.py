@@ -29,6 +29,7 @@ from ledgerd.doctor.examine import examine
 from ledgerd.doctor.file_findings import RESTORE_VAULT, examine_files
 from ledgerd.doctor.findings import Finding, Level, bad, duration_text, good, sort_findings, warn
 from ledgerd.doctor.gather import gather
+from ledgerd.doctor.key_findings import examine_protected
 from ledgerd.doctor.mail_findings import examine_mail
 from ledgerd.doctor.node_findings import CONNECTION_ADVICE, STORE_DAMAGED, check_call_age
 from ledgerd.doctor.reconciliation_findings import examine_reconciliation
@@ -56,7 +57,10 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
 
     chain_name: examine only this chain, and keep each of its good findings instead of one summary.
     """
-    of_files = [*examine_files(carrier), *(() if chain_name else examine_mail(carrier, timeout_s))]
+    of_files = [
+        *examine_protected(carrier.path, partial(examine_files, carrier)),
+        *(() if chain_name else examine_mail(carrier, timeout_s)),
+    ]
     of_files += examine_certificates(carrier)
     of_files += examine_standby(carrier.path, now_ms())
     try:

@@ -18,7 +18,7 @@ import tomlkit
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.genesis import Genesis, Parameters, genesis_to_json
-from ledgerd.base.runtime.keyfile import new_secret, new_token, read_key, write_key, write_private
+from ledgerd.base.runtime.keyfile import new_secret, new_token, read_key, write_key, write_private, write_secret
 from ledgerd.intake.config.options import Address
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports
@@ -139,7 +139,7 @@ def write_node_directory(
         raise ConfigError(f"cannot create the directory: {error.strerror}", where=str(home), hint=hint) from None
     for name, key in zip(("node.pem", "submit.pem", "govern.pem"), keys, strict=True):
         write_key(home / name, key)
-    write_private(home / "secret", new_secret().hex().encode() + b"\n")
+    write_secret(home / "secret", new_secret())
     text, token = new_token("operator", ["submit", "private"])
     write_private(home / "tokens.json", msgspec.json.encode([token]) + b"\n")
     write_private(home / "token", text.encode() + b"\n")

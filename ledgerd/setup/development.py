@@ -25,6 +25,7 @@ from ledgerd.base.runtime.keyfile import (
     read_small_file,
     write_key,
     write_private,
+    write_secret,
 )
 from ledgerd.intake.config.options import NodeConfig
 from ledgerd.setup.cluster import ENERGY, GRID_ZONES
@@ -88,7 +89,7 @@ def _write_files(names: dict[str, Path], now_ms: int) -> None:
     write_key(names["node.pem"], node, comment=comment)
     write_key(names["submit.pem"], submit, comment=comment)
     write_key(names["govern.pem"], govern, comment=comment)
-    write_private(names["secret"], new_secret().hex().encode())
+    write_secret(names["secret"], new_secret())
     founder = Founder(MEMBER_ID, 1, node.public_key, submit.public_key, govern.public_key)
     genesis = make_genesis(DEVELOPMENT_NAME, [founder], genesis_time_ms=now_ms, parameters=PARAMETERS)
     write_private(names["genesis.json"], genesis_to_json(genesis))

@@ -29,6 +29,7 @@ from ledger.genesis import (
 from ledger.readable_json import from_readable, to_readable
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.keys.protected_files import plain_contents
 
 DEFAULT_PARAMETERS: Final = Parameters(
     slot_ms=1_000,
@@ -130,6 +131,7 @@ def parse_public_key(text: str, *, where: str) -> bytes:
                 actual=text,
             ) from None
         if b"-----BEGIN" in data:
+            data = plain_contents(Path(text).expanduser(), data)
             return _public_key_from_pem(data[data.find(b"-----BEGIN") :], where=text)
         text = data.decode("ascii", "replace").strip()
     try:

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from ledger.errors import ConfigError
-from ledgerd.base.runtime.keyfile import read_small_file
+from ledgerd.base.runtime.keyfile import read_private_file, read_small_file, tls_password
 from ledgerd.client.connection_errors import describe_certificate
 
 
@@ -36,7 +36,7 @@ class ServerCertificate(NamedTuple):
     def load_into(self, context: ssl.SSLContext) -> None:
         """Load the certificate into a TLS context, which then uses it for new connections. Raises ConfigError."""
         try:
-            context.load_cert_chain(self.file, self.key_file)
+            context.load_cert_chain(self.file, self.key_file, tls_password(self.key_file))
         except (OSError, ValueError) as error:
             raise ConfigError(
                 f"cannot load the certificate and key: {error}", where=f"{self.file}, {self.key_file}"
@@ -49,13 +49,10 @@ def read_certificate(file: Path, key_file: Path) -> ServerCertificate:
         first = x509.load_pem_x509_certificates(read_small_file(file, "certificate"))[0]
     except ValueError:
         raise ConfigError("invalid certificate", where=str(file), expected="a certificate in PEM format") from None
-    data = read_small_file(key_file, "certificate's key")
+    data = read_private_file(key_file, "certificate's key")
     try:
         key = serialization.load_pem_private_key(data, None)
-    except TypeError:
-        hint = "Remove the password with: openssl pkey -in KEY -out NEW"
-        raise ConfigError("the key is password-protected", where=str(key_file), hint=hint) from None
-    except (ValueError, UnsupportedAlgorithm):
+    except (ValueError, TypeError, UnsupportedAlgorithm):
         raise ConfigError("invalid private key", where=str(key_file), expected="a key in PEM format") from None
     if _public_bytes(key.public_key()) != _public_bytes(first.public_key()):
         raise ConfigError(

@@ -1,5 +1,7 @@
 """Reads and writes keys, secrets and tokens, in files that only their owner can read.
 
+Every private key and secret passes through here, which encrypts it in a protected directory.
+
 Source: docs/operate/keys.md, "Keys".
 """
 
@@ -20,6 +22,9 @@ import msgspec
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, config_errors
 from ledger.storage.durable_files import locked, replace_file
+from ledgerd.base.runtime.keys import envelope
+from ledgerd.base.runtime.keys.envelope import Lock
+from ledgerd.base.runtime.keys.protected_files import lock_for, plain_contents, unlock
 
 ROLES: Final = {
     "cdr": "submit CDRs and call records, which the node or agent signs",
@@ -71,7 +76,7 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 def read_key(path: Path, *, is_dev: bool) -> PrivateKey:
     """Read a private key from a PEM file. Raises ConfigError naming the file, with a hint."""
-    data = read_small_file(path, "private key", "Create a key with: ledgerctl keygen " + str(path))
+    data = read_private_file(path, "private key", "Create a key with: ledgerctl keygen " + str(path))
     if DEVELOPMENT_MARK in data and not is_dev:
         raise ConfigError(
             "development keys are public and can be used only on a development chain, whose nodes run with --dev",
@@ -81,15 +86,46 @@ def read_key(path: Path, *, is_dev: bool) -> PrivateKey:
     return PrivateKey.from_pem(data[data.find(b"-----BEGIN") :] if b"-----BEGIN" in data else data, where=str(path))
 
 
-def write_key(path: Path, key: PrivateKey, *, comment: str = "") -> None:
+def write_key(path: Path, key: PrivateKey, *, comment: str = "", lock: Lock | None = None) -> None:
     """Write a private key to a new file that only its owner can read. Raises ConfigError if the file exists."""
     head = f"# {comment}\n".encode() if comment else b""
-    write_private(path, head + key.to_pem())
+    write_private(path, stored_keys(path, head + key.to_pem(), lock))
+
+
+def write_secret(path: Path, secret: bytes, *, lock: Lock | None = None) -> None:
+    """Write a member's secret to a new file that only its owner can read. Raises ConfigError if the file exists."""
+    write_private(path, stored_secret(path, secret.hex().encode() + b"\n", lock))
+
+
+def stored_keys(path: Path, pem: bytes, lock: Lock | None = None) -> bytes:
+    """Return PEM keys as they must be stored: encrypted with ``lock``, or else if the directory is protected."""
+    lock = lock or lock_for(path)
+    return pem if lock is None else envelope.encrypt_keys(pem, lock)
+
+
+def stored_secret(path: Path, data: bytes, lock: Lock | None = None) -> bytes:
+    """Return the contents of any other secret file as they must be stored; see ``stored_keys``."""
+    lock = lock or lock_for(path)
+    return data if lock is None else envelope.encrypt_secret(data, lock)
+
+
+def read_private_file(path: Path, description: str, hint: str = "", *, bytes_max: int = FILE_BYTES_MAX) -> bytes:
+    """Return the plain contents of a file with a key or a secret, which may be encrypted. Raises ConfigError."""
+    return plain_contents(path, read_small_file(path, description, hint, bytes_max=bytes_max))
+
+
+def tls_password(key_file: Path) -> bytes:
+    """Return the password for ``SSLContext.load_cert_chain``, which reads a key's file itself. Raises ConfigError.
+
+    It is empty for a plain key. Without any password, OpenSSL would ask at the terminal.
+    """
+    data = read_small_file(key_file, "certificate's key")
+    return unlock(key_file, data).passphrase if envelope.is_encrypted(data) else b""
 
 
 def read_secret(path: Path) -> bytes:
     """Read a member's 32-byte secret from a file with hex digits. Raises ConfigError."""
-    text = read_small_file(path, "member secret", f"Create a secret with: ledgerctl keygen --secret {path}").strip()
+    text = read_private_file(path, "member secret", f"Create a secret with: ledgerctl keygen --secret {path}").strip()
     try:
         secret = bytes.fromhex(text.decode("ascii"))
     except (ValueError, UnicodeDecodeError):

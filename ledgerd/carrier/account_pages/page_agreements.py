@@ -15,6 +15,7 @@ import msgspec
 from ledger.crypto import key_id_of
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.base.runtime.keys.protected_files import is_encrypted_file
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.account_pages.page_errors import NoSuchObject
 from ledgerd.carrier.account_pages.page_requests import BrowserKey, WebPageRequest
@@ -77,7 +78,9 @@ class AgreementPages:
         return deck
 
     def _has_key(self) -> bool:
-        return self._govern_key is not None and os.access(self._govern_key, os.R_OK)
+        """Return whether the service can sign with the governance key; it never has that key's passphrase."""
+        key = self._govern_key
+        return key is not None and os.access(key, os.R_OK) and not is_encrypted_file(key)
 
     def _list(self, partner: str = "") -> Agreements:
         settlement = self._settlement
@@ -164,6 +167,9 @@ class AgreementPages:
         elif self._govern_key is not None and self._has_key():
             key = read_key(self._govern_key, is_dev=True)
             key_id, signer = key.key_id, TransactionSubmitter(base.clients, key, member_id=base.member_id)
+        elif self._govern_key is not None and is_encrypted_file(self._govern_key):
+            hint = "Ask your operator to sign this step on the command line"
+            raise ConfigError("the governance key is protected by a passphrase", hint=hint)
         else:
             raise ConfigError("the governance key is offline", hint="Reload the page, and select the key file")
         if not any(

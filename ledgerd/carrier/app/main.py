@@ -24,6 +24,7 @@ from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.disk_usage import warn_world_readable
 from ledgerd.base.runtime.file_limit import raise_file_limit
+from ledgerd.base.runtime.keys.protected_files import MARKER, unlock_for_service
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.python_process import CARRIER_GC_OBJECTS, run_main
 from ledgerd.base.runtime.ticks import poll_until
@@ -73,7 +74,9 @@ def run_service(home: Path) -> int:
             signal.signal(number, lambda *_: sys.exit(0))
         signal.signal(signal.SIGHUP, signal.SIG_DFL if sys.stderr.isatty() else signal.SIG_IGN)
         follow(home)
-    return run_main(_serve(Carrier.open(home)), CARRIER_GC_OBJECTS)
+    carrier = Carrier.open(home)
+    unlock_for_service([home / MARKER, carrier.secret, carrier.tls_key, carrier.api_tls_files[1]])
+    return run_main(_serve(carrier), CARRIER_GC_OBJECTS)
 
 
 async def _serve(carrier: Carrier) -> int:

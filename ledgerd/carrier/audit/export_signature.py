@@ -15,7 +15,8 @@ from typing import Final
 
 import msgspec
 
-from ledger.crypto import PrivateKey, is_valid_signature
+from ledger.crypto import is_valid_signature
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.carrier.audit.books import EARLIER_BOOKS_FILE
 from ledgerd.carrier.audit.findings import Findings
 from ledgerd.carrier.audit.sources import (
@@ -65,9 +66,7 @@ def sign_export(files: CarrierFiles, info: bytes) -> bytes:
     """Return the contents of SIGNATURES_FILE for those of EXPORT_FILE. Raises ConfigError, OSError."""
     signatures = dict[str, str]()
     for chain in _signing_chains(files):
-        # Like the member secret, the key need not have the permissions that the service demands.
-        path = chain.path / "submit.pem"
-        key = PrivateKey.from_pem(path.read_bytes(), where=str(path))
+        key = read_key(chain.path / "submit.pem", is_dev=True)
         signatures[chain.name] = key.sign(_signed_digest(info)).hex()
     return msgspec.json.encode(signatures)
 

@@ -19,6 +19,8 @@ from ledger.errors import ConfigError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis, genesis_from_json
 from ledgerd.audit.archive.storage import FolderStorage
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.base.runtime.keys.passphrases import PassphraseError
 from ledgerd.carrier.installation.own_chains import OWN_SUFFIX, account_folders, read_own_partner
 from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
@@ -97,11 +99,12 @@ class ChainFiles:
         """The member secret; None in an export, whose files are not encrypted. Raises ConfigError."""
         if self.is_export:
             return None
-        # A copy for an auditor need not have the permissions that the service demands.
         file = self.path / "secret"
         try:
-            return bytes.fromhex(file.read_text())
-        except (OSError, ValueError):
+            return read_secret(file)
+        except PassphraseError:
+            raise
+        except ConfigError:
             raise ConfigError("cannot read the member secret", where=str(file)) from None
 
     @cached_property
@@ -166,10 +169,12 @@ class CarrierFiles:
         return self.root / (EXPORTED_MANIFESTS if self.kind == "export" else "agent/vault/vault.sqlite")
 
     def read_secret(self) -> bytes:
-        """Return the carrier's secret, whatever the file's permissions. Raises StoreDamaged."""
+        """Return the carrier's secret. Raises StoreDamaged, or PassphraseError."""
         try:
-            return bytes.fromhex((self.root / "secret").read_text())
-        except (OSError, ValueError):
+            return read_secret(self.root / "secret")
+        except PassphraseError:
+            raise
+        except ConfigError:
             raise StoreDamaged("the file is missing or damaged", where=str(self.root / "secret")) from None
 
     def name_of(self, path: Path | str) -> str:

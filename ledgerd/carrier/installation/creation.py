@@ -20,7 +20,16 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors, locked, replace_file
-from ledgerd.base.runtime.keyfile import ROLES, make_private_directory, new_secret, new_token
+from ledgerd.base.runtime.keyfile import (
+    ROLES,
+    make_private_directory,
+    new_secret,
+    new_token,
+    stored_keys,
+    stored_secret,
+)
+from ledgerd.base.runtime.keys.envelope import Lock
+from ledgerd.base.runtime.keys.protected_files import MARKER, marker_contents
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.setup.carrier_location import is_initialised
 
@@ -47,10 +56,18 @@ _COMMENTS: Final = {
 }
 
 
-def create_carrier(path: Path, settings: CarrierSettings, *, energy: Mapping[str, Any] | None = None) -> Carrier:
+def create_carrier(
+    path: Path,
+    settings: CarrierSettings,
+    *,
+    energy: Mapping[str, Any] | None = None,
+    lock: Lock | None = None,
+    governance_lock: Lock | None = None,
+) -> Carrier:
     """Create a carrier in a new or empty directory. Raises ConfigError, or StoreError if the disk fails.
 
-    energy: the table ``[energy]`` of its ``agent.toml``.
+    energy: the table ``[energy]`` of its ``agent.toml``. lock: encrypts its keys and secrets, now and later.
+    governance_lock: encrypts its governance key.
     """
     make_private_directory(path)
     carrier, mark = Carrier(path, settings), path / INCOMPLETE_MARK
@@ -68,13 +85,14 @@ def create_carrier(path: Path, settings: CarrierSettings, *, energy: Mapping[str
         carrier.agent_config.unlink(missing_ok=True)
         if energy:
             replace_file(carrier.agent_config, tomlkit.dumps({"energy": energy}).encode())
-        for file, data in _initial_files(carrier).items():
+        (path / MARKER).unlink(missing_ok=True)
+        for file, data in _initial_files(carrier, lock, governance_lock).items():
             replace_file(file, data)
         mark.unlink()
     return carrier
 
 
-def _initial_files(carrier: Carrier) -> dict[Path, bytes]:
+def _initial_files(carrier: Carrier, lock: Lock | None, governance_lock: Lock | None) -> dict[Path, bytes]:
     """Return the contents of each file. The settings come last, because they mark the directory as complete."""
     govern = PrivateKey.generate()
     certificate, tls_key = _self_signed_certificate()
@@ -85,11 +103,12 @@ def _initial_files(carrier: Carrier) -> dict[Path, bytes]:
         document[name] = tomlkit.item(getattr(carrier.settings, name)).comment(comment)
     document.update({name: value for name in _OPTIONAL if (value := getattr(carrier.settings, name))})
     return {
-        carrier.govern_key: govern.to_pem(),
+        **({} if lock is None else {carrier.path / MARKER: marker_contents(lock)}),
+        carrier.govern_key: stored_keys(carrier.govern_key, govern.to_pem(), governance_lock),
         carrier.govern_public_key: govern.public_key.hex().encode() + b"\n",
         carrier.tls_certificate: certificate,
-        carrier.tls_key: tls_key,
-        carrier.secret: new_secret().hex().encode() + b"\n",
+        carrier.tls_key: stored_keys(carrier.tls_key, tls_key, lock),
+        carrier.secret: stored_secret(carrier.secret, new_secret().hex().encode() + b"\n", lock),
         carrier.tokens: msgspec.json.format(msgspec.json.encode([admin, platform]), indent=2) + b"\n",
         carrier.admin_token: admin_text.encode() + b"\n",
         carrier.platform_token: platform_text.encode() + b"\n",

@@ -8,6 +8,7 @@
     link.key              the copy of both that the standby and the workers have pinned
     api-in-use.pem        the certificate that the API presents, if it has TLS; commands trust only this one
     secret                encrypts what the agent keeps before a call is assigned to a chain
+    passphrase-check      present if the keys and secrets are encrypted
     tokens.json           hashes of all tokens, for every chain and for the agent
     admin.token           token with every role, for commands on this machine
     platform.token        token with the role cdr, for the telephone platform
@@ -60,6 +61,7 @@ from ledgerd.base.runtime.keyfile import (
     read_token,
     write_key,
     write_private,
+    write_secret,
 )
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
@@ -162,7 +164,7 @@ class ChainKeys:
         """Write the keys to new files in a folder. Raises ConfigError."""
         write_key(folder / "node.pem", self.node)
         write_key(folder / "submit.pem", self.submit)
-        write_private(folder / "secret", self.secret.hex().encode() + b"\n")
+        write_secret(folder / "secret", self.secret)
 
 
 class Chain:

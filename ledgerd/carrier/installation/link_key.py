@@ -20,7 +20,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.storage.durable_files import locked, read_json_file, store_file
 from ledgerd.base.http.certificates import ServerCertificate, read_certificate
 from ledgerd.base.http.server_tls import context_with
-from ledgerd.base.runtime.keyfile import ReloadableFile, read_small_file
+from ledgerd.base.runtime.keyfile import ReloadableFile, read_small_file, stored_keys
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.connection import connection_to, pin_of_server
 from ledgerd.node.backup.installation import STANDBY_LINK_FILE
@@ -45,7 +45,7 @@ def _copy_tls_key(carrier: Carrier) -> None:
         read_small_file(carrier.tls_key, "certificate's key"),
         read_small_file(carrier.tls_certificate, "certificate"),
     ]
-    store_file(carrier.link_key, b"\n".join(parts))
+    store_file(carrier.link_key, stored_keys(carrier.link_key, b"\n".join(parts)))
 
 
 def certificate_to_pin(carrier: Carrier) -> ServerCertificate:

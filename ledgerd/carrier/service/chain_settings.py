@@ -60,12 +60,12 @@ SETTLEMENT_POLL_S: Final = 10.0
 OWN_NODE_OPTIONS: Final = frozenset({
     "genesis", "data", "key", "submit_key", "member_secret", "listen", "api", "endpoint", "peers", "await_admission",
     "tokens", "tls_certificate", "tls_key", "agent_spool", "agent_listen", "settle_folder", "dev", "region", "energy",
-    "site_country", "api_tls_certificate", "api_tls_key",
+    "site_country", "api_tls_certificate", "api_tls_key", "passphrase_file",
     "sensitive", "sources", "watch",
 })  # fmt: skip
 OWN_AGENT_OPTIONS: Final = frozenset({
     "listen", "spool", "nodes", "genesis", "member", "submit_key", "member_secret", "vault", "token_file", "ca_file",
-    "ingest_tokens", "links", "api_tls_certificate", "api_tls_key",
+    "ingest_tokens", "links", "api_tls_certificate", "api_tls_key", "passphrase_file",
 })  # fmt: skip
 """With ``OWN_NODE_OPTIONS``, the options that the service sets itself."""
 

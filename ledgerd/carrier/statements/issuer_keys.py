@@ -21,6 +21,7 @@ from ledger.genesis import Genesis, chain_id_of
 from ledgerd.audit.statements.files import Endorsement, endorsed_digest
 from ledgerd.audit.statements.signature import founding_keys
 from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.base.runtime.keys.protected_files import is_encrypted_file
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.member_client import MemberClient
 from ledgerd.carrier.installation.directory import ChainKeys
@@ -109,10 +110,10 @@ class IssuerKeys:
 
     def _read_signers(self) -> list[PrivateKey]:
         signers = [self._client.submit_signer.key]
-        # The node may run elsewhere, and the governance key may be offline.
+        # The node may run elsewhere, and the governance key may be offline or have a passphrase.
         with suppress(LedgerError):
             signers.append(ChainKeys.read(self._client.folder.parent).node)
-        if self._govern_key is not None:
+        if self._govern_key is not None and not is_encrypted_file(self._govern_key):
             with suppress(LedgerError):
                 signers.append(read_key(self._govern_key, is_dev=False))
         return signers

@@ -16,6 +16,7 @@ import msgspec
 
 from ledger.storage.durable_files import disk_errors, read_if_present, replace_file
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keys.protected_files import plain_contents
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.node.backup.books_gap import open_books_gap
 
@@ -34,7 +35,9 @@ def note_trunks(carrier: Carrier, document: Mapping[str, Any], *, is_command: bo
 
     is_command: a command has just written them, so whatever has come back is intended.
     """
-    file, secret, time_ms = carrier.path / HISTORY_FILE, read_if_present(carrier.secret) or b"", now_ms()
+    file = carrier.path / HISTORY_FILE
+    secret = plain_contents(carrier.secret, read_if_present(carrier.secret) or b"")
+    time_ms = now_ms()
     try:
         history = msgspec.json.decode(read_if_present(file) or b"{}", type=_History)
     except (msgspec.DecodeError, UnicodeDecodeError):

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import shlex
-from typing import Annotated
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Any
 from urllib.parse import urlsplit
 
 import typer
 
+from ledgerd.base.runtime.keys.envelope import Lock
+from ledgerd.base.runtime.keys.passphrases import GOVERNANCE, KEYS, choose_passphrase
+from ledgerd.base.runtime.keys.protected_files import choose_lock
 from ledgerd.carrier.installation.creation import create_carrier
-from ledgerd.carrier.installation.directory import CarrierSettings
+from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, parse_endpoint
 from ledgerd.cli.carrier.pairing import check_member_name
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.energy_assumptions import print_assumptions
+from ledgerd.cli.common.passphrase_options import GovernancePassphraseFile, PassphraseFile, check_locks
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import SITE_COUNTRY_HELP, parse_address
 from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path
@@ -45,6 +51,9 @@ def init(
     home: Home = None,
     *,
     country: Annotated[str, typer.Option("--country", "--site-country", metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
+    encrypt: Annotated[bool, typer.Option("--encrypt", help="Encrypt all keys and secrets with a passphrase.")] = False,
+    passphrase_file: PassphraseFile = None,
+    governance_passphrase_file: GovernancePassphraseFile = None,
 ) -> None:
     """Create your carrier's keys, TLS certificate, tokens and configuration in one directory.
 
@@ -57,7 +66,18 @@ def init(
         parse_address(address, where=option)
     settings = CarrierSettings(name=name, endpoint=endpoint, listen=listen, api=api, agent_listen=agent_listen)
     energy = energy_in_country({}, country, where="--country") if country else {}
-    carrier = create_carrier(home_path(home), settings, energy=energy)
+    KEYS.use_file(passphrase_file)
+    GOVERNANCE.use_file(governance_passphrase_file)
+    is_protected = encrypt or passphrase_file is not None
+    locks = _choose_locks(
+        home_path(home), is_protected=is_protected, has_governance_file=bool(governance_passphrase_file)
+    )
+    carrier = create_carrier(home_path(home), settings, energy=energy, lock=locks[0], governance_lock=locks[1])
+    _print_next_steps(carrier, energy)
+
+
+def _print_next_steps(carrier: Carrier, energy: Mapping[str, Any]) -> None:
+    endpoint = carrier.settings.endpoint
     reach = (
         f"Partners connect to {endpoint}: open that port in your firewall."
         if endpoint
@@ -67,7 +87,7 @@ def init(
         )
     )
     typer.echo(
-        f"Created the carrier {name} in {carrier.path}.\n{reach}\n\nTake this file offline once your first "
+        f"Created the carrier {carrier.name} in {carrier.path}.\n{reach}\n\nTake this file offline once your first "
         f"agreement is signed: {carrier.govern_key}\nIt is your governance key and cannot be recovered. "
         f"You will be told when a command needs it.\n\nWeb page: {carrier.api_url} (sign in with the token "
         f"in {carrier.admin_token})\n"
@@ -80,6 +100,16 @@ def init(
     if carrier.path != home_path():
         typer.echo(f"  export {HOME_VARIABLE}={shlex.quote(str(carrier.path))}")
     typer.echo("  ledgerd serve")
+
+
+def _choose_locks(home: Path, *, is_protected: bool, has_governance_file: bool) -> tuple[Lock | None, Lock | None]:
+    """Return the locks of the directory and of the governance key. Raises ConfigError."""
+    hint = "Use --passphrase-file FILE, or run the command in a terminal"
+    lock = Lock.with_new_salt(choose_passphrase(KEYS, str(home), hint)) if is_protected else None
+    governance = choose_lock(home / "govern.pem") if is_protected or has_governance_file else None
+    if lock is not None:
+        check_locks(home, lock, governance, KEYS.file)
+    return lock, governance
 
 
 def _default_listen(endpoint: str) -> str:

@@ -17,15 +17,18 @@ from ledger.errors import ConfigError, LedgerError, StoreDamaged, config_errors
 from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.keys.passphrases import KEYS, PASSPHRASE_REQUIRED, without_prompts
+from ledgerd.base.runtime.keys.protected_files import is_governance_key, try_to_unlock
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.passphrase_options import PassphraseFile
 from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.node.backup.files_to_copy import CLOSED_FILE, DAMAGED_STORE
 from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, SETTLEMENT_DATABASE, Installation, kind_of
 from ledgerd.node.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
-from ledgerd.setup.carrier_location import home_path, is_in_use, is_initialised, is_standby
+from ledgerd.setup.carrier_location import STANDBY_COPY, home_path, is_in_use, is_initialised, is_standby
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier
@@ -52,20 +55,25 @@ def backup(
         ),
     ] = True,
     force: Annotated[bool, typer.Option("--force", help="Replace an existing file.")] = False,
+    *,
+    passphrase_file: PassphraseFile = None,
 ) -> None:
     """Back up chains, settlement, vaults, spools, keys and configuration. Services may keep running.
 
     Example: ledgerctl backup /mnt/backup/carrier.backup
 
-    The file contains your keys and all private fields, and is not encrypted. If DIRECTORY is the data directory of one
-    node or agent, only its data is copied. To verify the backup, it is restored into a temporary directory beside FILE,
-    or in $TMPDIR.
+    The file contains your keys and all private fields, which anyone with the file can read unless the keys have a
+    passphrase. If DIRECTORY is the data directory of one node or agent, only its data is copied. To verify the backup,
+    it is restored into a temporary directory beside FILE, or in $TMPDIR. Encrypted keys and their vaults are verified
+    only if you give the passphrase.
     """
     if not destination and Path(directory).is_dir():
         raise ConfigError("the name of the backup file is required", where="FILE")
     directories = [*([Path(directory)] if destination else _default_directories(home)), *(include or ())]
     destination = destination or directory
-    with disk_errors(destination, names_file=True):
+    KEYS.use_file(passphrase_file)
+    is_unlocked = _unlock(directories)
+    with disk_errors(destination, names_file=True), without_prompts():
         contents, write = _plan_backup(directories, destination, with_chain=chain)
         if destination == "-":
             damage = [*write(sys.stdout.buffer), *_incomplete_statements(directories)]
@@ -73,8 +81,18 @@ def backup(
             _fail_if_any(_as_lines(damage), "standard output")
             return
         path = Path(destination)
-        files = _write_and_verify(path, write, directories[0], force=force)
-    typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, verified")
+        files, is_complete = _write_and_verify(path, write, directories[0], force=force)
+    verdict = (
+        "verified" if is_unlocked and is_complete else "verified except for encrypted data: no passphrase was given"
+    )
+    typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, {verdict}")
+
+
+def _unlock(directories: list[Path]) -> bool:
+    """Return whether the passphrases of all protected directories are known. Raises ConfigError if one is wrong."""
+    # The data directory of a node or agent has no keys.
+    with_keys = [path / STANDBY_COPY if is_standby(path) else path for path in directories if not kind_of(path)]
+    return all(map(try_to_unlock, with_keys))
 
 
 def _incomplete_statements(directories: list[Path]) -> list[StoreDamaged]:
@@ -147,8 +165,11 @@ def _copy_database(folder: Path) -> Path:
         raise
 
 
-def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: bool) -> int:
-    """Write a backup, which gets its name only after it was checked; return its number of files."""
+def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: bool) -> tuple[int, bool]:
+    """Write a backup, which gets its name only after it was checked.
+
+    Returns its number of files, and False if a missing passphrase has prevented some checks.
+    """
     from ledgerd.doctor.backup_check import find_damage
 
     if path.exists() and not force:
@@ -169,6 +190,8 @@ def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: b
             problems += find_damage(draft, source)
         except OSError as error:
             problems.append(f"cannot restore the backup into a temporary directory: {error}")
+        unchecked = [line for line in problems if PASSPHRASE_REQUIRED in line]
+        problems = [line for line in problems if line not in unchecked]
         if problems and path.exists():
             # The earlier backup may be the only intact one.
             path = path.with_name(f"{path.name}.unverified")
@@ -177,7 +200,8 @@ def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: b
     finally:
         draft.unlink(missing_ok=True)
     _fail_if_any(problems, str(path))
-    return files
+    # A backup is made without the passphrase of the governance key.
+    return files, all(is_governance_key(Path(line.partition(": ")[0])) for line in unchecked)
 
 
 def restore(

@@ -14,10 +14,13 @@ from ledger.state.governance_payloads import KeyChange, KeyChanges, KeyOperation
 from ledger.transaction import Kind
 from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import LogKey
-from ledgerd.base.runtime.keyfile import new_secret, write_key, write_private
+from ledgerd.base.runtime.keyfile import new_secret, stored_keys, write_key, write_private, write_secret
+from ledgerd.base.runtime.keys.envelope import Lock
+from ledgerd.base.runtime.keys.protected_files import choose_lock, lock_for, source_for
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import Json, warn_unused_options
 from ledgerd.cli.common.output import print_facts, write_new_file
+from ledgerd.cli.common.passphrase_options import PassphraseFile
 from ledgerd.cli.ctl.govern import next_election, parse_key_id
 from ledgerd.cli.ctl.members import list_keys
 from ledgerd.cli.ctl.signing import Change, EffectOnElection, signing_command
@@ -42,19 +45,26 @@ def keygen(
         typer.Option(help="With --log: the chain's genesis file, used to print the details that witnesses need."),
     ] = None,
     as_json: Json = False,
+    *,
+    encrypt: Annotated[bool, typer.Option("--encrypt", help="Encrypt the file with a passphrase.")] = False,
+    passphrase_file: PassphraseFile = None,
 ) -> None:
     """Generate a key pair, a member secret or a log key, in a file that only its owner can read.
 
     The public key is written next to the private one, e.g. to node.pub. You can share it with other members.
 
+    In a directory that ledgerctl passphrase protects, the file is always encrypted.
+
     Example: ledgerctl keygen node.pem
     """
+    source_for(file).use_file(passphrase_file)
+    lock = lock_for(file) or (choose_lock(file) if encrypt or passphrase_file else None)
     if secret:
         warn_unused_options("--secret generates a different kind of key", {"--log": log, "--genesis": genesis})
-        write_private(file, new_secret().hex().encode() + b"\n")
+        write_secret(file, new_secret(), lock=lock)
         facts = {"file": str(file)}
     elif log:
-        facts = _create_transparency_log_key(file, genesis)
+        facts = _create_transparency_log_key(file, genesis, lock)
     else:
         warn_unused_options("it only applies with --log", {"--genesis": genesis})
         key = PrivateKey.generate()
@@ -67,7 +77,7 @@ def keygen(
             raise ConfigError(
                 "already exists", where=str(public_file), hint="Choose another name, or move the existing file"
             )
-        write_key(file, key)
+        write_key(file, key, lock=lock)
         write_new_file(str(public_file), key.public_key.hex().encode() + b"\n", force=False)
         facts = {
             "file": str(file),
@@ -78,11 +88,11 @@ def keygen(
     print_facts(facts, as_json=as_json)
 
 
-def _create_transparency_log_key(file: Path, genesis: Path | None) -> dict[str, str]:
+def _create_transparency_log_key(file: Path, genesis: Path | None, lock: Lock | None) -> dict[str, str]:
     """Create the key with which nodes sign a chain's transparency log; return its public data."""
     origin = "" if genesis is None else log_name_of(chain_id_of(read_genesis(genesis)))
     key = LogKey.generate()
-    write_private(file, key.to_pem())
+    write_private(file, stored_keys(file, key.to_pem(), lock))
     facts = {"file": str(file), "public_key": key.public_key.hex()}
     return facts | ({"origin": origin, "verifier_key": key.note_key(origin).to_text()} if origin else {})
 

@@ -22,13 +22,15 @@ const toBase64 = (bytes) => btoa(String.fromCharCode(...bytes));
 export function keyField(serviceHasKey) {
   if (serviceHasKey) return null;
   return h("div", { class: "key-file" }, field("Governance key file", h("input", { type: "file", name: "key", required: true })),
-    h("p", { class: "note" }, "This step must be signed with your company's governance key, which is kept offline. The key is used only in this browser and is not uploaded or stored."));
+    h("p", { class: "note" }, "This step must be signed with your company's governance key, which is kept offline. The key is used only in this browser and is not uploaded or stored. A key with a passphrase works only on the command line."));
 }
 
 /** @param {File} file */
 async function readKey(file) {
   if (!isSecureContext) throw new Error("Signing requires a page served over HTTPS or from localhost. Ask your operator for the HTTPS address.");
-  const [, body = ""] = (await file.slice(0, KEY_FILE_BYTES_MAX).text()).match(/-----BEGIN PRIVATE KEY-----([^-]+)-----END/) ?? [];
+  const text = await file.slice(0, KEY_FILE_BYTES_MAX).text();
+  if (text.includes("BEGIN ENCRYPTED PRIVATE KEY")) throw new Error(`The key in ${file.name} is protected by a passphrase. Ask your operator to sign this step on the command line.`);
+  const [, body = ""] = text.match(/-----BEGIN PRIVATE KEY-----([^-]+)-----END/) ?? [];
   try {
     const privateKey = await crypto.subtle.importKey("pkcs8", fromBase64(body), { name: "ECDSA", namedCurve: "P-256" }, true, ["sign"]);
     const { x = "", y = "" } = await crypto.subtle.exportKey("jwk", privateKey);

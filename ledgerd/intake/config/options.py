@@ -246,6 +246,10 @@ class NodeConfig:
     """It must have the ``submit`` role."""
     member_secret: Path | None = option(None, parse_path, "File containing the member secret.", secret=True)
     """Used for call commitments and the vault."""
+    passphrase_file: Path | None = option(
+        None, parse_path, "File containing the passphrase of encrypted keys and secrets.", secret=True
+    )
+    """By default, a systemd credential or the terminal. See docs/operate/key-protection.md."""
     region: str = option("", parse_country_code, _REGION)
     """For calls in progress, it defaults to the country of your numbers if they are all in one country. See
     docs/operate/numbers.md.
@@ -452,6 +456,10 @@ class AgentConfig:
     """Required. It must have the ``submit`` role."""
     member_secret: Path | None = option(None, parse_path, "File containing the member secret.", secret=True)
     """Required."""
+    passphrase_file: Path | None = option(
+        None, parse_path, "File containing the passphrase of encrypted keys and secrets.", secret=True
+    )
+    """By default, a systemd credential or the terminal. See docs/operate/key-protection.md."""
     vault: Path | None = option(
         None, parse_path, "Directory in which private fields are stored.", default_text="vault in --spool", secret=True
     )

@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.keyfile import tls_password
+from ledgerd.base.runtime.keys.protected_files import find_marker
 from ledgerd.client.tls import make_tls_context
 
 PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
@@ -157,7 +159,10 @@ def _make_tls_context(values: Mapping[str, str], where: str) -> ssl.SSLContext:
         tls = make_tls_context(values.get(name))
         name = "ssl.certificate.location"
         if values.get(name):
-            password = values.get("ssl.key.password", "")
+            key_file = Path(values.get("ssl.key.location") or values[name])
+            password: str | bytes = values.get("ssl.key.password", "")
+            if key_file.is_file() and find_marker(key_file.parent) is not None:
+                password = tls_password(key_file)
             # Without a password function, OpenSSL would ask for the password at the terminal.
             tls.load_cert_chain(values[name], values.get("ssl.key.location") or None, lambda: password)
     except (OSError, ValueError) as error:

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from ledger.errors import ConfigError
 from ledgerd.base.http.access import LOOPBACK_HOSTS
-from ledgerd.base.runtime.keyfile import read_small_file
+from ledgerd.base.runtime.keyfile import read_private_file
 from ledgerd.base.schemas.numbers import PhoneCredentials
 
 _HOST: Final = r"(?:[A-Za-z0-9.-]{1,150}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?"
@@ -70,7 +70,7 @@ def read_phone_proxy(url: str, address: str, secret: Path | None) -> PhoneProxy 
         expected = "HOST:PORT of your SIP proxy, e.g. sip.carrier.example:5060"
         raise ConfigError("invalid SIP address", where="phone_address", expected=expected, actual=address)
     hint = f"To create a secret, run: ledgerctl keygen --secret {secret}"
-    text = read_small_file(secret, "phone secret", hint).strip()
+    text = read_private_file(secret, "phone secret", hint).strip()
     if not _SECRET.fullmatch(text):
         expected = "16 to 200 printable characters without spaces, quotes or backslashes"
         raise ConfigError("invalid SIP proxy secret", where=str(secret), expected=expected)

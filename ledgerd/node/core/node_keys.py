@@ -18,7 +18,7 @@ from ledger.state.state import State
 from ledger.state_entries import KeyEntry
 from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.keyfile import read_small_file
+from ledgerd.base.runtime.keyfile import read_private_file
 from ledgerd.base.runtime.logs import get_log
 
 BEHIND_HEARTBEATS: Final = 2
@@ -148,5 +148,5 @@ def node_key_in(state: State, key_id: bytes) -> KeyEntry | None:
 
 def read_transparency_log_key(path: Path) -> LogKey:
     """Read the key that signs a transparency log's checkpoints from a PEM file. Raises ConfigError with a hint."""
-    data = read_small_file(path, "log key", "Create a log key with: ledgerctl keygen --log " + str(path))
+    data = read_private_file(path, "log key", "Create a log key with: ledgerctl keygen --log " + str(path))
     return LogKey.from_pem(data, where=str(path))

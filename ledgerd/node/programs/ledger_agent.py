@@ -38,6 +38,8 @@ from ledgerd.base.runtime.keyfile import (
     read_tokens,
     with_included_roles,
 )
+from ledgerd.base.runtime.keys.passphrases import KEYS
+from ledgerd.base.runtime.keys.protected_files import unlock_for_service
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.base.runtime.threads import run_in_thread
@@ -84,6 +86,8 @@ def run_agent(config: AgentConfig, reread: Callable[[], AgentConfig], read_expor
 
     reread: reads the configuration again, after SIGHUP.
     """
+    KEYS.use_file(config.passphrase_file)
+    unlock_for_service(secret_paths(config))
     return run_main(_serve(config, ConfigReloader(config, reread), read_export))
 
 

@@ -46,6 +46,8 @@ from ledgerd.base.runtime.keyfile import (
     read_small_file,
     read_tokens,
 )
+from ledgerd.base.runtime.keys.passphrases import KEYS
+from ledgerd.base.runtime.keys.protected_files import unlock_for_service
 from ledgerd.base.runtime.listeners import stop_listening
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.node_counters import measure_loop_lag
@@ -155,6 +157,8 @@ def run_node(
 
     reread: reads the configuration again, after SIGHUP.
     """
+    KEYS.use_file(config.passphrase_file)
+    unlock_for_service(secret_paths(config))
     token, asked = "", config
     if config.dev:
         from ledgerd.setup.development import make_development_chain

@@ -18,6 +18,7 @@ from typing import Any, Final
 from ledger.crypto import PrivateKey
 from ledgerd.base.http.http_server import HttpServer, listen_errors
 from ledgerd.base.runtime.keyfile import ReloadableFile, read_tokens
+from ledgerd.base.runtime.keys import passphrases
 from ledgerd.base.runtime.logs import run_in_background, set_up_logs
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.intake.config.options import Address
@@ -63,11 +64,13 @@ class CallProcess:
     def _end(self) -> None:
         self._ended.set()
 
-    def start(self, chain_id: bytes, key: bytes, options: CallOptions) -> None:
+    def start(self, chain_id: bytes, key: bytes, options: CallOptions, known_passphrases: list[bytes]) -> None:
         """Create the call service, which then receives updates from the node. ``serve`` opens it to proxies.
 
-        key: the node key as PEM.
+        key: the node key as PEM. known_passphrases: those of the STIR key and the TLS key.
         """
+        passphrases.remember(*known_passphrases)
+        passphrases.stop_prompting()
         self.set_log_options(options.log_level, options.log_format)
         self._options = options
         service = self._service = CallService(chain_id, PrivateKey.from_pem(key, where="the node key"), self.node)

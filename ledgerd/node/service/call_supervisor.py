@@ -15,6 +15,7 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.http.errors import ServiceDown
+from ledgerd.base.runtime.keys.passphrases import known_passphrases
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.process_channel import start_with_socket
 from ledgerd.base.runtime.tasks import wait_for_event
@@ -64,7 +65,9 @@ class CallSupervisor:
             await asyncio.get_running_loop().create_unix_connection(lambda: remote, sock=ours)
             if self._is_closed:
                 remote.close()
-            remote.notify(CallProcess.start, self._chain_id, self._client.node_key.to_pem(), self._options)
+            remote.notify(
+                CallProcess.start, self._chain_id, self._client.node_key.to_pem(), self._options, known_passphrases()
+            )
             self._client.connect(remote)
             async with asyncio.timeout(START_S):
                 self._port = await remote.request(CallProcess.serve, self._port)

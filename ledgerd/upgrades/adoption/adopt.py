@@ -23,7 +23,16 @@ from ledger.genesis import Role
 from ledger.state.state import State
 from ledger.storage.durable_files import FULL, locked, replace_file, store_error_of, sync_directory
 from ledger.storage.leveldb import LevelStore
-from ledgerd.base.runtime.keyfile import edit_tokens, make_private_directory, read_key, write_key
+from ledgerd.base.runtime.keyfile import (
+    edit_tokens,
+    make_private_directory,
+    read_key,
+    read_private_file,
+    stored_keys,
+    write_key,
+)
+from ledgerd.base.runtime.keys.envelope import Lock
+from ledgerd.base.runtime.keys.protected_files import is_encrypted_file, unlock
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, Chain
 from ledgerd.carrier.service.chain_settings import node_config, read_links, read_platform, settlement_options
@@ -33,6 +42,7 @@ from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.intake.cdr.partner_references import parse_partners
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.trunks.assigned import trunks_in
+from ledgerd.intake.config.options import secret_paths
 from ledgerd.node.programs.agent_sources import ConfiguredSources
 from ledgerd.node.programs.ledgerd import read_peer_certificate, refuse_foreign_files
 from ledgerd.node.service.node import Node
@@ -125,7 +135,7 @@ def _build(old: OldInstallation, home: Path, govern_key: Path | None) -> tuple[s
     state = asyncio.run(_read_state(old, copies.data))
     member = _member_of(old, state)
     name, translator = _chain_name(old, state, member), SettingsTranslator(old, member)
-    carrier = create_carrier(home / STAGING / "carrier", translator.carrier_settings(name))
+    carrier = create_carrier(home / STAGING / "carrier", translator.carrier_settings(name), lock=_lock_of(old))
     settings = translator.chain_settings(is_shared=name != member, next_key=home / "chains" / name / NEXT_KEY)
     chain = carrier.add_chain(name, old.genesis, old.keys, settings)
     for entry in copies.path.iterdir():
@@ -171,6 +181,14 @@ def _chain_name(old: OldInstallation, state: State, member: str) -> str:
     return name if name and name not in state.members else "shared"
 
 
+def _lock_of(old: OldInstallation) -> Lock | None:
+    """Return the lock for the new directory: a key that was encrypted must not be copied in plain form."""
+    for path in (*secret_paths(old.node), *secret_paths(old.agent)):
+        if is_encrypted_file(path):
+            return Lock.with_new_salt(unlock(path, path.read_bytes()).passphrase)
+    return None
+
+
 def _write_keys(old: OldInstallation, chain: Chain) -> None:
     carrier, node = chain.carrier, old.node
     replace_file(carrier.secret, chain.member_secret.read_bytes())
@@ -178,7 +196,9 @@ def _write_keys(old: OldInstallation, chain: Chain) -> None:
         write_key(chain.path / NEXT_KEY, read_key(node.next_key, is_dev=False))
     if read_peer_certificate(node) is not None and node.tls_certificate and node.tls_key:
         replace_file(carrier.tls_certificate, node.tls_certificate.read_bytes())
-        replace_file(carrier.tls_key, node.tls_key.read_bytes())
+        replace_file(
+            carrier.tls_key, stored_keys(carrier.tls_key, read_private_file(node.tls_key, "certificate's key"))
+        )
     with edit_tokens(carrier.tokens) as tokens:
         tokens[:] = merged_tokens(old, tokens)
 
@@ -192,7 +212,8 @@ def _write_govern_key(carrier: Carrier, state: State, file: Path | None) -> None
         key = read_key(file, is_dev=False)
         if key.public_key not in public_keys:
             raise ConfigError(f"this is not a governance key of {carrier.name}", where=str(file))
-        write_key(carrier.govern_key, key)
+        # As it is, with its own passphrase if it has one.
+        replace_file(carrier.govern_key, file.read_bytes())
         public_keys = [key.public_key]
     if not public_keys:
         raise ConfigError(f"{carrier.name} has no active governance key")

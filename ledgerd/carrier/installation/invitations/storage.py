@@ -11,7 +11,7 @@ import msgspec
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors, replace_file
-from ledgerd.base.runtime.keyfile import read_small_file
+from ledgerd.base.runtime.keyfile import read_key, read_private_file, stored_secret
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings
 from ledgerd.carrier.installation.invitations.messages import REPLY_BYTES_MAX, Offer
 
@@ -40,7 +40,7 @@ class PendingKeys(msgspec.Struct, frozen=True):
 def read_state(file: Path, kind: type[S]) -> S:
     """Read the file of an invitation. Raises ConfigError."""
     try:
-        return msgspec.json.decode(read_small_file(file, "invitation", bytes_max=2 * REPLY_BYTES_MAX), type=kind)
+        return msgspec.json.decode(read_private_file(file, "invitation", bytes_max=3 * REPLY_BYTES_MAX), type=kind)
     except msgspec.DecodeError as error:
         hint = "Delete the file and start again with a new invitation"
         raise ConfigError(f"the invitation is damaged: {error}", where=str(file), hint=hint) from None
@@ -49,7 +49,7 @@ def read_state(file: Path, kind: type[S]) -> S:
 def write_state(file: Path, state: msgspec.Struct) -> None:
     """Replace the file of an invitation; the caller holds the lock of its directory. Raises StoreError."""
     with disk_errors(file):
-        replace_file(file, msgspec.json.encode(state))
+        replace_file(file, stored_secret(file, msgspec.json.encode(state)))
 
 
 def private_chain_with(carrier: Carrier, partner: str) -> Chain | None:
@@ -59,6 +59,14 @@ def private_chain_with(carrier: Carrier, partner: str) -> Chain | None:
         if is_private and any(member.member_id == partner for member in candidate.read_genesis().members):
             return candidate
     return None
+
+
+def _has_key(existing: Chain, key: PrivateKey) -> bool:
+    """Return whether a chain has a node key. One whose key is missing or damaged belongs to another invitation."""
+    try:
+        return read_key(existing.node_key, is_dev=True).key_id == key.key_id
+    except ConfigError:
+        return False
 
 
 def install_chain(carrier: Carrier, offer: Offer, keys: ChainKeys) -> Chain:
@@ -72,6 +80,6 @@ def install_chain(carrier: Carrier, offer: Offer, keys: ChainKeys) -> Chain:
     )
     names = chain([base], (f"{base}-{number}" for number in count(2)))
     while (existing := Chain(carrier, next(names))).path.exists():
-        if existing.node_key.is_file() and existing.node_key.read_bytes() == keys.node.to_pem():
+        if _has_key(existing, keys.node):
             return existing
     return carrier.add_chain(existing.name, offer.genesis, keys, settings)

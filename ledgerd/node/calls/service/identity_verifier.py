@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from ledger.errors import ConfigError
-from ledgerd.base.runtime.keyfile import read_small_file
+from ledgerd.base.runtime.keyfile import read_private_file, read_small_file
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.node.calls.passports import IdentitySigner, Passport
 from ledgerd.node.calls.service.web_documents import DocumentCache, WebFetcher
@@ -55,11 +55,11 @@ def read_signer(key: Path, certificate_url: str) -> IdentitySigner:
     if urlsplit(certificate_url).scheme != "https":
         raise ConfigError("invalid certificate URL", where="stir_certificate", expected="https://...")
     try:
-        found = load_pem_private_key(read_small_file(key, "call signing key"), None)
+        found = load_pem_private_key(read_private_file(key, "call signing key"), None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         found = None
     if not isinstance(found, ec.EllipticCurvePrivateKey) or found.curve.name != "secp256r1":
-        raise ConfigError("invalid call signing key", where=str(key), expected="an unencrypted P-256 key in PEM format")
+        raise ConfigError("invalid call signing key", where=str(key), expected="a P-256 key in PEM format")
     return IdentitySigner(found, certificate_url, str(uuid4()))
 
 

@@ -15,6 +15,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import steady_ms
+from ledgerd.base.runtime.keyfile import tls_password
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.node.calls.placement_service_list import FindService
 from ledgerd.node.calls.ttl_cache import TTLCache
@@ -37,7 +38,7 @@ def make_client_tls(own: Path) -> ssl.SSLContext:
     """
     context = ssl.create_default_context()
     try:
-        context.load_cert_chain(own)
+        context.load_cert_chain(own, password=tls_password(own))
     except (OSError, ValueError) as error:
         hint = "Append the certificate to the file: cat certificate.pem >> key.pem"
         raise ConfigError(

@@ -52,7 +52,7 @@ def test_certificate_and_key_errors_name_the_file(tmp_path: Path, pair: Pair) ->
         (text, pair.key, text, "invalid certificate"),
         (pair.certificate, missing, missing, "cannot read the certificate's key: No such file or directory"),
         (pair.certificate, text, text, "invalid private key"),
-        (pair.certificate, locked, locked, "the key is password-protected"),
+        (pair.certificate, locked, locked, "a passphrase is required"),
         (pair.certificate, other.key, other.key, "the key does not match the certificate"),
     ):
         with pytest.raises(ConfigError) as caught:

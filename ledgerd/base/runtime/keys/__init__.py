@@ -1,0 +1,1 @@
+"""Protects private keys and secrets with a passphrase. Programs read and write them through ``keyfile``."""

@@ -1,0 +1,1 @@
+from tests.passphrase_kit import phrases  # noqa: F401
