@@ -9,6 +9,7 @@ Source: docs/spec/consensus.md.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
 from consensus.block_checks import BlockValidator, check_sealed_header
 from consensus.engine_output import BlockFinal, EngineOutput, HeadChanged, StepOutput, Verdict
@@ -40,7 +41,7 @@ from consensus.votes import TARGET_AHEAD_MAX, SignatureCheck, VoteGuard, VotePoo
 from ledger.block import Block, Certificate, SealedHeader, Vote, block_id_of
 from ledger.codec import encode
 from ledger.crypto import PrivateKey, is_valid_signature
-from ledger.errors import InvalidBlock, InvalidVote, UnknownParent
+from ledger.errors import InvalidBlock, InvalidVote, SignerUnavailable, UnknownParent
 from ledger.genesis import Genesis
 from ledger.state.record_index import Overlay, RecordsOnBranch
 from ledger.state.state import EMPTY_STATE, changed_entry_rows, state_changes
@@ -441,9 +442,16 @@ class Engine(KnownChain):
             return
         self._set_guard(self.guard.after_vote(head.link))
         digest = digest_of(self.chain_id, head.link)
-        self._own_votes = [Vote(*head.link.source, *head.link.target, key.key_id, key.sign(digest)) for key in own]
+        signed = []
+        for key in own:
+            # The guard has moved on, so a missed vote is like a lost one, and is never signed again.
+            with suppress(SignerUnavailable):
+                signed.append((Vote(*head.link.source, *head.link.target, key.key_id, key.sign(digest)), key))
+        if not signed:
+            return
+        self._own_votes = [vote for vote, _ in signed]
         self._sent_slot = self._timer_slot
-        for vote, key in zip(self._own_votes, own, strict=True):
+        for vote, key in signed:
             self.votes.add(vote, key.public_key)
             self.faults.add_vote(vote, key.public_key)
             self._output.send(vote)
@@ -483,7 +491,10 @@ class Engine(KnownChain):
             return False
         # A crash from here on leaves a slot that stays empty, never a second header for it (V3).
         self._set_guard(self.guard.after_seal(slot))
-        node = seal_block(parent, slot, key, builder, certificate)
+        try:
+            node = seal_block(parent, slot, key, builder, certificate)
+        except SignerUnavailable:
+            return False
         assert node.block is not None
         self._output.send(node.block)
         self._insert(node)

@@ -127,6 +127,9 @@ class PrivateKey:
         key_id: its 20-byte id.
     """
 
+    is_external = False
+    """Whether a device has the key. Its signatures then take time, are random, and may raise SignerUnavailable."""
+
     def __init__(self, key: ec.EllipticCurvePrivateKey) -> None:
         self._key = key
         self.public_key = key.public_key().public_bytes(
@@ -172,6 +175,10 @@ class PrivateKey:
         r, s = decode_dss_signature(self._key.sign(digest, _DETERMINISTIC))
         s = min(s, ORDER - s)
         return r.to_bytes(32) + s.to_bytes(32)
+
+    def derive_secret(self, digest: bytes) -> bytes:
+        """Return 64 bytes that nobody else knows and that never change, for the purpose that ``digest`` names."""
+        return self.sign(digest)
 
     def exchange(self, public_key: bytes) -> bytes:
         """Return the 32-byte secret that this key and another one have in common (ECDH).

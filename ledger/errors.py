@@ -244,6 +244,12 @@ class StoreFull(StoreError):
     code = "store-full"
 
 
+class SignerUnavailable(StoreError):
+    """The device that stores a key has not signed in time. Nothing was signed, and a later attempt may succeed."""
+
+    code = "signer-unavailable"
+
+
 class StoreVersion(StoreError):
     """The files are of a format version that this program does not read."""
 

@@ -16,7 +16,7 @@ from enum import IntEnum
 
 from ledger.codec import encode
 from ledger.crypto import PrivateKey, hash_of, is_valid_signature, key_id_of
-from ledger.errors import EncodingError, PeerError
+from ledger.errors import EncodingError, PeerError, SignerUnavailable
 from ledger.state_entries import KeyEntry
 from ledger.util.caches import drop_oldest
 from p2p import limits
@@ -156,12 +156,22 @@ class Handshake:
                 )
             self._check_hello(message)
             self._peer_hello = message
-            return encode_message(Proof(self._key.sign(self._digest(self._side))))
+            return None if self._key.is_external else self.make_proof()
         # [REJECT] The second message is a proof.
         if not isinstance(message, Proof):
             raise _peer_error("unexpected handshake message", "proof", expected="Proof", actual=type(message).__name__)
         self._check_proof(message, self._peer_hello)
         return None
+
+    def make_proof(self) -> bytes:
+        """Return the answer to the other side's hello. It changes nothing, so it may run in another thread.
+
+        ``receive`` leaves this to its caller if a device has the key. Raises PeerError if that does not sign.
+        """
+        try:
+            return encode_message(Proof(self._key.sign(self._digest(self._side))))
+        except SignerUnavailable:
+            raise PeerError("this node's key cannot sign at present", where="handshake") from None
 
     def _decode(self, frame: bytes) -> object:
         # [REJECT] Before authentication, only short messages of three types are decoded.

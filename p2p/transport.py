@@ -149,6 +149,7 @@ class Transport:
             check_url(url, allow_plaintext=config.allow_plaintext)
         self._config = config
         self.certificate = config.certificate
+        self._device_turn = asyncio.Lock()
         self._current_key = key if callable(key) else lambda: key
         self._key = self._current_key()
         self._chain_id = chain_id
@@ -501,6 +502,10 @@ class Transport:
                 await ws.send_bytes(handshake.start())
                 while handshake.peer is None:
                     answer = handshake.receive(await receive_frame(ws))
+                    if answer is None and handshake.peer is None:
+                        # Anyone can cause this signature, so it must delay neither the loop nor votes and blocks.
+                        async with self._device_turn:
+                            answer = await asyncio.to_thread(handshake.make_proof)
                     if answer is not None:
                         await ws.send_bytes(answer)
                 if reader is not None:

@@ -33,7 +33,10 @@ class Passphrases:
         """Forget what this process knows, and configure these passphrases."""
         passphrases._process.known.clear()
         for variable, text in ((KEYS, keys), (GOVERNANCE, governance)):
+            # Also if it is then deleted, so that whatever a command sets is undone.
             self._monkeypatch.setenv(variable, str(self.file(text)) if text else "")
+            if not text:
+                self._monkeypatch.delenv(variable)
 
     def run(self, *words):
         return CliRunner().invoke(ledgerctl.app, list(map(str, words)))

@@ -265,6 +265,23 @@ tests:
           - labels: '{alertname="LedgerAllowanceNearlyUsed", instance="ill"}'
             value: 1
 
+  # LedgerHardwareKeyFailing: a token that stays away; one missed signature is no fault
+  - interval: 30s
+    input_series:
+      - series: 'ledgerd_hardware_key_up{job="ledgerd",instance="ill",key="pkcs11:object=node"}'
+        values: "1 1 0x20"
+      - series: 'ledgerd_hardware_key_missed_total{job="ledgerd",instance="well",key="pkcs11:object=node"}'
+        values: "0 0 1x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - labels: '{alertname="LedgerHardwareKeyFailing", instance="ill"}'
+            value: 1
+
   # LedgerCertificateExpires: two weeks before the end; a certificate for one day is not due with 20 hours left
   - interval: 1m
     input_series:

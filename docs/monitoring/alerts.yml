@@ -82,6 +82,16 @@ groups:
           description: "Run ledgerctl evidence to identify the key. If it is yours, stop the second process or restored copy that is using it. See docs/operate/runbook.md, A producer is proven faulty."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-producer-is-proven-faulty"
 
+      - alert: LedgerHardwareKeyFailing
+        expr: ledgerd_hardware_key_up == 0 or increase(ledgerd_hardware_key_missed_total[1m]) > 0
+        for: 2m # a single late signature costs one slot, and needs nobody
+        labels:
+          severity: page
+        annotations:
+          summary: "The hardware token of {{ $labels.instance }} is missing, failing or too slow"
+          description: "The log gives the reason. Signing resumes automatically, and no acknowledged calls are lost. See docs/operate/runbook.md, A hardware token does not sign."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-hardware-token-does-not-sign"
+
       - alert: LedgerDiskFull
         expr: ledgerd_disk_full == 1
         labels:

@@ -28,6 +28,9 @@ def examine_keys(directory: Path) -> Iterator[Finding]:
         return
     files = [*inventory.files, *inventory.governance, *inventory.outside]
     plain = [str(file.path).removeprefix(f"{directory}/") for file in files if file.is_plain]
+    if not files:
+        yield good("keys", str(directory), "no keys or secrets were found")
+        return
     if not plain:
         yield good("keys", str(directory), f"{format_count(len(files), 'file')} with keys and secrets, all encrypted")
         return

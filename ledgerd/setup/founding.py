@@ -30,6 +30,8 @@ from ledger.readable_json import from_readable, to_readable
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.keys.protected_files import plain_contents
+from ledgerd.base.runtime.keys.token_key import open_token_key
+from ledgerd.base.runtime.keys.token_uri import is_token_uri
 
 DEFAULT_PARAMETERS: Final = Parameters(
     slot_ms=1_000,
@@ -120,6 +122,8 @@ def parse_public_key(text: str, *, where: str) -> bytes:
 
     A private PEM key is accepted too, but should not leave its machine. Raises ConfigError.
     """
+    if is_token_uri(text):
+        return open_token_key(text).public_key
     if not _is_key_hex(text):
         try:
             data = Path(text).expanduser().read_bytes()

@@ -15,6 +15,7 @@ from unittest.mock import MagicMock
 from prometheus_client.core import Metric
 
 from ledgerd.base.http.server_tls import CertificateMetrics
+from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.carrier.accounts import metrics as settlement
 from ledgerd.carrier.alarms.service.views import alarm_metric
 from ledgerd.carrier.app import status
@@ -37,7 +38,11 @@ class Placeholder(MagicMock):
 def collect_families() -> dict[str, list[Metric]]:
     """Return the metrics of each program."""
     return {
-        "node": [*_with_placeholders(node.Metrics).registry.collect(), *CertificateMetrics([]).collect()],
+        "node": [
+            *_with_placeholders(node.Metrics).registry.collect(),
+            *CertificateMetrics([]).collect(),
+            *TokenMetrics().collect(),
+        ],
         "agent": list(_with_placeholders(agent.Metrics).collect()),
         "settlement": list(_with_placeholders(settlement.SettlementMetrics).collect()),
         "service": [

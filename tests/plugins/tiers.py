@@ -62,6 +62,10 @@ CI_TESTS = (
     "tests/integration/service/test_whole_way.py::test_every_call_of_a_history_is_signed_for_once",
     "tests/integration/carrier/statements/test_every_amount.py",
     "tests/integration/carrier/books/service/test_books.py",
+    # Passphrases, tokens and TLS.
+    "tests/integration/keys/test_protected_carrier.py",
+    "tests/integration/keys/test_protected_members.py",
+    "tests/integration/keys/test_tls.py",
     # Audits.
     "tests/integration/audit/test_verify_node.py",
     "tests/integration/carrier/audit/test_audited_balances.py",

@@ -25,6 +25,8 @@ from ledger.storage.durable_files import locked, replace_file
 from ledgerd.base.runtime.keys import envelope
 from ledgerd.base.runtime.keys.envelope import Lock
 from ledgerd.base.runtime.keys.protected_files import lock_for, plain_contents, unlock
+from ledgerd.base.runtime.keys.token_key import TokenKey, open_token_key
+from ledgerd.base.runtime.keys.token_uri import is_token_uri
 
 ROLES: Final = {
     "cdr": "submit CDRs and call records, which the node or agent signs",
@@ -75,7 +77,9 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 
 def read_key(path: Path, *, is_dev: bool) -> PrivateKey:
-    """Read a private key from a PEM file. Raises ConfigError naming the file, with a hint."""
+    """Read a private key from a PEM file, or open that of a ``pkcs11:`` URI. Raises ConfigError, with a hint."""
+    if is_token_uri(path):
+        return open_token_key(str(path))
     data = read_private_file(path, "private key", "Create a key with: ledgerctl keygen " + str(path))
     if DEVELOPMENT_MARK in data and not is_dev:
         raise ConfigError(
@@ -90,6 +94,18 @@ def write_key(path: Path, key: PrivateKey, *, comment: str = "", lock: Lock | No
     """Write a private key to a new file that only its owner can read. Raises ConfigError if the file exists."""
     head = f"# {comment}\n".encode() if comment else b""
     write_private(path, stored_keys(path, head + key.to_pem(), lock))
+
+
+def key_for_process(key: PrivateKey) -> bytes:
+    """Return what a child process needs to sign with a key. It must only be sent over a socket, and never stored."""
+    return key.to_reference() if isinstance(key, TokenKey) else key.to_pem()
+
+
+def key_from_process(data: bytes) -> PrivateKey:
+    """Return the key for a result of ``key_for_process``."""
+    return (
+        PrivateKey.from_pem(data, where="the node key") if data.startswith(b"-----") else TokenKey.from_reference(data)
+    )
 
 
 def write_secret(path: Path, secret: bytes, *, lock: Lock | None = None) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.storage.durable_files import locked, read_json_file, store_file
 from ledgerd.base.http.certificates import ServerCertificate, read_certificate
 from ledgerd.base.http.server_tls import context_with
@@ -30,7 +30,7 @@ SERVER_NAME: Final = "link.ledgerd.invalid"
 
 def _has_links(carrier: Carrier) -> bool:
     try:
-        workers = read_json_file(carrier.workers, dict[str, object], ConfigError("the file is damaged"))
+        workers = read_json_file(carrier.workers, dict[str, object], StoreDamaged("the file is damaged"))
     except LedgerError:
         # The file may be restored, and its workers then need the key.
         return True

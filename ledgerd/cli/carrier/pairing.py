@@ -16,6 +16,7 @@ from ledger.genesis import chain_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.invitations.messages import Offer
 from ledgerd.carrier.trunks.trunks_file import direction_warnings, write_trunks
@@ -113,7 +114,7 @@ def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None
         for warning in direction_warnings(partner, trunks):
             typer.echo(escape_unprintable(warning), err=True)
     key = key or chain.carrier.govern_key
-    if not key.exists():
+    if not is_token_uri(key) and not key.exists():
         typer.echo(
             "Partners cannot send you offers until you open your mailbox, which requires the governance "
             f"key:\n  ledgerctl agreement mailbox --chain {chain.name} --governance-key FILE"

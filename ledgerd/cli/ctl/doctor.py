@@ -48,6 +48,12 @@ def doctor(
     home: Home = None,
     chain: Annotated[str, typer.Option(metavar="NAME", help="Check only this chain, and show every result.")] = "",
     token_file: Annotated[str, typer.Option(help="File containing a token, for addresses that require one.")] = "",
+    keys: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="DIR", help="Also list the unencrypted keys in the directory of a separate node or agent."
+        ),
+    ] = None,
 ) -> None:
     """Diagnose problems with nodes and agents, and suggest fixes.
 
@@ -68,6 +74,10 @@ def doctor(
             answers = gather(addresses, genesis=trusted, timeout_s=timeout)
         findings = [_explain_untrusted_certificate(one) for one in examine(answers)]
         findings += _examine_certificates(addresses)
+    if keys is not None:
+        from ledgerd.doctor.key_findings import examine_keys
+
+        findings += examine_keys(keys.absolute())
     level = worst_level(findings)
     shown = [finding for finding in findings if not quiet or finding.level is not Level.OK]
     if as_json:

@@ -17,6 +17,8 @@ from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.base.runtime.keyfile import new_secret, stored_keys, write_key, write_private, write_secret
 from ledgerd.base.runtime.keys.envelope import Lock
 from ledgerd.base.runtime.keys.protected_files import choose_lock, lock_for, source_for
+from ledgerd.base.runtime.keys.token_key import open_token_key
+from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import Json, warn_unused_options
 from ledgerd.cli.common.output import print_facts, write_new_file
@@ -35,7 +37,9 @@ OldKey = Annotated[str, typer.Argument(help="The old key: a key file, or its ID 
 
 
 def keygen(
-    file: Annotated[Path, typer.Argument(help="File to create.")],
+    file: Annotated[
+        Path, typer.Argument(help="File to create, or the pkcs11: URI of a key to create in a hardware token.")
+    ],
     secret: Annotated[bool, typer.Option("--secret", help="Generate a member secret instead of a key pair.")] = False,
     log: Annotated[
         bool, typer.Option("--log", help="Generate an Ed25519 key for the node's checkpoint_key option.")
@@ -57,6 +61,12 @@ def keygen(
 
     Example: ledgerctl keygen node.pem
     """
+    if is_token_uri(file):
+        if secret or log or encrypt or passphrase_file:
+            raise ConfigError("--secret, --log and the options for a passphrase cannot be used with a pkcs11: URI")
+        key: PrivateKey = open_token_key(str(file), create=True)
+        print_facts({"key_id": key.key_id.hex(), "public_key": key.public_key.hex()}, as_json=as_json)
+        return
     source_for(file).use_file(passphrase_file)
     lock = lock_for(file) or (choose_lock(file) if encrypt or passphrase_file else None)
     if secret:
@@ -99,7 +109,8 @@ def _create_transparency_log_key(file: Path, genesis: Path | None, lock: Lock | 
 
 @key_app.command("show")
 def show_key(
-    file: Annotated[str, typer.Argument(help="Key file: PEM, or hex as in a .pub file.")], as_json: Json = False
+    file: Annotated[str, typer.Argument(help="Key file (PEM, or hex as in a .pub file), or a pkcs11: URI.")],
+    as_json: Json = False,
 ) -> None:
     """Show a key file's public key and key ID."""
     public_key = parse_public_key(file, where=file)

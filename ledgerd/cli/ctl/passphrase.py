@@ -141,7 +141,7 @@ def _change_directory(directory: Path, new: bytes | None, new_file: Path | None,
     if not remove:
         chosen = _choose_new(new, KEYS, directory)
         is_same = current is not None and current.passphrase == chosen
-        lock = current if is_same else Lock.with_new_salt(chosen)
+        lock = current if current is not None and is_same else Lock.with_new_salt(chosen)
         governance = next((choose_lock(file.path) for file in inventory.governance if file.is_plain), None)
         check_locks(directory, lock, governance, new_file or KEYS.file)
         if any(not file.is_plain and envelope.decrypt(file.data, chosen) for file in inventory.governance):

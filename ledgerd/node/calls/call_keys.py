@@ -76,8 +76,8 @@ class CallKeys:
         if latest is not None and not _is_ahead(latest, now_ms):
             after_ms = max(after_ms, latest.from_ms)
         from_ms = max(now_ms, after_ms + 1)
-        self._signer = node_key
         card = self._make_card(node_key, private.public_key, from_ms, from_ms + REPLACE_MS + OVERLAP_MS)
+        self._signer = node_key
         self._latest = self._keys[private.key_id] = _OwnKey(private, card)
         return card
 

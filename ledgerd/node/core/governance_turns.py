@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from consensus.engine import Engine
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, SignerUnavailable
 from ledger.genesis import Role
 from ledger.state.decision import SignedDecision
 from ledger.state.governance_payloads import Evidence
@@ -95,7 +95,12 @@ async def submit_due_transactions(
             await poll_until(has_candidates, slot_ms / 1000)
         elapsed_ms = (clock() - engine.genesis.genesis_time_ms) % slot_ms
         await asyncio.sleep((slot_ms - elapsed_ms) / 1000)
-        for raw in due():
+        try:
+            transactions = list(due())
+        except SignerUnavailable as error:
+            log.warning(failed, error=error.sentence())
+            continue
+        for raw in transactions:
             try:
                 await submit(raw)
             except LedgerError as error:

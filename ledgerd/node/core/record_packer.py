@@ -14,7 +14,14 @@ from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.emergency_priority import URGENT_RECORDS_MAX, is_urgent_record
 from ledger.errors import LedgerError
-from ledger.transaction import ITEMS_MAX, LIFETIME_MS_MAX, TRANSACTION_BYTES_MAX, make_transaction, tx_id_of
+from ledger.transaction import (
+    ITEMS_MAX,
+    LIFETIME_MS_MAX,
+    TRANSACTION_BYTES_MAX,
+    Transaction,
+    make_transaction,
+    tx_id_of,
+)
 
 PACK_DELAY_MS = 50
 """Records that arrive within this time share a transaction."""
@@ -84,7 +91,7 @@ class _Batch:
         self.size += len(item) + 5
         return future
 
-    def report_result(self, tx_id: bytes, done: asyncio.Future[bool]) -> None:
+    def report_result(self, tx_id: bytes, done: asyncio.Future[bool] | asyncio.Future[Transaction]) -> None:
         """Report the result of the transaction to all submitters."""
         error = asyncio.CancelledError() if done.cancelled() else done.exception()
         for index, future in enumerate(self.waiting):
@@ -118,6 +125,8 @@ class RecordPacker:
         self._batch = _Batch()
         self._urgent = _Batch()
         self._timer: asyncio.TimerHandle | None = None
+        self._signing = 0
+        """The number of transactions that wait for a hardware token."""
 
     def add(self, encoded_record: bytes) -> asyncio.Future[RecordRef]:
         """Add an encoded record; return a future for its reference, which is done when the record is on disk."""
@@ -131,8 +140,15 @@ class RecordPacker:
             self.flush()
         future = self._batch.add(encoded_record)
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(PACK_DELAY_MS / 1000, self.flush)
+            self._timer = asyncio.get_running_loop().call_later(PACK_DELAY_MS / 1000, self._flush_unless_signing)
         return future
+
+    def _flush_unless_signing(self) -> None:
+        """Let the batch grow while a token is busy, so that a slow one gets fewer transactions and no queue."""
+        if self._signing:
+            self._timer = asyncio.get_running_loop().call_later(PACK_DELAY_MS / 1000, self._flush_unless_signing)
+        else:
+            self.flush()
 
     def _add_urgent(self, item: bytes) -> asyncio.Future[RecordRef]:
         """Add the record of an emergency call. Such records share a transaction if they are submitted together."""
@@ -160,7 +176,8 @@ class RecordPacker:
         if not batch.items:
             return
         now_ms = self._now_ms()
-        transaction = make_transaction(
+        sign = partial(
+            make_transaction,
             batch.items,
             key=self._key,
             member_id=self._member_id,
@@ -168,5 +185,20 @@ class RecordPacker:
             created_ms=now_ms,
             expires_ms=now_ms + LIFETIME_MS,
         )
+        if self._key.is_external:
+            self._signing += 1
+            signing = asyncio.get_running_loop().run_in_executor(None, sign)
+            signing.add_done_callback(partial(self._submit_when_signed, batch))
+        else:
+            self._submit_signed(batch, sign())
+
+    def _submit_when_signed(self, batch: _Batch, signing: asyncio.Future[Transaction]) -> None:
+        self._signing -= 1
+        if signing.cancelled() or signing.exception() is not None:
+            batch.report_result(b"", signing)
+        else:
+            self._submit_signed(batch, signing.result())
+
+    def _submit_signed(self, batch: _Batch, transaction: Transaction) -> None:
         tx_id = tx_id_of(transaction.envelope)
         self._submit(encode(transaction)).add_done_callback(partial(batch.report_result, tx_id))

@@ -40,6 +40,8 @@ from ledgerd.base.runtime.keyfile import (
 )
 from ledgerd.base.runtime.keys.passphrases import KEYS
 from ledgerd.base.runtime.keys.protected_files import unlock_for_service
+from ledgerd.base.runtime.keys.token_key import ask_for_pins
+from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.base.runtime.threads import run_in_thread
@@ -87,6 +89,7 @@ def run_agent(config: AgentConfig, reread: Callable[[], AgentConfig], read_expor
     reread: reads the configuration again, after SIGHUP.
     """
     KEYS.use_file(config.passphrase_file)
+    ask_for_pins(secret_paths(config))
     unlock_for_service(secret_paths(config))
     return run_main(_serve(config, ConfigReloader(config, reread), read_export))
 
@@ -208,6 +211,7 @@ async def serving_agent(
     trunks = None if partners is None else TrunkAssignments(agent, settings.member_id, partners, links)
     app = AgentHttpApiWithQueries(agent, tokens.value, watches.watches, trunks)
     app.add_metrics(CertificateMetrics([tls.server]))
+    app.add_metrics(TokenMetrics())
     server = HttpServer(app)
     tasks = [run_in_background(watch_file(tokens, "tokens of proxies", app.set_tokens))]
     try:

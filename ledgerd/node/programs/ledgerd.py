@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from aiohttp import web
 
+from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
 from ledger.storage.leveldb import LevelStore
@@ -48,6 +49,8 @@ from ledgerd.base.runtime.keyfile import (
 )
 from ledgerd.base.runtime.keys.passphrases import KEYS
 from ledgerd.base.runtime.keys.protected_files import unlock_for_service
+from ledgerd.base.runtime.keys.token_key import TokenKey, ask_for_pins
+from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.base.runtime.listeners import stop_listening
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.node_counters import measure_loop_lag
@@ -58,6 +61,7 @@ from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
 from ledgerd.intake.config.energy_options import parse_energy_profile
 from ledgerd.intake.config.options import NO_ENDPOINT, Address, NodeConfig, secret_paths
 from ledgerd.intake.config.reloading import ConfigReloader, watch_file
+from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import CONTEXT, ApiParts
@@ -158,6 +162,7 @@ def run_node(
     reread: reads the configuration again, after SIGHUP.
     """
     KEYS.use_file(config.passphrase_file)
+    ask_for_pins(secret_paths(config))
     unlock_for_service(secret_paths(config))
     token, asked = "", config
     if config.dev:
@@ -280,10 +285,10 @@ async def running_node(
     serve = serve or _with_api_tls(tls.api)
     if config.key is None:
         raise ConfigError("a node key is required", where="--key", hint="Create one with: ledgerctl keygen FILE")
-    key = read_key(config.key, is_dev=config.dev)
-    next_key = read_key(config.next_key, is_dev=config.dev) if config.next_key else None
-    submit_key = read_key(config.submit_key, is_dev=config.dev) if config.submit_key else None
     secret = read_secret(config.member_secret) if config.member_secret else None
+    key = _read_node_key(config.key, secret, is_dev=config.dev)
+    next_key = _read_node_key(config.next_key, secret, is_dev=config.dev) if config.next_key else None
+    submit_key = read_key(config.submit_key, is_dev=config.dev) if config.submit_key else None
     tokens = ReloadableFile(config.tokens, read_tokens) if config.tokens else None
     async with AsyncExitStack() as stack:
         make_private_directory(config.data)
@@ -329,6 +334,14 @@ async def running_node(
         agent, agent_listen = await _start_agent(stack, config, node, vault, access, start_agent, extensions)
         save_spool_path(config.data, config.agent_spool)
         yield RunningNode(node, api, listen, apply_config, index_damage, public_api, calls, agent, agent_listen)
+
+
+def _read_node_key(path: Path, member_secret: bytes | None, *, is_dev: bool) -> PrivateKey:
+    key = read_key(path, is_dev=is_dev)
+    if isinstance(key, TokenKey) and member_secret is not None:
+        # Saved registrations and call patterns need a secret that survives a restart.
+        key.secret_seed = derive_key(member_secret, "token-key")
+    return key
 
 
 def _maintain_vault(stack: AsyncExitStack, config: NodeConfig, node: Node, vault: Vault) -> None:
@@ -618,6 +631,7 @@ async def _serve_api(
 ) -> tuple[Address, Address | None]:
     """Serve the API and the public API; return their addresses."""
     app[CONTEXT].metrics.registry.register(CertificateMetrics([tls.peers, tls.api.server]))
+    app[CONTEXT].metrics.registry.register(TokenMetrics())
     api = await serve(stack, app, config.api, "--api")
     if config.public_api is None:
         return api, None

@@ -11,13 +11,13 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import ssl
 import time
 from contextlib import AsyncExitStack
 from typing import Any, Final
 
-from ledger.crypto import PrivateKey
 from ledgerd.base.http.http_server import HttpServer, listen_errors
-from ledgerd.base.runtime.keyfile import ReloadableFile, read_tokens
+from ledgerd.base.runtime.keyfile import ReloadableFile, key_from_process, read_tokens
 from ledgerd.base.runtime.keys import passphrases
 from ledgerd.base.runtime.logs import run_in_background, set_up_logs
 from ledgerd.base.runtime.python_process import run_main
@@ -67,13 +67,13 @@ class CallProcess:
     def start(self, chain_id: bytes, key: bytes, options: CallOptions, known_passphrases: list[bytes]) -> None:
         """Create the call service, which then receives updates from the node. ``serve`` opens it to proxies.
 
-        key: the node key as PEM. known_passphrases: those of the STIR key and the TLS key.
+        key: the node key, from ``key_for_process``. known_passphrases: those of the STIR key and the TLS key.
         """
         passphrases.remember(*known_passphrases)
         passphrases.stop_prompting()
         self.set_log_options(options.log_level, options.log_format)
         self._options = options
-        service = self._service = CallService(chain_id, PrivateKey.from_pem(key, where="the node key"), self.node)
+        service = self._service = CallService(chain_id, key_from_process(key), self.node)
         messenger = service.messenger
         service.view.connections = DirectConnections(
             messenger.make_connection_proof, messenger.verify_connection_proof, messenger.receive
@@ -145,9 +145,9 @@ class CallServer(HttpServer):
         self._endpoints = endpoints
         self._sampling: asyncio.Task[None] | None = None
 
-    async def start(self, host: str, port: int) -> int:
+    async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
         """Listen for proxies, and start measuring delays; return the port."""
-        port = await super().start(host, port)
+        port = await super().start(host, port, tls)
         if self._server is not None:
             self._endpoints.proxies.set_listening_sockets(self._server.sockets)
         self._sampling = run_in_background(self._measure_event_loop_delay())

@@ -15,6 +15,7 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.http.errors import ServiceDown
+from ledgerd.base.runtime.keyfile import key_for_process
 from ledgerd.base.runtime.keys.passphrases import known_passphrases
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.process_channel import start_with_socket
@@ -66,7 +67,11 @@ class CallSupervisor:
             if self._is_closed:
                 remote.close()
             remote.notify(
-                CallProcess.start, self._chain_id, self._client.node_key.to_pem(), self._options, known_passphrases()
+                CallProcess.start,
+                self._chain_id,
+                key_for_process(self._client.node_key),
+                self._options,
+                known_passphrases(),
             )
             self._client.connect(remote)
             async with asyncio.timeout(START_S):

@@ -33,6 +33,7 @@ from ledgerd.base.runtime.keyfile import (
 )
 from ledgerd.base.runtime.keys.envelope import Lock
 from ledgerd.base.runtime.keys.protected_files import is_encrypted_file, unlock
+from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, Chain
 from ledgerd.carrier.service.chain_settings import node_config, read_links, read_platform, settlement_options
@@ -213,7 +214,8 @@ def _write_govern_key(carrier: Carrier, state: State, file: Path | None) -> None
         if key.public_key not in public_keys:
             raise ConfigError(f"this is not a governance key of {carrier.name}", where=str(file))
         # As it is, with its own passphrase if it has one.
-        replace_file(carrier.govern_key, file.read_bytes())
+        if not is_token_uri(file):
+            replace_file(carrier.govern_key, file.read_bytes())
         public_keys = [key.public_key]
     if not public_keys:
         raise ConfigError(f"{carrier.name} has no active governance key")

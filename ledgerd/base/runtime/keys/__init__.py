@@ -1,1 +1,1 @@
-"""Protects private keys and secrets with a passphrase. Programs read and write them through ``keyfile``."""
+"""Protects private keys and secrets with a passphrase or a hardware token. Programs use them through ``keyfile``."""

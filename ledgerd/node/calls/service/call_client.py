@@ -14,6 +14,7 @@ from typing import Any, Concatenate, Final, ParamSpec, TypeVar, overload
 from ledger.crypto import PrivateKey
 from ledger.state.state import EMPTY_STATE, changed_entry_rows, state_changes
 from ledgerd.base.http.errors import ServiceDown
+from ledgerd.base.runtime.keyfile import key_for_process
 from ledgerd.base.runtime.ticks import repeat
 from ledgerd.node.calls.service.call_messenger import PAUSE_S
 from ledgerd.node.calls.service.call_results import CallFigures
@@ -88,7 +89,7 @@ class CallClient:
         state, key, rows = self._driver.engine.head.chain.state, self._identity.connection_key, []
         if state is not self._state:
             rows = changed_entry_rows(state_changes(self._state, state, UPDATED_KINDS))
-        pem = b"" if key.key_id == self._key_id else key.to_pem()
+        pem = b"" if key.key_id == self._key_id else key_for_process(key)
         self._state, self._key_id = state, key.key_id
         self._changes, self._member_id = self._driver.changes, self._identity.member_id
         self._behind_blocks = self._driver.sync.status().behind_blocks

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from random import shuffle
@@ -17,7 +18,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.errors import EncodingError, FieldError, LedgerError
+from ledger.errors import EncodingError, FieldError, LedgerError, SignerUnavailable
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.ticks import repeat
 from ledgerd.node.calls.call_keys import CallKeys, is_after_restart
@@ -199,7 +200,10 @@ class CallMessenger:
         known = self._notices.find(member_id, name)
         from_ms = time_ms if known is None else max(time_ms, known.from_ms + 1)
         unsigned = Notice(key.key_id, name, from_ms, max(until_ms, from_ms), raw, bytes(64))
-        notice = replace(unsigned, signature=key.sign(notice_digest(self._chain_id, unsigned)))
+        try:
+            notice = replace(unsigned, signature=key.sign(notice_digest(self._chain_id, unsigned)))
+        except SignerUnavailable:
+            return False
         if not member_id or not self._notices.publish(notice, member_id):
             return False
         self._forward_notices([notice])
@@ -347,10 +351,16 @@ class CallMessenger:
             return
         if self._keys.card is not None and self._keys.card.key_id != key.key_id:
             # The node key was rotated: others must not wait for messages of the earlier one.
-            final = self._keys.revocation_certificate(now_ms=time_ms)
-            self._send_call_key_certificates([final] if final is not None else [])
+            # The token with the earlier key may be gone for good.
+            with suppress(SignerUnavailable):
+                final = self._keys.revocation_certificate(now_ms=time_ms)
+                self._send_call_key_certificates([final] if final is not None else [])
         # Others may have a card from before a restart that is later than this clock.
-        card = self._keys.renew(key, now_ms=time_ms, after_ms=known.from_ms if known is not None else 0)
+        try:
+            card = self._keys.renew(key, now_ms=time_ms, after_ms=known.from_ms if known is not None else 0)
+        except SignerUnavailable:
+            # The next tick tries again.
+            return
         self._cards.add(card, member_id)
         self._send_call_key_certificates([card])
 

@@ -136,8 +136,7 @@ class CallService:
             from ledgerd.node.calls.service.stir_setup import set_up_stir_service
 
             calls.signatures = await set_up_stir_service(stack, options, calls.serves)
-        # Nobody else knows this signature, and it is the same after each start.
-        secret = self.view.key.sign(hash_of("usual", self.view.chain_id))
+        secret = self.view.key.derive_secret(hash_of("usual", self.view.chain_id))
         file = RegistrationFile(data, secret)
         await file.load(users.registrations)
         saving = [run_in_background(file.keep_saving(users.registrations))]

@@ -12,6 +12,7 @@ from ledger.errors import LedgerError
 from ledger.state.state import EMPTY_STATE, changes_from_rows
 from ledger.state_entries import KeyEntry
 from ledgerd.base.runtime.clock import steady_ms
+from ledgerd.base.runtime.keyfile import key_from_process
 from ledgerd.node.calls.alarms import Alarm, AlarmHistory
 from ledgerd.node.calls.service.call_results import CallFigures
 from ledgerd.node.calls.service.direct_connections import DirectConnections
@@ -103,7 +104,7 @@ class NodeView:
     ) -> None:
         """Apply changes of the chain's state and of the node.
 
-        rows: changed rows of the state. key: the new node key as PEM; empty if it has not changed.
+        rows: changed rows of the state. key: the new node key, from ``key_for_process``; empty if it has not changed.
         """
         time_ms = steady_ms()
         if time_ms - self._updated_ms > PAUSE_MS:
@@ -111,7 +112,7 @@ class NodeView:
         self._updated_ms = time_ms
         self.member_id, self._behind_blocks = member_id, behind_blocks
         if key:
-            self.key = PrivateKey.from_pem(key, where="the node key")
+            self.key = key_from_process(key)
         if rows:
             self.state = self.state.changed(changes_from_rows(rows))
 

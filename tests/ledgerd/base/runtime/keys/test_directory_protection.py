@@ -169,10 +169,6 @@ KEY_HANDLERS = {
     "carrier/audit/shared/letters.py": "encrypted with the member secret",
     "client/own_number_keys.py": "a customer's key",
     "cli/ctl/number_certificates.py": "a customer's key",
-    "node/service/call_supervisor.py": "sent over a socket",
-    "node/service/call_process.py": "sent over a socket",
-    "node/calls/service/call_client.py": "sent over a socket",
-    "node/calls/service/node_view.py": "sent over a socket",
 }
 GATEWAYS = {"read_private_file", "stored_keys", "stored_secret", "tls_password", "plain_contents"}
 
