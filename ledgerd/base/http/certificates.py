@@ -8,9 +8,8 @@ from __future__ import annotations
 import ssl
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -18,6 +17,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.keyfile import read_private_file, read_small_file, tls_password
 from ledgerd.client.connection_errors import describe_certificate
+
+if TYPE_CHECKING:
+    # Imported late at run time, because a node or agent without TLS does not need it.
+    from cryptography import x509
 
 
 class ServerCertificate(NamedTuple):
@@ -45,6 +48,8 @@ class ServerCertificate(NamedTuple):
 
 def read_certificate(file: Path, key_file: Path) -> ServerCertificate:
     """Read a certificate and its private key from PEM files. Raises ConfigError naming the invalid file."""
+    from cryptography import x509
+
     try:
         first = x509.load_pem_x509_certificates(read_small_file(file, "certificate"))[0]
     except ValueError:
