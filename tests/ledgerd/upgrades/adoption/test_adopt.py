@@ -25,6 +25,8 @@ from ledgerd.setup.cluster import make_cluster
 from ledgerd.upgrades.adoption import adopt as adoption
 from ledgerd.upgrades.adoption.old_installation import read_installation
 from tests.ledgerd.intake.vault.vault_kit import entry, private_part
+from tests.passphrase_kit import contents_of, find_secrets, phrases, raw_secrets  # noqa: F401
+from tests.tls_kit import write_certificate
 
 
 class Separate:
@@ -177,3 +179,18 @@ def test_the_old_files_cannot_be_run_or_adopted_again(old, tmp_path):
     key.with_name("node.pem.adopted").rename(key)
     with pytest.raises(ConfigError, match="already moved"):
         old.adopt(tmp_path / "second")
+
+
+def test_encrypted_keys_and_tls_are_kept(old, phrases, tmp_path):  # noqa: F811
+    secrets = raw_secrets(old.node.home)
+    pair = write_certificate(tmp_path, file="api")
+    prepend(old.node.config, f'api_tls_certificate = "{pair.certificate}"\napi_tls_key = "{pair.key}"')
+    phrases.give("first", "governance")
+    phrases.output("passphrase", old.node.home)
+
+    chain = old.adopt().chain
+
+    assert find_secrets(secrets, contents_of(old.home).values()) == set()
+    assert (old.home / "passphrase-check").exists()
+    assert read_secret(chain.carrier.secret) == secrets[str(old.node.home / "secret")]
+    assert chain.carrier.api_tls_files == (pair.certificate, pair.key)
