@@ -265,6 +265,44 @@ tests:
           - labels: '{alertname="LedgerAllowanceNearlyUsed", instance="ill"}'
             value: 1
 
+  # LedgerHardwareKeyFailing: a token that stays away; one missed signature is no fault
+  - interval: 30s
+    input_series:
+      - series: 'ledgerd_hardware_key_up{job="ledgerd",instance="ill",key="pkcs11:object=node"}'
+        values: "1 1 0x20"
+      - series: 'ledgerd_hardware_key_missed_total{job="ledgerd",instance="well",key="pkcs11:object=node"}'
+        values: "0 0 1x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - labels: '{alertname="LedgerHardwareKeyFailing", instance="ill"}'
+            value: 1
+
+  # LedgerCertificateExpires: two weeks before the end; a certificate for one day is not due with 20 hours left
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_certificate_remaining_seconds{job="ledgerd",instance="ill",option="api_tls_certificate"}'
+        values: "1210200-60x30"
+      - series: 'ledgerd_certificate_lifetime_seconds{job="ledgerd",instance="ill",option="api_tls_certificate"}'
+        values: "7776000x30"
+      - series: 'ledgerd_certificate_remaining_seconds{job="ledgerd",instance="well",option="api_tls_certificate"}'
+        values: "72000-60x30"
+      - series: 'ledgerd_certificate_lifetime_seconds{job="ledgerd",instance="well",option="api_tls_certificate"}'
+        values: "86400x30"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - labels: '{alertname="LedgerCertificateExpires", instance="ill"}'
+            value: 1
+
   # LedgerDiskRots: what peers have not replaced within an hour
   - interval: 1m
     input_series:

@@ -92,6 +92,16 @@ groups:
           description: "Run ledgerctl evidence to identify the key. If it is yours, stop the second process or restored copy that is using it. See docs/operate/runbook.md, A producer is proven faulty."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-producer-is-proven-faulty"
 
+      - alert: LedgerHardwareKeyFailing
+        expr: ledgerd_hardware_key_up == 0 or increase(ledgerd_hardware_key_missed_total[1m]) > 0
+        for: 2m # a single late signature costs one slot, and needs nobody
+        labels:
+          severity: page
+        annotations:
+          summary: "The hardware token of {{ $labels.instance }} is missing, failing or too slow"
+          description: "The log gives the reason. Signing resumes automatically, and no acknowledged calls are lost. See docs/operate/runbook.md, A hardware token does not sign."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-hardware-token-does-not-sign"
+
       - alert: LedgerDiskFull
         expr: ledgerd_disk_full == 1
         labels:
@@ -139,6 +149,17 @@ groups:
           summary: "The member running {{ $labels.instance }} has used over 80 % of its daily allowance for {{ $labels.part }}"
           description: "Once it runs out, records are queued until midnight UTC. If the traffic is genuine, propose a higher allowance; otherwise a submit key may have been stolen. See docs/operate/runbook.md, A member has used up its daily allowance."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-member-has-used-up-its-daily-allowance"
+
+      - alert: LedgerCertificateExpires
+        expr: >-
+          ledgerd_certificate_remaining_seconds < 14 * 86400
+          and ledgerd_certificate_remaining_seconds < ledgerd_certificate_lifetime_seconds / 4
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The {{ $labels.option }} of {{ $labels.instance }} expires soon, or has expired"
+          description: "Replace the certificate and its key, and send SIGHUP to the program. See docs/operate/runbook.md, Set-up that needs attention."
+          runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
 
       - alert: LedgerDiskRots
         expr: ledgerd_scrub_damaged > 0 or ledger_agent_vault_damaged > 0

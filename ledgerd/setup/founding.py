@@ -29,6 +29,9 @@ from ledger.genesis import (
 from ledger.readable_json import from_readable, to_readable
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.keys.protected_files import plain_contents
+from ledgerd.base.runtime.keys.token_key import open_token_key
+from ledgerd.base.runtime.keys.token_uri import is_token_uri
 
 DEFAULT_PARAMETERS: Final = Parameters(
     slot_ms=1_000,
@@ -119,6 +122,8 @@ def parse_public_key(text: str, *, where: str) -> bytes:
 
     A private PEM key is accepted too, but should not leave its machine. Raises ConfigError.
     """
+    if is_token_uri(text):
+        return open_token_key(text).public_key
     if not _is_key_hex(text):
         try:
             data = Path(text).expanduser().read_bytes()
@@ -130,6 +135,7 @@ def parse_public_key(text: str, *, where: str) -> bytes:
                 actual=text,
             ) from None
         if b"-----BEGIN" in data:
+            data = plain_contents(Path(text).expanduser(), data)
             return _public_key_from_pem(data[data.find(b"-----BEGIN") :], where=text)
         text = data.decode("ascii", "replace").strip()
     try:

@@ -216,6 +216,13 @@ class NodeConfig:
     """Port 0 selects a free port."""
     api: Address = option(Address("127.0.0.1", 8080), parse_address, "HOST:PORT of the API and the explorer.")
     """Port 0 selects a free port."""
+    api_tls_certificate: Path | None = option(
+        None, parse_path, "PEM certificate with which --api and --agent-listen serve HTTPS.", reloadable=True
+    )
+    """Intermediate certificates follow it in the file. See docs/operate/network.md, "TLS for the API"."""
+    api_tls_key: Path | None = option(
+        None, parse_path, "PEM file of that certificate's private key.", secret=True, reloadable=True
+    )
     public_api: Address | None = option(
         None, parse_address, "HOST:PORT of a restricted API that can be exposed to customers and the internet."
     )
@@ -239,6 +246,10 @@ class NodeConfig:
     """It must have the ``submit`` role."""
     member_secret: Path | None = option(None, parse_path, "File containing the member secret.", secret=True)
     """Used for call commitments and the vault."""
+    passphrase_file: Path | None = option(
+        None, parse_path, "File containing the passphrase of encrypted keys and secrets.", secret=True
+    )
+    """By default, a systemd credential or the terminal. See docs/operate/key-protection.md."""
     region: str = option("", parse_country_code, _REGION)
     """For calls in progress, it defaults to the country of your numbers if they are all in one country. See
     docs/operate/numbers.md.
@@ -384,9 +395,16 @@ class AgentConfig:
     """The configuration of an agent, the service that reads a SIP platform's CDRs and submits records to nodes."""
 
     listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT where proxies post their CDRs.")
-    """Port 0 selects a free port and prints it. Connections are not encrypted, so use a TLS proxy if the address is
-    reachable from other machines.
+    """Port 0 selects a free port and prints it. Set ``api_tls_certificate`` if the address is reachable from other
+    machines.
     """
+    api_tls_certificate: Path | None = option(
+        None, parse_path, "PEM certificate with which --listen serves HTTPS.", reloadable=True
+    )
+    """Intermediate certificates follow it in the file. See docs/operate/network.md, "TLS for the API"."""
+    api_tls_key: Path | None = option(
+        None, parse_path, "PEM file of that certificate's private key.", secret=True, reloadable=True
+    )
     spool: Path = option(
         Path("ledger-agent-spool"),
         parse_path,
@@ -438,6 +456,10 @@ class AgentConfig:
     """Required. It must have the ``submit`` role."""
     member_secret: Path | None = option(None, parse_path, "File containing the member secret.", secret=True)
     """Required."""
+    passphrase_file: Path | None = option(
+        None, parse_path, "File containing the passphrase of encrypted keys and secrets.", secret=True
+    )
+    """By default, a systemd credential or the terminal. See docs/operate/key-protection.md."""
     vault: Path | None = option(
         None, parse_path, "Directory in which private fields are stored.", default_text="vault in --spool", secret=True
     )
