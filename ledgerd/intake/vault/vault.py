@@ -50,7 +50,7 @@ from ledgerd.intake.vault.private_parts import GROUP_OF_FIELD, GROUPS, HASH_BYTE
 from ledgerd.intake.vault.record_lookup import RecordLookup
 from ledgerd.intake.vault.segments.reader import SegmentReader
 from ledgerd.intake.vault.segments.writer import RowPosition, SegmentWriter
-from ledgerd.intake.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
+from ledgerd.intake.vault.vault_files import ALL_MONTHS, PAGE_BYTES, MonthRange, VaultFiles, freeze
 
 __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
 
@@ -114,15 +114,19 @@ class Vault:
         erasure_reports: reports erasures to the chain.
     """
 
-    def __init__(self, directory: Path, secret: bytes, notify: Notify = lambda _: None) -> None:
+    def __init__(
+        self, directory: Path, secret: bytes, notify: Notify = lambda _: None, *, page_bytes: int = PAGE_BYTES
+    ) -> None:
         """Open or create the vault in ``directory``, and finish erasures that a crash interrupted.
 
         secret: the member's 32 bytes. notify: is called with a sentence before work that takes long. Raises ConfigError
         for another member's secret, StoreLocked if another process has the vault open, StoreVersion for another format,
         StoreDamaged or StoreError if a file cannot be read.
+
+        page_bytes: the page size of a new database. An existing one keeps its own.
         """
         self.directory = directory
-        self._files = VaultFiles(directory, secret, notify)
+        self._files = VaultFiles(directory, secret, notify, page_bytes)
         self._db, self._lock, self._translated = self._files.db, self._files.lock, self._files.converted_errors
         self.content_hash = self._files.names.content_hash
         self._sealing = AESGCM(derive_key(secret, "sealed"))

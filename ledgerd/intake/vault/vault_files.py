@@ -55,6 +55,8 @@ CACHE_KIB: Final = 8_000
 """Memory for the database. By default SQLite uses 2 MB, and would read a page for most rows of a large vault."""
 PAGE_BYTES: Final = 16_384
 """Page size of a new database. SQLite's default of 4,096 costs half as much again for private parts of a kilobyte."""
+SMALL_PAGE_BYTES: Final = 4_096
+"""Page size for a vault whose commits have few records. Each commit writes about seven pages, however small it is."""
 CHECKPOINT_BYTES: Final = 16 * 1024 * 1024
 """Size at which the write-ahead log is copied into the database. By default, nearly every large commit would do so."""
 RELEASED_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -84,7 +86,7 @@ class VaultFiles:
         copy_lock: lets one thread at a time copy the database file. It is taken before the other locks.
     """
 
-    def __init__(self, directory: Path, secret: bytes, notify: Notify) -> None:
+    def __init__(self, directory: Path, secret: bytes, notify: Notify, page_bytes: int = PAGE_BYTES) -> None:
         """Open the files in ``directory``, and create missing ones.
 
         secret: the member's 32 bytes. notify: is called with a sentence before work that takes long. Raises ConfigError
@@ -98,6 +100,7 @@ class VaultFiles:
         self.erasure_lock = threading.Lock()
         self._secret = secret
         self._notify = notify
+        self._new_page_bytes = page_bytes
         self._journal = ""
         self.is_copied = False
         self.copy_lock = threading.RLock()
@@ -132,8 +135,9 @@ class VaultFiles:
     def _release_free_pages(self) -> None:
         """Shrink the file by the space that transactions and legs took until they were final."""
         if not (self.is_copied or self.db.in_transaction) and self.db.execute("PRAGMA freelist_count").fetchone()[0]:
+            (page_bytes,) = self.db.execute("PRAGMA page_size").fetchone()
             # Unlike ``execute``, this runs the statement to its end. It does nothing in a file without ``auto_vacuum``.
-            self.db.executescript(f"PRAGMA incremental_vacuum({RELEASED_BYTES_MAX // PAGE_BYTES})")
+            self.db.executescript(f"PRAGMA incremental_vacuum({RELEASED_BYTES_MAX // page_bytes})")
 
     def pause(self) -> None:
         """Let other threads use the vault, between two transactions of long work. Needs ``lock``."""
@@ -283,7 +287,7 @@ class VaultFiles:
 
     def _configure_database(self) -> None:
         """Configure the database. The first statement takes the file lock, which is held until ``close``."""
-        self.db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
+        self.db.execute(f"PRAGMA page_size = {self._new_page_bytes}")
         self.db.execute("PRAGMA locking_mode = EXCLUSIVE")
         if not self.db.execute("PRAGMA page_count").fetchone()[0]:
             self.db.execute("PRAGMA auto_vacuum = INCREMENTAL")

@@ -91,6 +91,7 @@ async def _run_vault_writer(app: web.Application) -> AsyncIterator[None]:
     yield
     following.cancel()
     await asyncio.wait([following])
+    await context.ingest.close()
     await context.writer.close()
 
 

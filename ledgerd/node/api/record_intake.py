@@ -4,6 +4,7 @@ There are three steps: the private fields are written to the vault; the node sig
 ledger; the vault gets each record's position, and the transaction for ``record_follower``. Only then is the request
 confirmed. After a crash between the first two steps, the sender repeats the request, and the vault's row is replaced.
 After a crash between the last two, ``add_missing_positions`` adds the positions at the next start.
+Small requests take these steps together, see ``request_groups``.
 
 Source: docs/develop/api.md, "Submit records".
 """
@@ -27,6 +28,7 @@ from ledger.errors import (
     EncodingError,
     InvalidTransaction,
     LedgerError,
+    StoreDamaged,
     StoreFull,
     UnusableTransaction,
 )
@@ -40,6 +42,7 @@ from ledgerd.intake.vault.packed_transactions import PackedTransaction, add_pack
 from ledgerd.intake.vault.private_parts import PrivateView
 from ledgerd.intake.vault.vault import RecordPosition, Vault, VaultEntry, VaultRow
 from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.request_groups import RequestGroups
 from ledgerd.node.api.views import find_transaction
 from ledgerd.node.core.record_packer import RecordRef
 
@@ -203,6 +206,7 @@ class RecordIntake:
         self._writer = writer
         self._in_flight: dict[bytes, asyncio.Future[None]] = {}
         self._waiting = 0
+        self._groups = RequestGroups(self._store_now)
 
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store records durably; return the result of each, in order.
@@ -214,22 +218,39 @@ class RecordIntake:
             raise Overloaded(
                 "the node cannot accept more records at the moment", hint="Keep the records and retry later"
             )
-        outcomes: list[Outcome | None] = [None] * len(incoming)
         self._waiting += len(incoming)
         try:
-            todo = list(range(len(incoming)))
-            while todo:
-                todo = await self._store_unless_in_flight(incoming, todo, outcomes)
+            outcomes = await self._store_with_others(incoming)
             others = await self._records_after_failed_attempts(incoming, outcomes)
-            incoming, todo = [others.get(i, record) for i, record in enumerate(incoming)], list(others)
-            while todo:
-                todo = await self._store_unless_in_flight(incoming, todo, outcomes)
+            for i, outcome in zip(others, await self._store_now(list(others.values())), strict=True):
+                outcomes[i] = outcome
         finally:
             self._waiting -= len(incoming)
+        return outcomes
+
+    async def close(self) -> None:
+        """Stop storing the records of senders that have disconnected. Call it after the last request."""
+        await self._groups.close()
+
+    async def _store_with_others(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
+        """Store the records of a request together with those of other requests, unless one is of an emergency call."""
+        if any(are_all_emergency([record.record]) for record in incoming):
+            return await self._store_now(incoming)
+        try:
+            return await self._groups.submit(incoming)
+        except StoreDamaged:
+            # The damaged record may be one that another request repeats.
+            return await self._store_now(incoming)
+
+    async def _store_now(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
+        outcomes: list[Outcome | None] = [None] * len(incoming)
+        todo = list(range(len(incoming)))
+        while todo:
+            todo = await self._store_unless_in_flight(incoming, todo, outcomes)
         return [outcome for outcome in outcomes if outcome is not None]
 
     async def _records_after_failed_attempts(
-        self, incoming: Sequence[IncomingRecord], outcomes: Sequence[Outcome | None]
+        self, incoming: Sequence[IncomingRecord], outcomes: Sequence[Outcome]
     ) -> dict[int, IncomingRecord]:
         """Return the records to store for answered calls that conflict with a failed attempt, by index."""
         others = {}

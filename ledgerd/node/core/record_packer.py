@@ -16,8 +16,6 @@ from ledger.emergency_priority import URGENT_RECORDS_MAX, is_urgent_record
 from ledger.errors import LedgerError
 from ledger.transaction import ITEMS_MAX, LIFETIME_MS_MAX, TRANSACTION_BYTES_MAX, make_transaction, tx_id_of
 
-PACK_DELAY_MS = 50
-"""Records that arrive within this time share a transaction."""
 ENVELOPE_BYTES = 512
 """Size reserved for envelope, signature and array headers."""
 LIFETIME_MS = LIFETIME_MS_MAX // 2
@@ -99,7 +97,7 @@ class _Batch:
 
 
 class RecordPacker:
-    """Collects encoded records into signed transactions. Records of emergency calls do not wait for others."""
+    """Signs the records that are added in one turn of the event loop. Emergency calls get their own transactions."""
 
     def __init__(
         self,
@@ -117,7 +115,7 @@ class RecordPacker:
         self._submit = submit
         self._batch = _Batch()
         self._urgent = _Batch()
-        self._timer: asyncio.TimerHandle | None = None
+        self._next_flush: asyncio.Handle | None = None
 
     def add(self, encoded_record: bytes) -> asyncio.Future[RecordRef]:
         """Add an encoded record; return a future for its reference, which is done when the record is on disk."""
@@ -130,8 +128,8 @@ class RecordPacker:
         ):
             self.flush()
         future = self._batch.add(encoded_record)
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(PACK_DELAY_MS / 1000, self.flush)
+        if self._next_flush is None:
+            self._next_flush = asyncio.get_running_loop().call_soon(self.flush)
         return future
 
     def _add_urgent(self, item: bytes) -> asyncio.Future[RecordRef]:
@@ -145,9 +143,9 @@ class RecordPacker:
 
     def flush(self) -> None:
         """Sign and submit the collected records."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._next_flush is not None:
+            self._next_flush.cancel()
+            self._next_flush = None
         self._flush_urgent()
         batch, self._batch = self._batch, _Batch()
         self._sign_and_submit(batch)

@@ -55,6 +55,7 @@ from ledgerd.intake.config.energy_options import parse_energy_profile
 from ledgerd.intake.config.options import NO_ENDPOINT, Address, NodeConfig, secret_paths
 from ledgerd.intake.config.reloading import ConfigReloader, watch_file
 from ledgerd.intake.vault.vault import Vault
+from ledgerd.intake.vault.vault_files import PAGE_BYTES, SMALL_PAGE_BYTES
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import CONTEXT, ApiParts
 from ledgerd.node.api.phone_proxy import read_phone_proxy
@@ -526,7 +527,9 @@ def _open_vault(stack: AsyncExitStack, config: NodeConfig, node: Node) -> Vault 
     """Return the vault, or None if the node accepts no records."""
     if node.member_secret is None or node.submit_key is None:
         return None
-    vault = Vault(config.data / "vault", node.member_secret, get_log("vault").warning)
+    # An agent commits every few seconds. The API commits before each response, which may be for a single record.
+    page_bytes = SMALL_PAGE_BYTES if config.agent_spool is None else PAGE_BYTES
+    vault = Vault(config.data / "vault", node.member_secret, get_log("vault").warning, page_bytes=page_bytes)
     stack.callback(vault.close)
     return vault
 

@@ -198,6 +198,20 @@ async def test_rest_of_a_large_batch_is_retried_while_the_node_is_overloaded(api
     assert (status, answer["kept"], calls) == (201, 1500, [1000, 500, 500, 500])
 
 
+async def test_concurrent_requests_share_their_commits_and_keep_their_own_results(api, monkeypatch):
+    # The group starts with its last request, however slow the machine is.
+    monkeypatch.setattr("ledgerd.node.api.request_groups.start_time_s", lambda first_s, _: first_s + 3600)
+    monkeypatch.setattr("ledgerd.node.api.request_groups.ENOUGH_ITEMS", 6)
+    numbers = [1, 2, 3, 4, 5, 5]
+    responses = await asyncio.gather(*(api.post("/v1/records", document(number)) for number in numbers))
+    assert api.node.submissions == 1
+    assert sorted(status for status, _ in responses) == [200, 201, 201, 201, 201, 201]
+    keys = [record_key_of(MEMBER, call_record(number)).hex() for number in numbers]
+    assert [stored["record_key"] for _, stored in responses] == keys
+    for _, stored in responses:
+        assert (await api.get(stored["url"]))[1]["record_key"] == stored["record_key"]
+
+
 async def test_concurrent_requests_store_a_record_once(api):
     api.node.gate = asyncio.Event()
     posts = [asyncio.create_task(api.post("/v1/records", [document(1), document(2 + i)])) for i in range(8)]

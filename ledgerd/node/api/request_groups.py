@@ -1,0 +1,95 @@
+"""Combines small requests, so that they share the fixed cost of storing records: two commits and a transaction.
+
+A group starts once requests have stopped arriving. Senders that wait for each response send theirs all at once, so a
+longer wait would only slow them down. Requests that are spread over time come from senders that do not wait, so the
+more a group's requests are spread, the longer the pause that ends it.
+
+Source: docs/develop/api.md, "Submit records".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final, Generic, TypeVar
+
+from ledgerd.base.runtime.tasks import cancel_tasks
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+PAUSE_S: Final = 0.05
+"""How long a lone request waits for others."""
+WAIT_S_MAX: Final = 0.18
+"""The longest wait, which leaves time to store the group within 200 ms."""
+ENOUGH_ITEMS: Final = 100
+"""A group of this size starts at once, because its fixed cost no longer matters."""
+
+
+def start_time_s(first_s: float, last_s: float) -> float:
+    """Return when to start a group, given the arrival of its first and its latest request."""
+    spread_s = last_s - first_s
+    return min(last_s + PAUSE_S + spread_s, first_s + WAIT_S_MAX)
+
+
+@dataclass(slots=True)
+class _Group(Generic[Item, Result]):
+    first_s: float
+    is_due: asyncio.Event = field(default_factory=asyncio.Event)
+    items: list[Item] = field(default_factory=list)
+    task: asyncio.Task[list[Result]] = field(init=False)
+    timer: asyncio.TimerHandle | None = None
+
+
+class RequestGroups(Generic[Item, Result]):
+    """Passes the items of several requests to one call of a function. Groups may overlap in time."""
+
+    def __init__(self, process: Callable[[Sequence[Item]], Awaitable[list[Result]]]) -> None:
+        """process: returns one result for each item, in order."""
+        self._process = process
+        self._open: _Group[Item, Result] | None = None
+        self._tasks: set[asyncio.Task[list[Result]]] = set()
+
+    async def submit(self, items: Sequence[Item]) -> list[Result]:
+        """Return the results of a request's items. If their group fails, each of its requests gets the error."""
+        loop = asyncio.get_running_loop()
+        now_s = loop.time()
+        group = self._open or self._open_group(now_s)
+        offset = len(group.items)
+        group.items += items
+        if group.timer is not None:
+            group.timer.cancel()
+        if len(group.items) >= ENOUGH_ITEMS:
+            self._start(group)
+        else:
+            group.timer = loop.call_at(start_time_s(group.first_s, now_s), self._start, group)
+        # A sender that disconnects must not cancel the others.
+        results = await asyncio.shield(group.task)
+        return results[offset : offset + len(items)]
+
+    async def close(self) -> None:
+        """Cancel the remaining groups. Call it after the last request has ended."""
+        await cancel_tasks(*self._tasks)
+
+    def _open_group(self, now_s: float) -> _Group[Item, Result]:
+        group = _Group[Item, Result](now_s)
+        group.task = asyncio.create_task(self._run(group))
+        group.task.add_done_callback(self._forget)
+        self._tasks.add(group.task)
+        self._open = group
+        return group
+
+    def _start(self, group: _Group[Item, Result]) -> None:
+        self._open = None
+        group.is_due.set()
+
+    async def _run(self, group: _Group[Item, Result]) -> list[Result]:
+        await group.is_due.wait()
+        return await self._process(group.items)
+
+    def _forget(self, task: asyncio.Task[list[Result]]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            # If all senders have disconnected, asyncio would log the error as never retrieved.
+            task.exception()
