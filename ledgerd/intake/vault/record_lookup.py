@@ -95,6 +95,19 @@ class RecordLookup:
                 return fields_of_row(self._files, record.number)
             return self._reader.fields_of(record.segment, record.number)
 
+    def fields_of_each(self, records: Sequence[Located]) -> dict[bytes, RecordFields]:
+        """Return by record key the results of ``fields_of``, without those that are None."""
+        with self._reporting_damage_among(records):
+            stored_by_number = self._read_segments(records)
+        fields = {}
+        for record in records:
+            stored = stored_by_number.get(record.number)
+            if stored is not None and not stored.fields.erased:
+                fields[record.record_key] = RecordFields(stored.private_fields(), None, ())
+            elif (remaining := self.fields_of(record)) is not None:
+                fields[record.record_key] = remaining
+        return fields
+
     def values_of(self, records: Sequence[Located]) -> dict[bytes, dict[str, bytes]]:
         """Return by record key the values of the fields that ``fields_of`` returns, without deriving their salts."""
         with self._reporting_damage_among(records):

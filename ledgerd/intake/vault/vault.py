@@ -46,7 +46,14 @@ from ledgerd.intake.vault.hash_index import Notify
 from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.intake.vault.key_lines import NONCE_BYTES
 from ledgerd.intake.vault.old_tables.call_id_index import last_unindexed_record
-from ledgerd.intake.vault.private_parts import GROUP_OF_FIELD, GROUPS, HASH_BYTES, PrivateView, leaf_hashes_of
+from ledgerd.intake.vault.private_parts import (
+    GROUP_OF_FIELD,
+    GROUPS,
+    HASH_BYTES,
+    PrivateView,
+    RecordFields,
+    leaf_hashes_of,
+)
 from ledgerd.intake.vault.record_lookup import RecordLookup
 from ledgerd.intake.vault.segments.reader import SegmentReader
 from ledgerd.intake.vault.segments.writer import RowPosition, SegmentWriter
@@ -306,12 +313,20 @@ class Vault:
         with self._lock, self._translated():
             candidates = self._files.numbers.find([record_key]) if number is None else [(number, record_key)]
             stored = next(map(self._lookup.fields_of, self._lookup.locate(candidates)), None)
-            if stored is None:
-                return None
-            reasons = self.erasure.erasures_by_number(stored.erasures)
+            return None if stored is None else self._view_of(stored)
+
+    def routes_and_views(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, PrivateView]]:
+        """Return the result of ``routes_of``, and each record's ``private_view`` unless that is None."""
+        with self._lock, self._translated():
+            rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
+            views = {key: self._view_of(stored) for key, stored in self._lookup.fields_of_each(rows).items()}
+            return {row.record_key: row.routes for row in rows}, views
+
+    def _view_of(self, stored: RecordFields) -> PrivateView:
         fields: dict[str, PrivateField] = {field.name: field for field in stored.fields}
         if len(fields) == len(PRIVATE_FIELDS):
             return PrivateView(fields, {}, leaf_hashes_of(stored.fields))
+        reasons = self.erasure.erasures_by_number(stored.erasures)
         by_group = dict(zip(GROUPS, stored.erasures, strict=True))
         erased = {name: reasons.get(by_group[group]) for name, group in GROUP_OF_FIELD.items() if name not in fields}
         leaves = stored.leaves or b""

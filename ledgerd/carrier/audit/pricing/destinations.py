@@ -49,13 +49,16 @@ class VaultReader:
         """Add the route and the rated number to the row of each record."""
         keys = record_keys_of_calls(sender, [(record.call_commitment, record.leg) for _, record in pairs])
         try:
-            routes = self._vault.routes_of(keys)
+            routes, views = self._vault.routes_and_views(keys)
+            routes_by_text = {text: decode_routes(text) for text in {"", *routes.values()}}
             for key, (row, record) in zip(keys, pairs, strict=True):
-                route = next((each for each in decode_routes(routes.get(key, "")) if each.partner == row.partner), None)
+                stored_routes = routes_by_text[routes.get(key, "")]
+                route = next((each for each in stored_routes if each.partner == row.partner), None)
                 if route is not None:
                     row.direction, row.product = route.direction(record.leg), route.product
                     row.has_other_lrn = row.lrn_mark not in {None, mark_lrn(route.lrn_at)} or None
-                _add_number(row, record, view := self._vault.private_view(key), route)
+                view = views.get(key)
+                _add_number(row, record, view, route)
                 # A CDR that is resent after the vault was restored gets new salts, but its first record counts.
                 callee = view.fields["callee"].value if view and row.in_vault == FORGED else None
                 if callee is not None and self._references.names_number(sender, row.partner, record, callee):

@@ -57,6 +57,16 @@ def test_stored_records_survive_reopening(tmp_path, vault):
     again.close()
 
 
+def test_reading_many_records_gives_the_same_views_as_reading_each(vault):
+    vault.store([entry(vault, 1), entry(vault, 2, caller="+12025550123"), VaultEntry(key(3), NOVEMBER_MS, b"c", None)])
+    forget(vault, "+12025550123")
+    keys = [key(number) for number in (1, 2, 3, 4)]
+    routes, views = vault.routes_and_views(keys)
+    assert routes == vault.routes_of(keys)
+    assert [views.get(record_key) for record_key in keys] == list(map(vault.private_view, keys))
+    assert [bool(views[record_key].erased) for record_key in sorted(views, key=keys.index)] == [False, True]
+
+
 def test_a_record_without_a_private_part_is_known_and_shows_nothing(vault):
     vault.store([VaultEntry(key(1), NOVEMBER_MS, vault.content_hash(b"x"), None)])
     assert vault.private_part(key(1)) is None
