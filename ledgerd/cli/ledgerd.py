@@ -23,7 +23,7 @@ OPTION_SECTIONS: Final = {
     "Keys": "key next_key submit_key member_secret",
     "Peers": "listen peers endpoint tls_certificate tls_key allow_plaintext await_admission initial_sync",
     "API and explorer": "api tokens allowed_hosts public_api trusted_proxies settle_folder",
-    "Storage": "retention archive records_retention records_archive scrub_interval rebuild",
+    "Storage": "retention archive records_table records_retention records_archive scrub_interval rebuild",
     "Embedded agent": "agent_spool agent_listen region",
     "Call verification": "calls_api calls_listen refuse_calls number_status",
     "STIR/SHAKEN": "stir_roots stir_key stir_certificate stir_cps_list stir_cps_listen",

@@ -71,7 +71,6 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path]) 
             "four nodes, one submitter",
             load.final_records / took_s,
             "/s",
-            target=60_000,
             note=f"{load.final_records:,} records in {took_s:.1f} s",
         ),
         Figure("", "CPU time of a record on each node", 1e6 * used_s / NODES / load.final_records, "us"),

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import aiohttp
 import msgspec
-from harness.local_processes import LocalNode
+from harness.local_processes import LEDGERD, LocalNode
 
 from benchmarks.four_nodes import sign_for
 from benchmarks.load import GROUP_BATCHES, PAUSE_S, Load, percentile
@@ -38,7 +38,8 @@ HELD_BACK_SHARE_MIN = scaled(0.5, 0.0)
 DELAYED_S = 1.0
 """A busy node waits this long before it reads a post, and takes the post if it has room by then."""
 SENDERS = 48
-PROGRAM = ("-m", "benchmarks.node_without_table")
+PROGRAM = (*LEDGERD, "--records-table", "off")
+"""The table works on the records of earlier loads, so with it, the CPU time of two loads cannot be compared."""
 
 
 class Flood:

@@ -81,7 +81,6 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], 
             "four nodes, transactions of one record",
             load.final_records / took_s,
             "/s",
-            target=5_000,
             note=f"{load.final_records:,} in {took_s:.1f} s; "
             f"half of the blocks final after {percentile(load.finality_slots(), 50):.2f} slots",
         ),

@@ -60,7 +60,7 @@ SETTLEMENT_POLL_S: Final = 10.0
 OWN_NODE_OPTIONS: Final = frozenset({
     "genesis", "data", "key", "submit_key", "member_secret", "listen", "api", "endpoint", "peers", "await_admission",
     "tokens", "tls_certificate", "tls_key", "agent_spool", "agent_listen", "settle_folder", "dev", "region", "energy",
-    "site_country",
+    "site_country", "records_table",
     "sensitive", "sources", "watch",
 })  # fmt: skip
 OWN_AGENT_OPTIONS: Final = frozenset({

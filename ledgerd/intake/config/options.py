@@ -188,6 +188,10 @@ class NodeConfig:
         "Directory or object store for archived blocks, e.g. s3://bucket.",
         default_text="archive in --data",
     )
+    records_table: str = option(
+        "on", parse_choice("on", "off"), "on | off: whether to keep the records table, which searches and figures need."
+    )
+    """See docs/settle/records.md, "A node without the table"."""
     records_retention: int | None = option(
         None,
         parse_duration,
@@ -530,9 +534,23 @@ def load_config(
     flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None = None
 ) -> NodeConfig:
     """Return a node's configuration. Raises ConfigError, which names the option and where it was set."""
-    return _with_site_energy(
-        _load(NodeConfig, RENAMED_NODE_OPTIONS, ENVIRONMENT_PREFIX, flags, environment, config_file)
-    )
+    config = _load(NodeConfig, RENAMED_NODE_OPTIONS, ENVIRONMENT_PREFIX, flags, environment, config_file)
+    _check_records_table(config)
+    return _with_site_energy(config)
+
+
+def _check_records_table(config: NodeConfig) -> None:
+    """Raise ConfigError if the records table is off, but another option needs it."""
+    if config.records_table == "on":
+        return
+    dependent_options = {
+        "--calls-api": config.calls_api is not None,
+        "--records-archive": bool(config.records_archive),
+        "--records-retention": config.records_retention is not None,
+    }
+    for name, is_set in dependent_options.items():
+        if is_set:
+            raise ConfigError("requires the records table", where=name, hint="Remove it, or set --records-table on")
 
 
 def load_agent_config(

@@ -36,6 +36,7 @@ class ApiParts:
         now_ms: returns the present time in milliseconds since 1970.
         log_key: signs checkpoints of final blocks; None: none are published.
         witnesses: keys of the witnesses whose cosignatures are accepted.
+        has_records_table: if not, requests that need the table of final records are refused.
         records: directory for the table of final records; None: a temporary one.
         records_secret: authenticates the table's catalogue.
         records_retention_ms: age at which the table's partitions are dropped; None: never.
@@ -53,6 +54,7 @@ class ApiParts:
     now_ms: Callable[[], int] = clock.now_ms
     log_key: LogKey | None = None
     witnesses: Sequence[NoteKey] = ()
+    has_records_table: bool = True
     records: Path | None = None
     records_secret: bytes = field(default=b"", repr=False)
     records_retention_ms: int | None = None

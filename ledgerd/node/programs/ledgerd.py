@@ -567,6 +567,7 @@ def _make_api(
         profile=profile,
         log_key=log_key,
         witnesses=witnesses,
+        has_records_table=config.records_table == "on",
         records=config.data / "records",
         records_secret=node.member_secret or b"",
         records_retention_ms=config.records_retention,

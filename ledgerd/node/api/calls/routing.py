@@ -122,6 +122,7 @@ async def get_route(request: web.Request) -> schemas.Route:
     """
     context = request.app[CONTEXT]
     context.tokens.require(request, "calls")
+    request.app[TABLE].require_enabled()
     node, calls = context.node, context.node.calls
     percent = number_in(request, "carbon", HALF, most=100)
     text = request.query.get("callee")

@@ -37,7 +37,12 @@ def set_up(app: web.Application) -> None:
     """Add the table of records to ``app``, with the task that updates it."""
     node, parts = app[CONTEXT].node, app[CONTEXT].parts
     app[TABLE] = RecordTable(
-        node.store, node.genesis, parts.records, secret=parts.records_secret, shortens_links=parts.shortens_links
+        node.store,
+        node.genesis,
+        parts.records,
+        secret=parts.records_secret,
+        shortens_links=parts.shortens_links,
+        is_enabled=parts.has_records_table,
     )
     app[QUERIES] = QueryRunner(app[TABLE])
     app.cleanup_ctx.append(_run_table)
@@ -46,7 +51,7 @@ def set_up(app: web.Application) -> None:
 async def _run_table(app: web.Application) -> AsyncIterator[None]:
     table, parts = app[TABLE], app[CONTEXT].parts
     upkeep = Upkeep(table, Retention(parts.records_retention_ms, parts.records_archive), parts.now_ms)
-    task = run_in_background(keep_table_updated(table, upkeep))
+    task = run_in_background(keep_table_updated(table, upkeep)) if table.is_enabled else None
     yield
     await cancel_tasks(task)
     # A step may be under way in its thread, on a store that is about to be closed.

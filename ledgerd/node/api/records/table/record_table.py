@@ -23,6 +23,7 @@ from ledger.errors import ArchiveUnavailable, StoreError, StoreVersion
 from ledger.genesis import Genesis, chain_id_of
 from ledger.storage.leveldb import RESERVE_BYTES
 from ledger.storage.store import Store
+from ledgerd.base.http.errors import NotConfigured
 from ledgerd.base.runtime.disk_usage import free_bytes
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.node.api.records.filters import FOREVER_MS
@@ -56,14 +57,17 @@ class RecordTable:
         *,
         secret: bytes = b"",
         shortens_links: bool = False,
+        is_enabled: bool = True,
     ) -> None:
         """Prepare the table; its files are opened or created when it is first used.
 
         directory: the table's own directory; None: a temporary one.
         secret: authenticates the catalogue. Without it, edits are detected only if the catalogue is not forged too.
         shortens_links: a new table leaves partner references on the chain, which must keep all its blocks.
+        is_enabled: if not, its files are never opened, and any use raises NotConfigured.
         """
         self.blocks = FinalBlocks(store, genesis)
+        self.is_enabled = is_enabled
         self._directory, self._is_temporary, self._secret = directory, directory is None, secret
         joined = read_joined_snapshot(store)
         unseen_height = 0 if joined is None else joined.height
@@ -95,6 +99,11 @@ class RecordTable:
         files = [file for file in snapshot.files if file.name in names] if names else []
         summed_height = snapshot.progress.summed_height
         return max((file.last_height if isinstance(file, RecordFile) else summed_height for file in files), default=0)
+
+    def require_enabled(self) -> None:
+        """Raise NotConfigured if the node keeps no table."""
+        if not self.is_enabled:
+            raise NotConfigured("the records table is turned off on this node", hint="Use another node")
 
     def catalogue(self) -> Catalogue:
         """Return the catalogue. Raises StoreError."""
@@ -251,6 +260,7 @@ class RecordTable:
                     path.unlink()
 
     def _opened(self) -> _OpenTable:
+        self.require_enabled()
         with self._opening, self.disk_errors():
             if self.is_closed:
                 raise StoreError("the node is stopping")
