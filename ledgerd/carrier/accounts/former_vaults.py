@@ -19,7 +19,7 @@ from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.routed_calls.shared_vaults import shared_vault
 from ledgerd.intake.cdr.partner_references import PartnerReferences
 from ledgerd.intake.vault.call_destinations import CallDestinations, DestinationQuery, find_destinations
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.intake.vault.vault import RoutedRecords, Vault
 
 STOPPING_S: Final = 20.0
 """How long the agent of a chain whose account has just moved may keep its vault open."""
@@ -71,10 +71,17 @@ def query_vaults(runner: Accounts, vault: Vault, query: Callable[[Vault], bytes]
 
 
 def find_all_destinations(
-    runner: Accounts, vault: Vault, linking: PartnerReferences, query: DestinationQuery
+    runner: Accounts,
+    vault: Vault,
+    linking: PartnerReferences,
+    query: DestinationQuery,
+    known: RoutedRecords | None = None,
 ) -> CallDestinations:
-    """Answer a query for destinations from the vaults of its partner. Blocks; raises LedgerError."""
-    calls = find_destinations(vault, linking, query).calls
+    """Answer a query for destinations from the vaults of its partner. Blocks; raises LedgerError.
+
+    known: records of ``vault`` that need not be read again.
+    """
+    calls = find_destinations(vault, linking, query, known).calls
     if not all(calls) and (chain := runner.former_chain(query.member_id)) is not None:
         with _logging_failure(chain), open_vault(chain) as former:
             calls = _fill(calls, find_destinations(former, linking, query).calls)

@@ -28,6 +28,7 @@ def find_routed_trunks(vault: Vault, finder: MentionFinder) -> set[str]:
 def erase_routed_trunks(vault: Vault, trunks: Collection[str]) -> None:
     """Erase the names of some trunks. Their calls keep their partner and direction. Raises StoreError."""
     with vault.transaction() as db:
+        vault.temporary_keys.destroy()
         if _has_table(db, "matched_trunk"):
             db.executemany("DELETE FROM matched_trunk WHERE trunk = ?", zip(trunks))
         if _has_table(db, "pending_legs"):

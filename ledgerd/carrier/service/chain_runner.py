@@ -54,6 +54,8 @@ from ledgerd.carrier.service.local_settlement import local_page_requester, wake_
 from ledgerd.carrier.service.routed_intake import RoutedIntake
 from ledgerd.carrier.service.settlement_service import SettlementControl, serve_settlement
 from ledgerd.carrier.service.sole_copy import check_no_block_is_lost
+from ledgerd.carrier.statements.own_account_log import OwnAccountLog
+from ledgerd.carrier.statements.sorted_numbers import LocalVault
 from ledgerd.carrier.trunks.move_gate import MoveGate
 from ledgerd.intake.agent.agent import Agent
 from ledgerd.intake.agent.call_counts import CallCount
@@ -64,7 +66,7 @@ from ledgerd.intake.cdr.partner_references import Partner
 from ledgerd.intake.config.options import Address, AgentConfig, NodeConfig
 from ledgerd.intake.vault.call_destinations import CallDestinations, DestinationQuery
 from ledgerd.intake.vault.key_files import derive_key
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.intake.vault.vault import RoutedRecords, Vault
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT
 from ledgerd.node.programs.extensions import Extensions
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, STOP_SECONDS, RunningNode, running_node, serve_app
@@ -477,9 +479,9 @@ class ChainRunner:
         if ending.is_set():
             return
 
-        def find_in_vault(query: DestinationQuery) -> CallDestinations:
+        def find_in_vault(query: DestinationQuery, known: RoutedRecords | None = None) -> CallDestinations:
             assert agent.profile.linking is not None
-            return find_all_destinations(self, agent.vault, agent.profile.linking, query)
+            return find_all_destinations(self, agent.vault, agent.profile.linking, query, known)
 
         def serve() -> None:
             structlog.contextvars.bind_contextvars(chain=self.chain.name)
@@ -487,6 +489,8 @@ class ChainRunner:
             if self.chain.is_carriers_own:
                 keep_erased_numbers(self.chain, agent.vault)
             settings = settlement_settings(self.chain, self.make_client(), outbox=self._host.outbox)
+            if isinstance(settings.settlement, OwnAccountLog):
+                settings.settlement.final_records.local_vault = LocalVault(agent.vault, find_in_vault)
             serve_settlement(replace(settings, local_agent=find_in_vault, new_legs=self._new_legs), control)
 
         try:

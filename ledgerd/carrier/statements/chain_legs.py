@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -188,7 +188,8 @@ class ChainLegs:
 
     def make(self, window: range, records: Sequence[RecordToMatch], stored: dict[str, StoredLeg]) -> list[Leg]:
         """Return the legs of records as a rebuilt database has them, or with stored digits that nothing contradicts."""
-        from_vault = self._maker.look_up(records, self._source.look_up_numbers)
+        known = self._records.read_numbers(self._partner, records)
+        from_vault = self._maker.look_up(records, partial(self._source.look_up_numbers, known=known))
         numbers = []
         for called, record in zip(from_vault, records, strict=True):
             moved_number = self._moved_numbers.get((self._partner, record.place))

@@ -8,11 +8,7 @@ Source: docs/operate/carrier-chain.md, "Before a statement is signed".
 
 from __future__ import annotations
 
-import os
-import tempfile
 import threading
-import weakref
-import zlib
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -24,7 +20,6 @@ from ledger.cdr import CallRecord, talk_ms
 from ledger.codec import decode
 from ledger.errors import StoreDamaged
 from ledger.genesis import Genesis
-from ledger.storage.durable_files import disk_errors, write_all
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
@@ -34,6 +29,9 @@ from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, R
 from ledgerd.carrier.billing.member_client import MemberClient
 from ledgerd.carrier.billing.terms.own_account_terms import read_own_terms
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
+from ledgerd.carrier.statements.hourly_parts import HourlyParts, pack, unpack
+from ledgerd.carrier.statements.sorted_numbers import LocalVault, SortedNumbers
+from ledgerd.intake.vault.vault import RoutedRecords, Vault
 from ledgerd.remote.exported_chain import height_since, open_export
 
 BUFFERED_RECORDS: Final = 50_000
@@ -50,7 +48,8 @@ class SortedRecords:
         last_answered: by partner and hour, the last block with an answered call.
     """
 
-    def __init__(self, client: MemberClient, accounts: OwnAccounts) -> None:
+    def __init__(self, client: MemberClient, accounts: OwnAccounts, vault: Vault | None) -> None:
+        """vault: is read along with the blocks."""
         self.versions = {partner: _version_of(client, accounts, partner) for partner in accounts.read()}
         self._client, self._links = client, client.key_store.read_reference_keys()
         self._agreed = read_own_terms(accounts, self._links)
@@ -59,11 +58,9 @@ class SortedRecords:
         spans = {amendment.days for terms in self._agreed.terms for amendment in terms.amendments.values()}
         self._corrected_days = {day for days in spans for day in days}
         self.last_answered = defaultdict[str, dict[int, int]](dict)
-        self._parts = defaultdict[tuple[str, int], list[tuple[int, int]]](list)
-        self._heights, self._size = range(0), 0
-        with disk_errors(client.folder), tempfile.TemporaryFile(dir=client.folder) as file:
-            self._file = os.dup(file.fileno())
-        weakref.finalize(self, os.close, self._file)
+        self._parts = HourlyParts(client.folder)
+        self._numbers = None if vault is None else SortedNumbers(vault, client.folder)
+        self._heights = range(0)
 
     def cover(self, first_height: int, last_height: int) -> None:
         """Read those of some final blocks that have not been read yet."""
@@ -79,10 +76,12 @@ class SortedRecords:
 
     def read_hour(self, partner: str, hour: int) -> Iterator[RecordToMatch]:
         """Yield the records of the calls with a partner that began in an hour since 1970."""
-        for offset, size in self._parts.get((partner, hour), ()):
-            with disk_errors(self._client.folder):
-                packed = os.pread(self._file, size, offset)
-            yield from _decode(zlib.decompress(packed))
+        for part in self._parts.read(partner, hour):
+            yield from _decode(unpack(part))
+
+    def read_numbers(self, partner: str, records: Sequence[RecordToMatch]) -> RoutedRecords:
+        """Return what was read from the vault along with some records, as far as it is still valid."""
+        return RoutedRecords({}, {}, {}) if self._numbers is None else self._numbers.read(partner, records)
 
     def _read_blocks(self, heights: range) -> None:
         node, agreed, records = self._client.signer.clients[0], self._agreed, list[RecordToMatch]()
@@ -106,15 +105,14 @@ class SortedRecords:
 
     def _store(self, records: Sequence[RecordToMatch]) -> None:
         groups = defaultdict[tuple[str, int], list[RecordToMatch]](list)
-        for record in records:
-            if record.partner:
-                groups[record.partner, record.start_ms // HOUR_MS].append(record)
+        with_partner = [record for record in records if record.partner]
+        if self._numbers is not None:
+            self._numbers.add(with_partner)
+        for record in with_partner:
+            groups[record.partner, record.start_ms // HOUR_MS].append(record)
         for (partner, hour), own in groups.items():
-            packed, answered = zlib.compress(msgspec.msgpack.encode(own), 1), self.last_answered[partner]
-            with disk_errors(self._client.folder):
-                write_all(self._file, packed, self._size)
-            self._parts[partner, hour].append((self._size, len(packed)))
-            self._size += len(packed)
+            self._parts.add(partner, hour, pack(msgspec.msgpack.encode(own)))
+            answered = self.last_answered[partner]
             answered[hour] = max([answered.get(hour, 0), *(record.height for record in own if record.answer_ms)])
 
 
@@ -123,11 +121,13 @@ class FinalRecords:
 
     Attributes:
         agents: has the numbers of calls; None in a command, which asks the carrier's service.
+        local_vault: takes the place of ``agents`` in the service.
     """
 
     def __init__(self, client: MemberClient, accounts: OwnAccounts) -> None:
         self._client, self._accounts = client, accounts
         self.agents: AgentQueries | None = None
+        self.local_vault: LocalVault | None = None
         self._lock = threading.Lock()
         self._sorted: SortedRecords | None = None
         self._used_ms = 0
@@ -139,7 +139,8 @@ class FinalRecords:
             # If the block fails, they may be incomplete.
             records, self._sorted = self._sorted, None
             if records is None or records.versions.get(partner) != _version_of(self._client, self._accounts, partner):
-                records = SortedRecords(self._client, self._accounts)
+                vault = None if self.local_vault is None else self.local_vault.vault
+                records = SortedRecords(self._client, self._accounts, vault)
             yield records
             self._sorted, self._used_ms = records, steady_ms()
 
@@ -149,11 +150,16 @@ class FinalRecords:
             if steady_ms() > self._used_ms + KEPT_MS:
                 self._sorted = None
 
-    def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
-        """Return what the vault has about some records. Raises LedgerError."""
+    def look_up_numbers(
+        self, terms: PartnerTerms, records: Sequence[RecordToMatch], known: RoutedRecords
+    ) -> list[HashedCalledNumber]:
+        """Return what the vault has about some records. known: from ``read_numbers``. Raises LedgerError."""
         if self.agents is None:
             self.agents = AgentQueries([self._client.signer.clients[0].for_agent()])
-        return self.agents.look_up_numbers(terms, records)
+        if (local := self.local_vault) is None:
+            return self.agents.look_up_numbers(terms, records)
+        queries = AgentQueries(self.agents.agents, local=lambda query: local.find_destinations(query, known))
+        return queries.look_up_numbers(terms, records)
 
 
 def _version_of(client: MemberClient, accounts: OwnAccounts, partner: str) -> object:

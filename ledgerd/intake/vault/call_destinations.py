@@ -201,14 +201,20 @@ def parse_query(body: bytes) -> DestinationQuery:
     return asked
 
 
-def find_destinations(vault: Vault, linking: PartnerReferences, query: DestinationQuery) -> CallDestinations:
+def find_destinations(
+    vault: Vault, linking: PartnerReferences, query: DestinationQuery, known: RoutedRecords | None = None
+) -> CallDestinations:
     """Return the destinations of the requested calls. Raises StoreError, StoreDamaged.
 
     A call that has no route with the partner yet gets one now, by the present trunks, and keeps it.
+
+    known: records as the vault has them now, which need not be read again.
     """
     partner, key_of = query.member_id, _day_keys(linking, query)
     keys = [bytes.fromhex(record_key) for record_key, _ in query.calls]
-    records, decided, found = vault.routed_records(keys), dict[bytes, str](), list[CallDestination | None]()
+    records = vault.routed_records(keys) if known is None else _complete(known, vault, keys)
+    decided = dict[bytes, str]()
+    found = list[CallDestination | None]()
     stored, callees, _ = records
     routes, numbers = _read_numbers(records, keys, linking, query)
     for index, (key, (_, setup_ms)) in enumerate(zip(keys, query.calls, strict=True)):
@@ -242,6 +248,15 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
     if decided:
         vault.store_routes(decided)
     return CallDestinations(found)
+
+
+def _complete(known: RoutedRecords, vault: Vault, keys: Sequence[bytes]) -> RoutedRecords:
+    """Return known records together with those of ``keys`` that have to be read."""
+    missing = [key for key in keys if key not in known.routes]
+    if not missing:
+        return known
+    read = vault.routed_records(missing)
+    return RoutedRecords(known.routes | read.routes, known.callees | read.callees, known.call_ids | read.call_ids)
 
 
 def _day_keys(linking: PartnerReferences, query: DestinationQuery) -> Callable[[int], bytes | None]:

@@ -65,7 +65,7 @@ class ErasureReports:
         sign: signs the transaction, with as many erasures as fit. Nothing is reported during an erasure, whose counts
         are still incomplete.
         """
-        with self._files.lock, self._files.converted_errors(), self._files.transaction() as db:
+        with self._files.lock, self._files.converted_errors(), self._files.transaction(keeps_records=True) as db:
             parts = unreported_erasures(db)[:ERASED_MAX]
             if not parts or self._files.erasure_lock.locked():
                 return False

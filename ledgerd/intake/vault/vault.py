@@ -119,6 +119,7 @@ class Vault:
         erasure: erases parties and months, and applies dispute holds and the retention policy.
         erasure_check: checks that erased data is gone.
         erasure_reports: reports erasures to the chain.
+        temporary_keys: for copies of fields and routes outside the vault.
     """
 
     def __init__(
@@ -142,6 +143,7 @@ class Vault:
         self._lookup = RecordLookup(self._files, self._segments)
         self.erasure_check = ErasureCheck(self._files, self._segments)
         self.erasure_reports = ErasureReports(self._files)
+        self.temporary_keys = self._files.temporary_keys
         try:
             self.erasure = VaultEraser(self._files, self._segments, self._writer)
             self.erasure.finish_interrupted()
@@ -169,7 +171,8 @@ class Vault:
         """Store records like ``store``, and run the statements of the ``with`` block in the same commit.
 
         The agent keeps tables of its own in the same database. After the block, everything is durable. If the block or
-        the commit raises, nothing is changed. Raises as ``store`` does.
+        the commit raises, nothing is changed. Raises as ``store`` does. A block that changes stored routes must call
+        ``temporary_keys.destroy``.
 
         discarded: keys of records that will never be on the ledger; their data is deleted.
 
@@ -193,7 +196,7 @@ class Vault:
             if entries:
                 numbers.prepare_to_add()
                 self._files.choose_journal_mode(len(entries))
-            with self._files.transaction() as db:
+            with self._files.transaction(keeps_records=not replaced) as db:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
                 db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
                 db.executemany("INSERT INTO tx (id, number) VALUES (?, ?)", tx_ids.items())

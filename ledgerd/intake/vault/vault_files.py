@@ -43,6 +43,7 @@ from ledgerd.intake.vault.schema import (
     add_transaction_table,
     create_tables,
 )
+from ledgerd.intake.vault.temporary_keys import TemporaryKeys
 
 _T = TypeVar("_T")
 
@@ -82,6 +83,7 @@ class VaultFiles:
         lock: lets one thread at a time use the vault.
         erasure_lock: is taken before ``lock`` to erase or to change holds, because erasures ``pause``.
         numbers: finds the database numbers of records by their record keys.
+        temporary_keys: for copies of fields and routes outside the vault.
         is_copied: a backup is copying the database file, so all changes stay in the write-ahead log.
         copy_lock: lets one thread at a time copy the database file. It is taken before the other locks.
     """
@@ -98,6 +100,7 @@ class VaultFiles:
         self.directory = directory
         self.lock = threading.Lock()
         self.erasure_lock = threading.Lock()
+        self.temporary_keys = TemporaryKeys()
         self._secret = secret
         self._notify = notify
         self._new_page_bytes = page_bytes
@@ -123,6 +126,7 @@ class VaultFiles:
     def close(self) -> None:
         """Close the files. May be called twice."""
         with self.lock:
+            self.temporary_keys.destroy()
             with suppress(sqlite3.Error):
                 self.numbers.close()
             with suppress(sqlite3.Error):
@@ -179,8 +183,13 @@ class VaultFiles:
             self.db.execute("PRAGMA schema_version").fetchone()
 
     @contextmanager
-    def transaction(self) -> Iterator[sqlite3.Connection]:
-        """Run statements in a transaction, which is durable after the block, or rolled back if anything raises."""
+    def transaction(self, *, keeps_records: bool = False) -> Iterator[sqlite3.Connection]:
+        """Run statements in a transaction, which is durable after the block, or rolled back if anything raises.
+
+        keeps_records: the fields and routes of existing records do not change, so temporary copies stay valid.
+        """
+        if not keeps_records:
+            self.temporary_keys.destroy()
         self.db.execute("BEGIN IMMEDIATE")
         try:
             yield self.db
