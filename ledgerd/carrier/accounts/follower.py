@@ -115,6 +115,7 @@ class AccountFollower(ABC):
         self._closer = DayCloser(self._account_log, self.tables)
         self._counter = OwnCallCounter(self._account_log, self.tables)
         self._terms_reads = self._events_read = 0
+        self._closings_read = 0
         self._read_height: int | None = None
         """The node's final block when the last step ended; None if that step left something to do."""
         self._position: ReadPosition | None = None
@@ -157,7 +158,7 @@ class AccountFollower(ABC):
     @property
     def change_count(self) -> int:
         """A number that grows whenever calls, agreements or messages have changed."""
-        return self._terms_reads + self.tables.change_count
+        return self._terms_reads + self._closings_read + self.tables.change_count
 
     @property
     def terms_change_count(self) -> int:
@@ -167,6 +168,11 @@ class AccountFollower(ABC):
     @property
     def message_version(self) -> int:
         """A number that grows whenever agreements, statements or messages may have changed, but not with calls."""
+        return self.terms_version + self._closings_read
+
+    @property
+    def terms_version(self) -> int:
+        """Like ``message_version``, but without the closings of own accounts, which change no stored call."""
         return self._terms_reads + self._events_read
 
     def read_money_version(self) -> tuple[int, int | None]:
@@ -267,9 +273,31 @@ class AccountFollower(ABC):
             self.tables.release_memory()
 
     def _note_new_steps(self) -> None:
-        """Have the terms read again if an account has a step that is not on the chain."""
-        before, self._revisions = self._revisions, self._account_log.revisions()
-        self._is_stale |= before != self._revisions
+        """Have the terms read again if an account has a step that is not on the chain, other than a closing."""
+        before = self._revisions
+        self._revisions = self._account_log.revisions()
+        for partner in before.keys() | self._revisions.keys():
+            if before.get(partner) == self._revisions.get(partner):
+                continue
+            if self._read_closings(partner, before.get(partner, 0)):
+                self._closings_read += 1
+                self._closer.note_messages()
+            else:
+                self._is_stale = True
+
+    def _read_closings(self, partner: str, known_steps: int) -> bool:
+        """Read the new steps of an account; return False unless they are all closings, which change no terms."""
+        if not 0 < known_steps < self._revisions.get(partner, 0):
+            return False
+        try:
+            journal = self._account_log.journal_of(partner)
+            if journal is None or not all(entry.closing for entry in journal.entries()[known_steps:]):
+                return False
+            # The closing may have been interrupted after its step was stored.
+            journal.enter_in_log()
+        except LedgerError:
+            return False
+        return True
 
     def _close_days(self) -> None:
         self._closer.take_step({link.member_id for link in self._links})

@@ -303,11 +303,13 @@ def _source_of(runner: ChainRunner) -> Source | None:
 
     if (follower := runner.settlement.follower) is None:
         return None
-    tables, messages, changes = follower.tables, follower.message_version, follower.change_count
+    tables = follower.tables
+    terms_version = follower.terms_version
+    changes = follower.change_count
     try:
         dropped = tables.fetch_cached("SELECT count(*) FROM book.dropped_day")[0]
         if follower.caught_up.is_set() and not reread_height(tables):
-            return Source(tables.snapshot, (tables, messages, dropped), changes)
+            return Source(tables.snapshot, (tables, terms_version, dropped), changes)
     except duckdb.Error:
         return None
     return Source(tables.snapshot, None, None)

@@ -191,13 +191,14 @@ def _list_calls(
     for period in [days, *sorted({entry.days for entry in entries} - {days})]:
         # Every later statement takes the late calls of a closed period.
         after = max((each.height for each in books.statements_for(period[0])), default=-1)
+        period_name = format_period(period)
         for calls in iter_own_calls(account.tables, account.partner, period, after):
             rate_ids = rates.identify(calls)
             for call in calls:
                 side = account.own if call.is_incoming else other_side(account.own)
                 rest[period, side, call.currency] -= call.units or 0
                 kind = files.CORRECTED if call.is_corrected else "call" if period == days else "late call"
-                names = [format_period(period), account.members[side], escape_formula(call.destination)]
+                names = [period_name, account.members[side], escape_formula(call.destination)]
                 price = "" if call.units is None else format_price(call.units)
                 start, ids = files.format_utc(call.start_ms), " ".join(map(str, rate_ids.get(call.record, ())))
                 yield [kind, start, *names, call.seconds, price, call.currency, record_id(call.record), ids], call

@@ -86,18 +86,28 @@ def _find_rates(
     The database keeps neither the caller nor the answer time. So this returns every condition that has the call's
     price, and tries the changes that may have taken effect while it rang.
     """
+    if matches := _find_rates_at(call.start_ms, call, candidates, rates):
+        return matches
     changes = {time_ms for of_prefix in candidates for rate in of_prefix for time_ms in (rate.from_ms, rate.until_ms)}
     terms = (rates.uploads[rate.upload].terms for of_prefix in candidates for rate in of_prefix)
     changes.update(time_ms for each in terms for time_ms, _ in each.later_roundings)
     while_ringing = sorted(time_ms for time_ms in changes if call.start_ms < time_ms <= call.start_ms + HOUR_MS)
-    for time_ms in call.start_ms, *while_ringing:
-        for of_prefix in candidates:
-            in_force = [rate for rate in of_prefix if rate.from_ms <= time_ms < rate.until_ms]
-            rounded = ((rate, rates.uploads[rate.upload].terms.rounding_at(time_ms)) for rate in in_force)
-            if matches := [(rate, rounding) for rate, rounding in rounded if _gives_price(rate, rounding, call)]:
-                return matches
-            if any(not rate.condition for rate in in_force):
-                break
+    for time_ms in while_ringing:
+        if matches := _find_rates_at(time_ms, call, candidates, rates):
+            return matches
+    return []
+
+
+def _find_rates_at(
+    time_ms: int, call: OwnCall, candidates: Sequence[Sequence[Rate]], rates: TariffRates
+) -> list[tuple[Rate, CallRounding]]:
+    for of_prefix in candidates:
+        in_force = [rate for rate in of_prefix if rate.from_ms <= time_ms < rate.until_ms]
+        rounded = ((rate, rates.uploads[rate.upload].terms.rounding_at(time_ms)) for rate in in_force)
+        if matches := [(rate, rounding) for rate, rounding in rounded if _gives_price(rate, rounding, call)]:
+            return matches
+        if any(not rate.condition for rate in in_force):
+            break
     return []
 
 

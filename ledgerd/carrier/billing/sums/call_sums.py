@@ -111,8 +111,21 @@ def read_call_sums(tables: DatabaseReader, breakdown: Breakdown) -> list[CallSum
     closed = {} if _unknown_records(tables, breakdown) else _read_closed_days(tables, breakdown)
     all_sums = _flatten(closed)
     for days in _open_runs(closed):
-        all_sums += [sums for _, _, sums in _sum_days(tables, [breakdown], days)]
+        if _has_calls(tables, breakdown.partner, days):
+            all_sums += [sums for _, _, sums in _sum_days(tables, [breakdown], days)]
     return all_sums
+
+
+def _has_calls(tables: DatabaseReader, partner: str, days: Days) -> bool:
+    """Return False if some days in UTC have no call. Most open runs have none, and planning their sums is slow."""
+    first_day, last_day = days
+    span = f"start_ms >= {first_day * DAY_MS} AND start_ms < {(last_day + 1) * DAY_MS}"
+    condition = f"partner = {text_sql(partner)} AND {span}"
+    # These are the two parts of ``call_row``, which itself takes several times as long to plan.
+    query = (
+        f"SELECT 1 FROM book.settled WHERE {condition} UNION ALL SELECT 1 FROM book.record WHERE {condition} LIMIT 1"
+    )
+    return bool(tables.fetch_rows(query))
 
 
 def _flatten(by_day: _SumsByDay) -> list[CallSums]:
