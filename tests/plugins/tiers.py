@@ -61,6 +61,7 @@ CI_TESTS = (
     "tests/integration/carrier/sources/service/test_stopped_calls.py",
     "tests/integration/service/test_whole_way.py::test_every_call_of_a_history_is_signed_for_once",
     "tests/integration/carrier/statements/test_every_amount.py",
+    "tests/integration/carrier/statements/test_closing_job.py",
     "tests/integration/carrier/books/service/test_books.py",
     # Audits.
     "tests/integration/audit/test_verify_node.py",

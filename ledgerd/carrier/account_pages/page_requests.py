@@ -207,6 +207,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
         "session", "accounts", "review", "statements", "unpriced", "parties", "dispute-calls", "correction-calls",
         "rates", "rate-notice", "transit", "correct", "reroute", "note", "note-step", "send-rates",
         "agreements", "offer", "propose", "offer-step", "mailbox", "signature", "trunks", "assign", "call-rates",
+        "close",
     ]  # fmt: skip
     partner: str = ""
     """Empty: all partners."""

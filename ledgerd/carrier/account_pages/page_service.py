@@ -25,6 +25,7 @@ from ledgerd.base.runtime.clock import now_utc
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.account_pages import page_responses as responses
 from ledgerd.carrier.account_pages.call_rates import read_call_rates
+from ledgerd.carrier.account_pages.closing_attempts import review_and_close
 from ledgerd.carrier.account_pages.page_agreements import AgreementPages
 from ledgerd.carrier.account_pages.page_errors import NoSuchObject, body_fields, make_error_details
 from ledgerd.carrier.account_pages.page_requests import (
@@ -217,6 +218,7 @@ class PageService:
         self._signers: dict[str, Callable[[WebPageRequest], object]] = {
             **{view: partial(sign, settlement, tables) for view, sign in SIGNERS.items()},
             "reroute": partial(reroute, settlement, tables, self._agents),
+            "close": partial(review_and_close, settlement, tables, self._with_booked_amounts),
             **self._agreements.signers,
         }
         self._readers: dict[str, Callable[[WebPageRequest], object]] = {
@@ -311,7 +313,10 @@ class PageService:
             return error
 
     def _read_review(self, request: WebPageRequest) -> StatementReview:
-        review = with_total(self._review(request), self._settlement.journal_of(request.partner))
+        return self._with_booked_amounts(self._review(request))
+
+    def _with_booked_amounts(self, review: StatementReview) -> StatementReview:
+        review = with_total(review, self._settlement.journal_of(review.partner))
         return AcceptedInvoices(self._folder).add_to_review(review)
 
     def _review(self, request: WebPageRequest) -> StatementReview:

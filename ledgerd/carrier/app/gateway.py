@@ -60,6 +60,7 @@ from ledgerd.carrier.sources.service.call_source import CALL_SOURCE_ROUTE
 from ledgerd.carrier.sources.service.importing import IMPORT_ROUTE
 from ledgerd.carrier.sources.service.rejected_calls import REJECTED_CALL_ROUTES
 from ledgerd.carrier.sources.service.source_routes import SOURCE_ROUTES, add_sources
+from ledgerd.carrier.statements.service.closing_job import CLOSING_JOB_ROUTES, add_closing_jobs
 from ledgerd.carrier.statements.service.contact_routes import CONTACT_ROUTES
 from ledgerd.carrier.statements.service.period_closing import CLOSING_ROUTE
 from ledgerd.carrier.statements.service.statement_mails import STATEMENT_MAIL_ROUTE
@@ -103,6 +104,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     add_uploads(app)
     add_sources(app)
     add_money(app)
+    add_closing_jobs(app)
     app[OVERVIEW] = OverviewKeeper(service, app[MONEY])
     app[ALARMS] = AlarmWatch(service, app[MONEY])
     add_routes(app, ROUTES)
@@ -287,6 +289,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *BOOKS_ROUTES,
     *JOURNAL_ROUTES,
     CLOSING_ROUTE,
+    *CLOSING_JOB_ROUTES,
     CONFIRMATION_ROUTE,
     *CONTACT_ROUTES,
     STATEMENT_MAIL_ROUTE,

@@ -160,39 +160,45 @@ def review_statement(
     earlier open periods are closed, as in ``list_periods``. Raises LedgerError.
     """
     with open_period(log, tables, partner, days, wait_s=VIEW_WAIT_S) as account:
-        left_out = read_left_out(account.tables, days)
-        if (agreed := _review_agreed(account.history, account.closed, partner, days, left_out)) is not None:
-            return agreed
-        if not account.terms:
-            raise ConfigError("there is no agreement with this partner", where=partner)
-        sent = None if ours else account.history.latest_pending().get(days)
-        is_received = sent is not None and sent.basis.sender != account.own
-        draft = account.draft(days, Basis(account.own) if sent is None else sent.basis)
-        compared = account.draft(days, Basis(account.own, is_one_sided=True)).entries
-        obstacles = [*account.find_damage(), *account.find_obstacles(days, draft, sent)]
-        earlier = list(_list_earlier_drafts(account, days)) if sent is None and in_order else []
-        if earlier and (order := _find_order_obstacle(account, days, draft, earlier[0].period)) is not None:
-            obstacles.append(order)
-            draft, compared = draft._replace(entries=_of_period(draft.entries, days)), _of_period(compared, days)
-        if sent is None:
-            review = _review_draft(account, days, draft)
-        else:
-            review = _review_sent(account.history, partner, sent, "received" if is_received else "sent")
-        places_of = account.places_of if sent is None else statement_places(sent.details)
-        our_payments = make_payments(compared, account.members, places_of)
-        if not is_received and our_payments == make_payments(draft.entries, account.members, places_of):
-            compared, our_payments = [], []
-        return msgspec.structs.replace(
-            review,
-            our_lines=make_lines(compared, account.members, places_of),
-            our_payments=our_payments,
-            differences=known_differences(draft, account.threshold_on(days[1])),
-            tolerated=list(tolerated_differences(draft)),
-            gaps=[*account.find_doubts(days), *_draft_gaps(account, draft), *left_out],
-            obstacles=[each for each in obstacles if review.state != "sent" or not each.accept],
-            earlier_drafts=earlier,
-            notices=account.notices.get(days, []),
-        )
+        return review_period(account, days, ours=ours, in_order=in_order)
+
+
+def review_period(account: AccountState, days: Days, *, ours: bool = False, in_order: bool = False) -> StatementReview:
+    """Return the same as ``review_statement``, for an account from ``open_period``. Raises LedgerError."""
+    partner = account.partner
+    left_out = read_left_out(account.tables, days)
+    if (agreed := _review_agreed(account.history, account.closed, partner, days, left_out)) is not None:
+        return agreed
+    if not account.terms:
+        raise ConfigError("there is no agreement with this partner", where=partner)
+    sent = None if ours else account.history.latest_pending().get(days)
+    is_received = sent is not None and sent.basis.sender != account.own
+    draft = account.draft(days, Basis(account.own) if sent is None else sent.basis)
+    compared = account.draft(days, Basis(account.own, is_one_sided=True)).entries
+    obstacles = [*account.find_damage(), *account.find_obstacles(days, draft, sent)]
+    earlier = list(_list_earlier_drafts(account, days)) if sent is None and in_order else []
+    if earlier and (order := _find_order_obstacle(account, days, draft, earlier[0].period)) is not None:
+        obstacles.append(order)
+        draft, compared = draft._replace(entries=_of_period(draft.entries, days)), _of_period(compared, days)
+    if sent is None:
+        review = _review_draft(account, days, draft)
+    else:
+        review = _review_sent(account.history, partner, sent, "received" if is_received else "sent")
+    places_of = account.places_of if sent is None else statement_places(sent.details)
+    our_payments = make_payments(compared, account.members, places_of)
+    if not is_received and our_payments == make_payments(draft.entries, account.members, places_of):
+        compared, our_payments = [], []
+    return msgspec.structs.replace(
+        review,
+        our_lines=make_lines(compared, account.members, places_of),
+        our_payments=our_payments,
+        differences=known_differences(draft, account.threshold_on(days[1])),
+        tolerated=list(tolerated_differences(draft)),
+        gaps=[*account.find_doubts(days), *_draft_gaps(account, draft), *left_out],
+        obstacles=[each for each in obstacles if review.state != "sent" or not each.accept],
+        earlier_drafts=earlier,
+        notices=account.notices.get(days, []),
+    )
 
 
 def _of_period(entries: Sequence[Entry], days: Days) -> list[Entry]:

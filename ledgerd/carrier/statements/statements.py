@@ -51,11 +51,16 @@ def send_statement(
 ) -> SentStatement:
     """Sign the statement of a period, which closes it or sends it to the partner. Raises LedgerError."""
     with log.changing(partner), open_period(log, tables, partner, days) as account:
-        draft = account.draft(days, Basis(account.own))
-        overrides = apply_approval(account.find_obstacles(days, draft), approval)
-        if approval.digest not in {"", draft_digest(draft)}:
-            raise StatementMismatch("the figures have changed since you reviewed them", hint="Review them again")
-        return send_draft(log, account, days, approval, overrides)
+        return send_approved(log, account, days, approval)
+
+
+def send_approved(log: AccountLog, account: AccountState, days: Days, approval: Approval) -> SentStatement:
+    """Do the same as ``send_statement``, for an account from ``open_period`` whose lock is held."""
+    draft = account.draft(days, Basis(account.own))
+    overrides = apply_approval(account.find_obstacles(days, draft), approval)
+    if approval.digest not in {"", draft_digest(draft)}:
+        raise StatementMismatch("the figures have changed since you reviewed them", hint="Review them again")
+    return send_draft(log, account, days, approval, overrides)
 
 
 def send_draft(

@@ -16,6 +16,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.cli.carrier.closing_job import run_closing
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.books_client import (
     connect,
@@ -328,11 +329,15 @@ def close(
 ) -> None:
     """Close the period for all partners. Exits with status 1 if any has an obstacle.
 
-    A partner that runs ledgerd is sent its statement for approval.
+    A partner that runs ledgerd is sent its statement for approval. If you interrupt this command, the closing
+    continues in the service.
 
     Example: ledgerctl books close 2027-01 --preview
     """
-    report = post(home, "/v1/books/closing", last_day=parse_range(period)["last_day"], is_preview=preview)
+    last_day = parse_range(period)["last_day"]
+    report = (
+        post(home, "/v1/books/closing", last_day=last_day, is_preview=True) if preview else run_closing(home, last_day)
+    )
     if as_json:
         print_json(report)
     else:

@@ -13,6 +13,7 @@ import { itemList } from "../settlement/todo.js";
 import { allStatementsForm } from "./all_statements.js";
 import { buttons, note } from "./book_forms.js";
 import { causeList, mergeCauses } from "./causes.js";
+import { followJob, lastJobNote, readJob, startJob } from "./closing_job.js";
 import { offerLastClosed, selectClosed } from "./ending_days.js";
 import { readStatementNumbers } from "./positions.js";
 import { statementMailsForm } from "./statement_mails.js";
@@ -47,7 +48,15 @@ export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, ga
   setContent(page, h("div", { class: "panel-head" }, pageHeading("Closing"), mayEdit ? dayForm : null), mayEdit ? result : readOnlyNote(),
     allStatementsForm(chains, signal), mayEdit ? statementMailsForm(own, chains, signal) : null,
     h("p", null, link("reconciliation", "Reconciliation"), muted(" shows what became of each day's calls.")));
-  if (mayEdit) onsubmit();
+  // A closing that is running decides which day is shown first, unless the user has been quicker.
+  const first = check;
+  const offeredDay = day.value;
+  const begin = (job) => {
+    if (check !== first || signal.aborted) return;
+    if (job?.state === "running" && day.value === offeredDay) day.value = job.last_day;
+    onsubmit();
+  };
+  if (mayEdit) readJob(signal).catch(() => null).then(begin);
   // The forms work with the last month too.
   offerLastClosed(page, signal).catch(() => null);
 }
@@ -59,34 +68,46 @@ function showReports(page, result, { own, partners, lastDay }, signal) {
   const amounts = h("div");
   const progress = h("p", { class: "note", role: "status" });
   const confirmation = h("div");
+  const lastJob = h("div");
   const inState = (state) => [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === state);
   let proposals = [];
   const draw = (numbers = new Map()) => {
     setContent(findings, findingPanels([...reports.values()], proposals));
     setContent(amounts, amountTable([...reports.values()], own, numbers));
   };
-  // One request for each partner shows progress, and stays within a proxy's timeout. A closing goes on if the user opens another page.
-  async function request(names, isPreview) {
+  // One request for each partner shows progress, and stays within a proxy's timeout.
+  async function preview(names) {
     for (const [done, partner] of names.entries()) {
-      progress.textContent = `${isPreview ? "Checking" : "Closing"} account ${done + 1} of ${names.length}. Keep this ${isPreview ? "page" : "tab"} open.`;
-      reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: isPreview }, signal: isPreview ? signal : undefined }));
+      progress.textContent = `Checking account ${done + 1} of ${names.length}. Keep this page open.`;
+      reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: true }, signal }));
       draw();
     }
     progress.textContent = "";
   }
-  const close = () => runForm(panel, async () => {
-    await request([...new Set(inState("ready").map((row) => row.partner))], false);
+  async function showJob(job) {
     setContent(confirmation);
-    if (signal.aborted) return;
+    setContent(lastJob);
+    const report = await followJob(job, progress, signal);
+    for (const partner of job.partners) reports.delete(partner);
+    reports.set(job.id, report);
+    draw();
     await selectClosed(page, inState("closed"), signal);
     draw(await readStatementNumbers("", signal));
-  });
+  }
+  const close = () => runForm(panel, async () => showJob(await startJob(lastDay, [...new Set(inState("ready").map((row) => row.partner))])));
   const panel = section(`Periods up to ${periodName(lastDay)}`, null, amounts, confirmation, statusArea());
-  setContent(result, progress, findings, panel);
+  setContent(result, progress, lastJob, findings, panel);
   runForm(panel, async () => {
     proposals = await readProposals(signal);
-    await request(partners.toSorted(), true);
-    draw();
+    const job = await readJob(signal);
+    if (job?.state === "running" && job.last_day === lastDay) {
+      await showJob(job);
+      await preview(partners.filter((partner) => !job.partners.includes(partner)).toSorted());
+    } else {
+      setContent(lastJob, lastJobNote(job));
+      await preview(partners.toSorted());
+      draw();
+    }
     if (!inState("ready").length) return;
     setContent(confirmation, note("A closed period cannot be reopened: later changes appear on the next statement. Partners that run ledgerd are sent their statements for approval."),
       buttons(h("button", { class: "primary", onclick: close }, `Close ${f.plural(inState("ready").length, "period")}`)));
@@ -113,7 +134,7 @@ function findingPanels(reports, proposals) {
 }
 
 function amountTable(reports, own, numbers) {
-  const periods = reports.flatMap((report) => report.periods);
+  const periods = reports.flatMap((report) => report.periods).toSorted((a, b) => Number(a.partner > b.partner) - Number(a.partner < b.partner));
   const cells = (payments) => [payments.filter(({ to }) => to === own), payments.filter(({ to }) => to !== own)].map((side) =>
     [...Map.groupBy(side, (payment) => payment.currency)].map(([currency, parts]) => h("div", null, headlineMoney(sumAmounts(parts.map((part) => part.amount)), currency))));
   const rows = periods.map((row) => [displayName(row.partner), h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)),

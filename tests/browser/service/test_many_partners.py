@@ -112,24 +112,33 @@ async def visit_partner_pages(page, url):
 
 
 async def leave_during_a_closing(page, analyst):
-    """Return the partners whose closing is requested, if the first response arrives after the page was left."""
-    closed, has_left = [], asyncio.Event()
+    """Return the partners whose closing is requested. The page shows its progress again when the user returns."""
+    closed = []
 
     async def respond(route):
         asked = route.request.post_data_json
-        if not asked["is_preview"]:
-            await has_left.wait()
-            closed.append(asked["partner"])
         period = {"partner": asked["partner"], "period": str(DAY), "state": "ready", "chain": "any"}
         period |= {"total": [], "payments": [], "obstacles": [], "notices": []}
         await route.fulfill(json={"periods": [period], "problems": [], "causes": []})
 
+    async def respond_with_job(route):
+        job = {"id": "1", "state": "running", "last_day": str(DAY), "partners": closed, "partners_done": 2}
+        if route.request.method == "POST":
+            closed.extend(route.request.post_data_json["partners"])
+            await route.fulfill(json=job)
+        else:
+            await route.fulfill(json={"job": job if closed else None})
+
     await page.route("**/v1/books/closing", respond)
+    await page.route("**/v1/books/closing-job", respond_with_job)
     await analyst.press("Check all partners")
     await analyst.press("Close 4 periods")
+    await analyst.sees("Closing account 3 of 4")
     await page.get_by_role("link", name="Settings").click()
     await expect(page.get_by_role("heading", name="Settings")).to_be_visible()
-    has_left.set()
+    await page.go_back()
+    await analyst.sees("Closing account 3 of 4")
+    await expect(page.get_by_label("Periods that end")).to_have_value(str(DAY))
     return closed
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from datetime import date
 from typing import Final, Literal, TypeVar, cast
 
@@ -19,7 +20,8 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.account_pages.page_requests import BalanceRequest, WebPageRequest
+from ledgerd.carrier.account_pages.closing_attempts import ClosingAttempt
+from ledgerd.carrier.account_pages.page_requests import BalanceRequest, RequestErrorDetails, WebPageRequest
 from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.account_pages.stated_balances import StatedBalance
 from ledgerd.carrier.billing.postings.lines import UNREAD_GAP
@@ -89,6 +91,22 @@ class ClosingReport(msgspec.Struct, frozen=True):
     """The periods' obstacles and notices, with each cause once."""
 
 
+@dataclass(slots=True)
+class ClosingRun:
+    """What a closing shares with the job that runs it."""
+
+    partners: frozenset[str] = frozenset()
+    """Limits the closing to these, unless it is empty."""
+    done: set[str] = field(default_factory=set)
+    """The partners whose periods have all been tried."""
+    is_stopped: bool = False
+    """Once set, no further period is begun."""
+
+    def includes(self, partner: str) -> bool:
+        """Return whether the closing concerns a partner."""
+        return not self.partners or partner in self.partners
+
+
 class _ChainCloser:
     """Closes the periods of one chain, as a user would on each statement's page."""
 
@@ -100,15 +118,19 @@ class _ChainCloser:
         self._previewed = defaultdict[str, list[StatementReview]](list)
         self._is_behind = False
 
-    def add_to(self, report: ClosingReport, removed: set[str], books: CarrierBooks) -> None:
+    def add_to(
+        self, report: ClosingReport, removed: set[str], books: CarrierBooks, run: ClosingRun | None = None
+    ) -> None:
         """Close the periods of each partner that was not removed, the earliest first. Raises LedgerError."""
+        run = run or ClosingRun()
         overview, last_day = self._pages.read_chain_overview(), self._request.last_day.isoformat()
         report.problems.extend(
             MoneyProblem(self._chain.name_for(each.partner), f"{each.partner}: {each.text}")
             for each in overview.problems
         )
         for account in overview.accounts:
-            if account.partner in removed or self._request.partner not in {"", account.partner}:
+            is_wanted = self._request.partner in {"", account.partner} and run.includes(account.partner)
+            if account.partner in removed or not is_wanted:
                 continue
             if UNREAD_GAP in account.gaps:
                 report.problems.append(
@@ -117,15 +139,19 @@ class _ChainCloser:
             is_awaiting_partner, periods = False, sorted(account.periods, key=lambda each: each.first_day)
             due = [each for each in periods if each.last_day <= last_day and each.state not in {"agreed", "superseded"}]
             for period in due or _find_period_for_late_items(account, books, last_day):
-                outcome = self._close(account.partner, period, books, is_awaiting_partner=is_awaiting_partner)
+                if run.is_stopped:
+                    return
+                outcome = self._close(account, period, books, is_awaiting_partner=is_awaiting_partner)
                 would_be_sent = outcome.state == "ready" and account.form.needs_approval
                 is_awaiting_partner |= outcome.state == "sent" or would_be_sent
                 if due or outcome.obstacles != [EMPTY_PERIOD]:
                     report.periods.append(outcome)
+            run.done.add(account.partner)
 
     def _close(
-        self, partner: str, period: AccountPeriod, books: CarrierBooks, *, is_awaiting_partner: bool
+        self, account: Account, period: AccountPeriod, books: CarrierBooks, *, is_awaiting_partner: bool
     ) -> PeriodOutcome:
+        partner = account.partner
         blocked = PeriodOutcome(
             partner=partner,
             chain=self._chain.name_for(partner),
@@ -136,7 +162,8 @@ class _ChainCloser:
         )
         name = AffectedPeriod(partner, blocked.chain, period.period)
         try:
-            review = self._review(partner, period, is_in_order=True)
+            attempt = self._try_at_once(account, period)
+            review = attempt.review
             blocked = replace(blocked, total=review.total, notices=review.notices)
             if follows_open_period(review):
                 # If the earlier period is blocked, this one bills the adjustments.
@@ -154,19 +181,34 @@ class _ChainCloser:
                 if self._request.is_preview:
                     self._previewed[partner].append(review)
                     return replace(blocked, state="ready", payments=review.payments)
-                step = BalanceRequest(partner, period.period, "send", review.digest)
-                self._ask(WebPageRequest("state", balance=step, actor=self._actor), StatedBalance)
+                self._finish_signing(attempt, BalanceRequest(partner, period.period, "send", review.digest))
         except LedgerError as error:
             self._add_causes(name, [Obstacle("damaged", error.what)], None)
             return replace(blocked, obstacles=[error.what])
         return replace(blocked, state="sent" if review.form.needs_approval else "closed", payments=review.payments)
+
+    def _try_at_once(self, account: Account, period: AccountPeriod) -> ClosingAttempt:
+        """Review a period. A closing also signs that of an own account, unless it has obstacles or notices."""
+        if not (self._request.is_preview or account.form.needs_approval or self._is_behind):
+            request = WebPageRequest("close", account.partner, parse_period_days(period.period), actor=self._actor)
+            attempt = self._ask(request, ClosingAttempt)
+            if not _is_behind(attempt.review):
+                return attempt
+        return ClosingAttempt(self._review(account.partner, period, is_in_order=True))
+
+    def _finish_signing(self, attempt: ClosingAttempt, step: BalanceRequest) -> None:
+        """Sign a statement unless that has been attempted. Raises LedgerError if it fails, or has failed."""
+        if attempt.refusal is not None:
+            raise _refusal_of(attempt.refusal)
+        if not attempt.is_signed:
+            self._ask(WebPageRequest("state", balance=step, actor=self._actor), StatedBalance)
 
     def _review(self, partner: str, period: AccountPeriod, *, is_in_order: bool = False) -> StatementReview:
         """Return a statement once the accounts have caught up. If they do not, further periods do not wait again."""
         request = WebPageRequest("review", partner, parse_period_days(period.period), is_in_order=is_in_order)
         for _ in range(1 if self._is_behind else REVIEWS_MAX):
             review = self._ask(request, StatementReview)
-            self._is_behind = any(obstacle.text == NOT_SYNCED for obstacle in review.obstacles)
+            self._is_behind = _is_behind(review)
             if not self._is_behind:
                 break
         return review
@@ -176,10 +218,17 @@ class _ChainCloser:
         while response.task_id:
             response = self._pages.answer(WebPageRequest("task", task_id=response.task_id))
         if response.fault is not None:
-            fault = response.fault
-            # The preview does not show why a signature is refused, so the report must have the repair.
-            raise LedgerError(f"{fault.what}. {fault.hint}" if request.balance and fault.hint else fault.what)
+            raise _refusal_of(response.fault) if request.balance else LedgerError(response.fault.what)
         return msgspec.json.decode(response.document, type=kind)
+
+
+def _is_behind(review: StatementReview) -> bool:
+    return any(obstacle.text == NOT_SYNCED for obstacle in review.obstacles)
+
+
+def _refusal_of(fault: RequestErrorDetails) -> LedgerError:
+    """The preview does not show why a signature is refused, so the report must have the repair."""
+    return LedgerError(f"{fault.what}. {fault.hint}" if fault.hint else fault.what)
 
 
 def _find_period_for_late_items(account: Account, books: CarrierBooks, last_day: str) -> list[AccountPeriod]:
@@ -223,9 +272,13 @@ async def post_closing(request: web.Request) -> ClosingReport:
     asked = await read_json(request, ClosingRequest)
     if asked.partner:
         check_partner(request, asked.partner)
-    actor = author_of(bearer.name, asked.person).actor
+    return await close_periods(service, asked, author_of(bearer.name, asked.person).actor, ClosingRun())
+
+
+async def close_periods(service: CarrierService, asked: ClosingRequest, actor: str, run: ClosingRun) -> ClosingReport:
+    """Close or preview the periods of all chains. Raises LedgerError."""
     async with service.intake.workers.checking_once() as read:
-        report = await _close_all(service, asked, actor)
+        report = await _close_all(service, asked, actor, run)
     # A period whose calls are all unread is not in the list.
     findings = [finding for topic in read.topics for finding in find_missing_messages(topic)]
     missing = make_open_items(findings, (), service.carrier.name, {})
@@ -233,13 +286,15 @@ async def post_closing(request: web.Request) -> ClosingReport:
     return report
 
 
-async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str) -> ClosingReport:
+async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str, run: ClosingRun) -> ClosingReport:
     report = ClosingReport([], [])
     causes = CauseCollector(service)
     # Read first, so that a call that arrives meanwhile is either here or in its account.
     expected = await _read_expected_calls(service, asked)
     for name, runner in sorted(service.chains.items()):
         if name in service.closed or asked.partner not in {"", *runner.partners}:
+            continue
+        if run.partners and run.partners.isdisjoint(runner.partners):
             continue
         if runner.running is None or (pages := runner.settlement.pages) is None:
             report.problems.append(MoneyProblem(name, "the chain is stopped or still starting"))
@@ -248,7 +303,7 @@ async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str)
         try:
             books = await asyncio.to_thread(BooksFile(service.carrier.path).read)
             await asyncio.to_thread(
-                _ChainCloser(runner.chain, pages, asked, actor, causes.add).add_to, report, removed, books
+                _ChainCloser(runner.chain, pages, asked, actor, causes.add).add_to, report, removed, books, run
             )
         except LedgerError as error:
             report.problems.append(MoneyProblem(name, error.what))
@@ -256,7 +311,7 @@ async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str)
         report.problems.extend(
             MoneyProblem(runner.chain.name_for(item.partner), f"{item.text}. {item.remedy}")
             for item in expected
-            if item.partner in runner.partners and item.partner not in blocked_partners
+            if item.partner in runner.partners and item.partner not in blocked_partners and run.includes(item.partner)
         )
     # A period that is only tried for late items is not listed if it is empty.
     listed = {AffectedPeriod(each.partner, each.chain, each.period) for each in report.periods}

@@ -1,0 +1,169 @@
+"""Closes the periods of many partners in the background, so that no client has to stay connected.
+
+The job exists only in memory. Each period is closed by one durable step, so a service that is killed leaves it either
+closed or open, and the next job closes those that are still open.
+
+Source: docs/settle/closing.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from datetime import date
+from typing import Final, Literal
+
+import msgspec
+from aiohttp import web
+
+from ledger.errors import LedgerError
+from ledgerd.base.http.errors import ChangeNotAllowed
+from ledgerd.base.http.routes import Content, Route
+from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.tasks import cancel_tasks
+from ledgerd.carrier.books.requests import ShortText
+from ledgerd.carrier.books.service.money_routes import author_of, check_partner
+from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
+from ledgerd.carrier.service.json_requests import read_json
+from ledgerd.carrier.statements.service.period_closing import ClosingReport, ClosingRequest, ClosingRun, close_periods
+
+PATH: Final = "/v1/books/closing-job"
+
+
+class ClosingJobRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Which periods to close. Each partner keeps its own billing cycle."""
+
+    last_day: date
+    """Close the periods that end on or before this day."""
+    partners: list[str] = []
+    """Defaults to all partners."""
+    person: ShortText = ""
+    """Who closes the periods, if the token is shared."""
+
+
+class ClosingJob(msgspec.Struct, frozen=True, kw_only=True):
+    """A closing that runs in the service."""
+
+    id: str
+    state: Literal["running", "finished", "failed"]
+    """A finished job may have left periods open; see ``report``."""
+    last_day: date
+    started_by: str
+    partners: list[str]
+    """Those whose periods it closes."""
+    partners_done: int
+    report: ClosingReport | None
+    """Null unless the job has finished."""
+    error: str
+    """Why the job failed. The periods that it had closed by then stay closed."""
+
+
+class LatestClosingJob(msgspec.Struct, frozen=True):
+    """The closing that is running, or else the last one."""
+
+    job: ClosingJob | None
+    """Null if there has been none since the service started."""
+
+
+class _Job:
+    """Runs one closing as a task."""
+
+    def __init__(self, service: CarrierService, asked: ClosingJobRequest, actor: str) -> None:
+        self._id = secrets.token_hex(8)
+        self._last_day = asked.last_day
+        self._actor = actor
+        self._run = ClosingRun(frozenset(asked.partners))
+        runners = [runner for name, runner in service.chains.items() if name not in service.closed]
+        self._partners = sorted(set(asked.partners) or {name for runner in runners for name in runner.partners})
+        self._report: ClosingReport | None = None
+        self._error = ""
+        self.task = asyncio.create_task(self._close(service))
+
+    def describe(self) -> ClosingJob:
+        """Return its present state."""
+        state: Literal["running", "finished", "failed"] = "running"
+        if self.task.done():
+            state = "failed" if self._report is None else "finished"
+        done = [name for name in self._partners if state == "finished" or name in self._run.done]
+        return ClosingJob(
+            id=self._id,
+            state=state,
+            last_day=self._last_day,
+            started_by=self._actor,
+            partners=self._partners,
+            partners_done=len(done),
+            report=self._report,
+            error=self._error,
+        )
+
+    async def stop(self) -> None:
+        """Begin no further period."""
+        self._run.is_stopped = True
+        if not self.task.done():
+            self._error = "the service is stopping"
+        await cancel_tasks(self.task)
+
+    async def _close(self, service: CarrierService) -> None:
+        try:
+            self._report = await close_periods(service, ClosingRequest(self._last_day), self._actor, self._run)
+        except LedgerError as error:
+            self._error = error.what
+            get_log("service").warning("closing failed", error=error.sentence())
+        except Exception as error:  # noqa: BLE001 - no request is waiting that could report it
+            self._error = "internal error; see the service's log for details"
+            get_log("service").error("closing failed", exc_info=error)
+
+
+class _Jobs:
+    latest: _Job | None = None
+
+    async def stop(self, _app: web.Application) -> None:
+        if self.latest is not None:
+            await self.latest.stop()
+
+
+_JOBS: Final = web.AppKey("closing jobs", _Jobs)
+
+
+def add_closing_jobs(app: web.Application) -> None:
+    """Prepare an application for ``CLOSING_JOB_ROUTES``."""
+    app[_JOBS] = _Jobs()
+    app.on_shutdown.append(app[_JOBS].stop)
+
+
+async def post_closing_job(request: web.Request) -> ClosingJob:
+    """Start closing the periods that have no obstacles. Only one job runs at a time."""
+    service = request.app[SERVICE]
+    bearer = service.tokens.require(request, "settle")
+    asked = await read_json(request, ClosingJobRequest)
+    for partner in set(asked.partners):
+        check_partner(request, partner)
+    jobs = request.app[_JOBS]
+    if jobs.latest is not None and not jobs.latest.task.done():
+        raise ChangeNotAllowed("another closing is running", hint="Retry when it has finished")
+    jobs.latest = _Job(service, asked, author_of(bearer.name, asked.person).actor)
+    return jobs.latest.describe()
+
+
+async def get_closing_job(request: web.Request) -> LatestClosingJob:
+    """Return the progress of the running closing, or the result of the last one."""
+    request.app[SERVICE].tokens.require(request, "settle")
+    latest = request.app[_JOBS].latest
+    return LatestClosingJob(None if latest is None else latest.describe())
+
+
+CLOSING_JOB_ROUTES: Final = (
+    Route(
+        "POST",
+        PATH,
+        post_closing_job,
+        "postClosingJob",
+        "Start closing the period for many partners",
+        body=Content(ClosingJobRequest, example={"last_day": "2027-01-31"}),
+        roles=["settle"],
+        errors=[404, 409, 503],
+    ),
+    Route(
+        "GET", PATH, get_closing_job, "getClosingJob", "Get the progress of the closing", roles=["settle"], errors=[503]
+    ),
+)

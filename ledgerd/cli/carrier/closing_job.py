@@ -1,0 +1,42 @@
+"""Starts the closing of all partners in the service, and shows its progress on standard error.
+
+Source: docs/settle/closing.md.
+"""
+
+from __future__ import annotations
+
+import time
+from datetime import date
+from pathlib import Path
+from typing import Any, Final
+
+import typer
+
+from ledger.errors import LedgerError
+from ledgerd.cli.common.books_client import connect, post
+
+PATH: Final = "/v1/books/closing-job"
+POLL_INTERVAL_S: Final = 0.5
+PROGRESS_INTERVAL_S: Final = 2.0
+_RERUN: Final = "Run the command again to close the remaining periods"
+
+
+def run_closing(home: Path | None, last_day: date) -> Any:
+    """Close the periods up to a day, and return the report. Raises LedgerError."""
+    client = connect(home)
+    job = post(home, PATH, last_day=last_day)
+    shown_done = -1
+    shown_s = time.monotonic()
+    while job["state"] == "running":
+        if job["partners_done"] != shown_done and time.monotonic() >= shown_s + PROGRESS_INTERVAL_S:
+            shown_done = job["partners_done"]
+            shown_s = time.monotonic()
+            typer.echo(f"Closing: {shown_done} of {len(job['partners'])} accounts done", err=True)
+        time.sleep(POLL_INTERVAL_S)
+        latest = client.get(PATH)["job"]
+        if latest is None or latest["id"] != job["id"]:
+            raise LedgerError("the service has restarted, or another closing has begun", hint=_RERUN)
+        job = latest
+    if job["state"] == "failed":
+        raise LedgerError(f"the closing failed: {job['error']}", hint=_RERUN)
+    return job["report"]
