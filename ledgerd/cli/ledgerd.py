@@ -27,7 +27,7 @@ OPTION_SECTIONS: Final = {
     "API and explorer": (
         "api api_tls_certificate api_tls_key tokens allowed_hosts public_api trusted_proxies settle_folder"
     ),
-    "Storage": "retention archive records_retention records_archive scrub_interval rebuild",
+    "Storage": "retention archive records_table records_retention records_archive scrub_interval rebuild",
     "Embedded agent": "agent_spool agent_listen region",
     "Call verification": "calls_api calls_listen refuse_calls number_status",
     "STIR/SHAKEN": "stir_roots stir_key stir_certificate stir_cps_list stir_cps_listen",

@@ -65,6 +65,7 @@ CI_TESTS = (
     "tests/integration/carrier/sources/service/test_stopped_calls.py",
     "tests/integration/service/test_whole_way.py::test_every_call_of_a_history_is_signed_for_once",
     "tests/integration/carrier/statements/test_every_amount.py",
+    "tests/integration/carrier/statements/test_closing_job.py",
     "tests/integration/carrier/books/service/test_books.py",
     # Passphrases, tokens and TLS.
     "tests/integration/keys/test_protected_carrier.py",

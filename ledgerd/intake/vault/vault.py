@@ -46,11 +46,18 @@ from ledgerd.intake.vault.hash_index import Notify
 from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.intake.vault.key_lines import NONCE_BYTES
 from ledgerd.intake.vault.old_tables.call_id_index import last_unindexed_record
-from ledgerd.intake.vault.private_parts import GROUP_OF_FIELD, GROUPS, HASH_BYTES, PrivateView, leaf_hashes_of
+from ledgerd.intake.vault.private_parts import (
+    GROUP_OF_FIELD,
+    GROUPS,
+    HASH_BYTES,
+    PrivateView,
+    RecordFields,
+    leaf_hashes_of,
+)
 from ledgerd.intake.vault.record_lookup import RecordLookup
 from ledgerd.intake.vault.segments.reader import SegmentReader
 from ledgerd.intake.vault.segments.writer import RowPosition, SegmentWriter
-from ledgerd.intake.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
+from ledgerd.intake.vault.vault_files import ALL_MONTHS, PAGE_BYTES, MonthRange, VaultFiles, freeze
 
 __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
 
@@ -112,17 +119,22 @@ class Vault:
         erasure: erases parties and months, and applies dispute holds and the retention policy.
         erasure_check: checks that erased data is gone.
         erasure_reports: reports erasures to the chain.
+        temporary_keys: for copies of fields and routes outside the vault.
     """
 
-    def __init__(self, directory: Path, secret: bytes, notify: Notify = lambda _: None) -> None:
+    def __init__(
+        self, directory: Path, secret: bytes, notify: Notify = lambda _: None, *, page_bytes: int = PAGE_BYTES
+    ) -> None:
         """Open or create the vault in ``directory``, and finish erasures that a crash interrupted.
 
         secret: the member's 32 bytes. notify: is called with a sentence before work that takes long. Raises ConfigError
         for another member's secret, StoreLocked if another process has the vault open, StoreVersion for another format,
         StoreDamaged or StoreError if a file cannot be read.
+
+        page_bytes: the page size of a new database. An existing one keeps its own.
         """
         self.directory = directory
-        self._files = VaultFiles(directory, secret, notify)
+        self._files = VaultFiles(directory, secret, notify, page_bytes)
         self._db, self._lock, self._translated = self._files.db, self._files.lock, self._files.converted_errors
         self.content_hash = self._files.names.content_hash
         self._sealing = AESGCM(derive_key(secret, "sealed"))
@@ -131,6 +143,7 @@ class Vault:
         self._lookup = RecordLookup(self._files, self._segments)
         self.erasure_check = ErasureCheck(self._files, self._segments)
         self.erasure_reports = ErasureReports(self._files)
+        self.temporary_keys = self._files.temporary_keys
         try:
             self.erasure = VaultEraser(self._files, self._segments, self._writer)
             self.erasure.finish_interrupted()
@@ -158,7 +171,8 @@ class Vault:
         """Store records like ``store``, and run the statements of the ``with`` block in the same commit.
 
         The agent keeps tables of its own in the same database. After the block, everything is durable. If the block or
-        the commit raises, nothing is changed. Raises as ``store`` does.
+        the commit raises, nothing is changed. Raises as ``store`` does. A block that changes stored routes must call
+        ``temporary_keys.destroy``.
 
         discarded: keys of records that will never be on the ledger; their data is deleted.
 
@@ -182,7 +196,7 @@ class Vault:
             if entries:
                 numbers.prepare_to_add()
                 self._files.choose_journal_mode(len(entries))
-            with self._files.transaction() as db:
+            with self._files.transaction(keeps_records=not replaced) as db:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
                 db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
                 db.executemany("INSERT INTO tx (id, number) VALUES (?, ?)", tx_ids.items())
@@ -302,12 +316,20 @@ class Vault:
         with self._lock, self._translated():
             candidates = self._files.numbers.find([record_key]) if number is None else [(number, record_key)]
             stored = next(map(self._lookup.fields_of, self._lookup.locate(candidates)), None)
-            if stored is None:
-                return None
-            reasons = self.erasure.erasures_by_number(stored.erasures)
+            return None if stored is None else self._view_of(stored)
+
+    def routes_and_views(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, PrivateView]]:
+        """Return the result of ``routes_of``, and each record's ``private_view`` unless that is None."""
+        with self._lock, self._translated():
+            rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
+            views = {key: self._view_of(stored) for key, stored in self._lookup.fields_of_each(rows).items()}
+            return {row.record_key: row.routes for row in rows}, views
+
+    def _view_of(self, stored: RecordFields) -> PrivateView:
         fields: dict[str, PrivateField] = {field.name: field for field in stored.fields}
         if len(fields) == len(PRIVATE_FIELDS):
             return PrivateView(fields, {}, leaf_hashes_of(stored.fields))
+        reasons = self.erasure.erasures_by_number(stored.erasures)
         by_group = dict(zip(GROUPS, stored.erasures, strict=True))
         erased = {name: reasons.get(by_group[group]) for name, group in GROUP_OF_FIELD.items() if name not in fields}
         leaves = stored.leaves or b""

@@ -23,8 +23,6 @@ from ledger.transaction import (
     tx_id_of,
 )
 
-PACK_DELAY_MS = 50
-"""Records that arrive within this time share a transaction."""
 ENVELOPE_BYTES = 512
 """Size reserved for envelope, signature and array headers."""
 LIFETIME_MS = LIFETIME_MS_MAX // 2
@@ -106,7 +104,7 @@ class _Batch:
 
 
 class RecordPacker:
-    """Collects encoded records into signed transactions. Records of emergency calls do not wait for others."""
+    """Signs the records that are added in one turn of the event loop. Emergency calls get their own transactions."""
 
     def __init__(
         self,
@@ -124,7 +122,7 @@ class RecordPacker:
         self._submit = submit
         self._batch = _Batch()
         self._urgent = _Batch()
-        self._timer: asyncio.TimerHandle | None = None
+        self._next_flush: asyncio.Handle | None = None
         self._signing = 0
         """The number of transactions that wait for a hardware token."""
 
@@ -139,15 +137,13 @@ class RecordPacker:
         ):
             self.flush()
         future = self._batch.add(encoded_record)
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(PACK_DELAY_MS / 1000, self._flush_unless_signing)
+        if self._next_flush is None:
+            self._next_flush = asyncio.get_running_loop().call_soon(self._flush_unless_signing)
         return future
 
     def _flush_unless_signing(self) -> None:
         """Let the batch grow while a token is busy, so that a slow one gets fewer transactions and no queue."""
-        if self._signing:
-            self._timer = asyncio.get_running_loop().call_later(PACK_DELAY_MS / 1000, self._flush_unless_signing)
-        else:
+        if not self._signing:
             self.flush()
 
     def _add_urgent(self, item: bytes) -> asyncio.Future[RecordRef]:
@@ -161,9 +157,9 @@ class RecordPacker:
 
     def flush(self) -> None:
         """Sign and submit the collected records."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._next_flush is not None:
+            self._next_flush.cancel()
+            self._next_flush = None
         self._flush_urgent()
         batch, self._batch = self._batch, _Batch()
         self._sign_and_submit(batch)
@@ -198,6 +194,7 @@ class RecordPacker:
             batch.report_result(b"", signing)
         else:
             self._submit_signed(batch, signing.result())
+        self._flush_unless_signing()
 
     def _submit_signed(self, batch: _Batch, transaction: Transaction) -> None:
         tx_id = tx_id_of(transaction.envelope)
