@@ -14,11 +14,14 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from consensus.snapshot_reader import read_final_block
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id_of, genesis_from_json
+from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, chain_id_of, genesis_from_json
+from ledger.state.state import genesis_state
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_small_file, read_token, read_tokens
+from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.intake.config.options import AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
 from ledgerd.node.backup.installation import kind_of
 from ledgerd.node.core.node_keys import read_transparency_log_key
@@ -168,7 +171,8 @@ class StandaloneFiles:
         """Add a check for each file in a configuration; return the copies of the files by option."""
         files = {}
         for option, check in _BY_OPTION.items():
-            if (named := getattr(config, option, None)) is None:
+            named = getattr(config, option, None)
+            if named is None or is_token_uri(named):
                 continue
             copy = self._copy_of(named, source)
             if copy is None:
@@ -184,6 +188,8 @@ class StandaloneFiles:
             self.checks[certificate] = partial(read_certificate, certificate, files["tls_key"])
         if "genesis" in files and data is not None and kind_of(data) == "node":
             self.checks[files["genesis"]] = partial(_check_same_chain, files["genesis"], data)
+            if "submit_key" in files and "key" in files:
+                self.checks[files["submit_key"]] = partial(_check_submit_key, files, data)
 
     def _copy_of(self, named: Path, config_file: Path) -> Path | None:
         """Return the copy of a path in a configuration; None if it is outside the backup."""
@@ -211,6 +217,24 @@ def _check_same_chain(genesis: Path, data: Path) -> None:
             bind_store(store, chain_id_of(_read_genesis(genesis)))
         except ConfigError:
             raise StoreDamaged("this is not the genesis file of the node's data directory") from None
+
+
+def _check_submit_key(files: Mapping[str, Path], data: Path) -> None:
+    """Raise LedgerError if the node would refuse to start with its submit key. files: the copies by option."""
+    _check_present(_read_key, files["submit_key"])
+    try:
+        submit_key = read_key(files["submit_key"], is_dev=True)
+        node_key = read_key(files["key"], is_dev=True)
+        with closing(LevelStore(data, create=False, reserve_bytes=0)) as store, closing(store.view()) as view:
+            final = read_final_block(view)
+        state = final.state if final else genesis_state(_read_genesis(files["genesis"]))
+    except LedgerError:
+        # The other files have lines of their own.
+        return
+    entry = state.keys.get(submit_key.key_id)
+    owner = state.keys.get(node_key.key_id)
+    if entry and owner and (entry.member_id != owner.member_id or not entry.roles & Role.SUBMIT):
+        raise StoreDamaged(f"this is not a submit key of {owner.member_id}, whose node key the node has")
 
 
 def _raise(error: LedgerError) -> None:

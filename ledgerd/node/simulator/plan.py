@@ -182,19 +182,14 @@ def draw_plan(
     lies: list[Attack] = [lie for lie in COMMON_ATTACKS if random.randrange(3)] if liars else []
     unready = [n for n in range(nodes) if random.randrange(6) == 0] if extra_members else []
     skews = [random.randint(-SLOT_MS // 4, SLOT_MS // 4) if Fault.SKEW in kinds else 0 for _ in range(nodes)]
-    per_mille = (
-        GOVERNED_SUBMISSIONS_MILLI if extra_members else AGEING_SUBMISSIONS_MILLI if archiving else SUBMISSIONS_MILLI
-    )
-    events = _draw_submissions(random, founders, slots, AGEING_SUBMISSIONS_MILLI if allowances else per_mille)
+    per_mille = _submissions_per_mille(is_governed=bool(extra_members), archiving=archiving, allowances=allowances)
+    events = _draw_submissions(random, founders, slots, per_mille)
     if allowances:
         events += draw_allowance_changes(random, MemberCounts(nodes, founders, producers, liars), slots)
         events += _draw_rule_change(random, nodes, [], slots)
     if extra_members:
         events += draw_governance_events(random, MemberCounts(nodes, founders, producers, liars), slots)
-    timed = [kind for kind in Fault if kind in kinds and kind not in {Fault.SKEW, Fault.BYZANTINE}]
-    per_mille = AGEING_FAULTS_PER_SLOT_MILLI if archiving else FAULTS_PER_SLOT_MILLI
-    for _ in range(slots * per_mille // 1000 if timed else 0):
-        events.append(_draw_fault(random, random.choice(timed), nodes, random.randrange(slots * SLOT_MS)))
+    events += _draw_timed_faults(random, nodes, slots, kinds, archiving=archiving)
     old: list[int] = []
     if rule_change:
         lies += [Attack.EARLY_CHANGE] if liars else []
@@ -228,6 +223,22 @@ def draw_plan(
         allowances,
         earlier_peers,
     )
+
+
+def _submissions_per_mille(*, is_governed: bool, archiving: bool, allowances: bool) -> int:
+    if is_governed and not allowances:
+        return GOVERNED_SUBMISSIONS_MILLI
+    return AGEING_SUBMISSIONS_MILLI if archiving or allowances else SUBMISSIONS_MILLI
+
+
+def _draw_timed_faults(
+    random: Random, nodes: int, slots: int, kinds: frozenset[Fault], *, archiving: bool
+) -> list[AnyEvent]:
+    """Return random faults that begin at some moment, unlike clock skews and lies."""
+    timed = [kind for kind in Fault if kind in kinds and kind not in {Fault.SKEW, Fault.BYZANTINE}]
+    per_mille = AGEING_FAULTS_PER_SLOT_MILLI if archiving else FAULTS_PER_SLOT_MILLI
+    count = slots * per_mille // 1000 if timed else 0
+    return [_draw_fault(random, random.choice(timed), nodes, random.randrange(slots * SLOT_MS)) for _ in range(count)]
 
 
 class StorageFaults(NamedTuple):

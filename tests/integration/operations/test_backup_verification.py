@@ -15,6 +15,7 @@ from ledgerd.intake.config.options import load_config
 from ledgerd.node.programs.ledgerd import running_node
 from ledgerd.remote import Client
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
+from tests.passphrase_kit import phrases  # noqa: F401
 from tests.virtual.machine import virtual_machine
 
 DAMAGES = {
@@ -186,3 +187,28 @@ def test_key_outside_the_backup_is_named(node, intact, tmp_path):
     (node / "node.toml").write_text((node / "node.toml").read_text().replace(str(node / "b.pem"), str(moved)))
     result = ctl("backup", node, tmp_path / "backup")
     assert (result.is_ok, f"{moved} is not in the backup" in result.output) == (True, True)
+
+
+def test_valid_key_in_the_place_of_the_submit_key_fails(node, intact, tmp_path):
+    intact(node)
+    shutil.copy(node / "govern.pem", node / "b.pem")
+    result = ctl("backup", node, tmp_path / "backup")
+    assert (result.is_ok, "b.pem: this is not a submit key of alpha" in result.output) == (False, True)
+
+
+def test_key_in_a_hardware_token_is_no_missing_file(node, intact, tmp_path):
+    intact(node)
+    config = node / "node.toml"
+    config.write_text(config.read_text().replace(str(node / "b.pem"), "pkcs11:token=ledger;object=submit"))
+    result = ctl("backup", node, tmp_path / "backup")
+    assert (result.is_ok, "pkcs11" in result.output) == (True, False)
+
+
+def test_protected_node_is_verified_as_far_as_the_passphrase_is_known(node, intact, tmp_path, phrases):  # noqa: F811
+    intact(node)
+    (node / "govern.pem").unlink()
+    assert ctl("passphrase", node, "--new-passphrase-file", phrases.file("a long test phrase")).is_ok
+    phrases.give()
+    assert ctl("backup", node, tmp_path / "first").output.endswith("no passphrase was given\n")
+    phrases.give("a long test phrase")
+    assert ctl("backup", node, tmp_path / "second").output.endswith(" MB, verified\n")
