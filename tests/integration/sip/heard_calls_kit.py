@@ -26,8 +26,6 @@ BAD_PERCENT_MIN = 12
 CALL_GAP_S = 0.1
 STOPS_WITH_RTCP = "audio stops, but RTCP continues"
 ONE_WAY_BEYOND_RELAY = "one-way audio beyond the relay"
-MUTE_S_MAX = 25
-"""By HEP and in captures, an unannounced silence of over 30 s is dead air."""
 
 
 def generate_calls(seed: int) -> dict[str, CallScript]:
@@ -84,7 +82,7 @@ def generate_calls(seed: int) -> dict[str, CallScript]:
         "ends on hold": call(hold=Span(reported_s), hold_mode="sendonly"),
         "ends on hold by address": call(hold=Span(reported_s), hold_mode="0.0.0.0"),
         "silence suppression": call(AudioScript(suppresses_silence=True), AudioScript(suppresses_silence=True)),
-        "mute or voicemail": call(AudioScript(silent=Span(max(reported_s, talk_s - MUTE_S_MAX)))),
+        "mute or voicemail": call(AudioScript(silent=Span(reported_s))),
         "fax": call(fax_s=reported_s, codec=CODECS[0]),
         "fork": call(is_forked=True),
         "fork with loss": call(loss(14, 20), is_forked=True),

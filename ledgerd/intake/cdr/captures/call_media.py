@@ -18,6 +18,7 @@ from ledger.models.mos_scales import R_PERCENT
 from ledger.models.quality_rating import PPM
 from ledgerd.intake.cdr.captures.fax_flows import FaxFlows
 from ledgerd.intake.cdr.captures.rtp_streams import COMFORT_NOISE, EVENT_BYTES_MAX, GAP_US, RtpStreams, Slice
+from ledgerd.intake.cdr.captures.sender_reports import SentReport, confirms_silence
 from ledgerd.intake.cdr.captures.stream_matching import StreamMatcher, Track, packed_addresses
 from ledgerd.intake.cdr.platforms.audio_bands import PAYLOAD_TYPES
 from ledgerd.intake.cdr.platforms.codec_names import PACKET_US_DEFAULT, rtp_encoding_name
@@ -28,7 +29,6 @@ from ledgerd.intake.cdr.platforms.quality.heard_audio import Heard
 from ledgerd.intake.cdr.platforms.quality.rtcp_reports import RtcpQuality, read_reports
 from ledgerd.intake.sip.calls import Call, Doubt, Side
 from ledgerd.intake.sip.hangups import LONG_SILENCE_MS, SILENT_MEDIA_MS
-from ledgerd.intake.sip.receptions import SENDER_REPORT
 from ledgerd.intake.sip.timeline import DEAD_AIR_MS, EDGE_MS, FOREVER_MS, SUPPRESSED_MS_MAX, Span, Talk, total_ms
 
 SPEECH_OCTETS_MIN: Final = 10
@@ -80,8 +80,10 @@ def make_captured_cdr(call: Call, streams: RtpStreams, faxes: FaxFlows) -> bytes
         (Observer.CALLER, to_caller, "a", "b"),
         (Observer.CALLEE, to_callee, "b", "a"),
     ):
-        due = _without_final_mute(talk, tracks, streams)
-        heard = _with_report(_measure(observer, tracks, due, codecs, call.setup_ms), reported.get(observer), tracks)
+        ssrcs = {track.stream.key[2] for track in tracks}
+        sent = sorted(report for ssrc in ssrcs for report in streams.sent_reports_of(ssrc))
+        measured = _measure(observer, tracks, sent, talk=talk, codecs=codecs, setup_ms=call.setup_ms)
+        heard = _with_report(measured, reported.get(observer), tracks)
         if heard.expected or heard.dead_ms:
             fields[f"rtp_{listener}"] = format_figures(heard._replace(rtt_us=rtt_us))
         # Telephone events may be sent alongside the audio, and would then exceed what the codec can send.
@@ -185,14 +187,23 @@ def _announces_silence(part: Slice, codecs: _Codecs) -> bool:
     return name not in _NEVER_SILENT and part.last_octets in {1, 2, 3} and part.last_type not in PAYLOAD_TYPES
 
 
-def _measure(observer: Observer, tracks: Sequence[Track], talk: Talk, codecs: _Codecs, setup_ms: int) -> Heard:
-    """Return the figures of one direction during the talk time."""
+def _measure(
+    observer: Observer,
+    tracks: Sequence[Track],
+    sent: Sequence[SentReport],
+    *,
+    talk: Talk,
+    codecs: _Codecs,
+    setup_ms: int,
+) -> Heard:
+    """Return the figures of one direction during the talk time. sent: the reports of its sender."""
     parts = [part for part in _timeline(tracks) if part.last_us // 1000 > talk.answer_ms]
     packet_us = (max(tracks, key=lambda track: track.received).stream.packet_us if tracks else 0) or PACKET_US_DEFAULT
     lost, events = sum(part.lost for part in parts), sum(part.loss_events for part in parts)
     received, late = sum(part.received - part.key_packets for part in parts), sum(part.late for part in parts)
     dead_air: list[Span] = []
-    for gap, lost_in_gap, is_silence in _gaps(parts, talk, codecs):
+    for gap, lost_in_gap, is_announced in _gaps(parts, talk, codecs):
+        is_silence = is_announced or _is_mute(gap, talk, sent, packet_us)
         lost_ms = min(lost_in_gap * packet_us // 1000, gap[1] - gap[0])
         # During silence, only the packets that the sequence numbers show to be lost are missing.
         spans = talk.dead_air(gap[1] - lost_ms, gap[1]) if is_silence else talk.dead_air(*gap)
@@ -254,22 +265,12 @@ def _bit_rate(octets: int, packet_us: int, codec: str) -> int:
     return 8_000_000 * (octets - header) // packet_us
 
 
-def _without_final_mute(talk: Talk, tracks: Sequence[Track], streams: RtpStreams) -> Talk:
-    """Return the talk time of a direction, less a silence at the end that its sender confirms, as a voicemail does.
-
-    A sender that pauses repeats its packet count, or changes to receiver reports (RFC 3550, 6.4).
-    """
-    if not tracks:
-        return talk
-    track = max(tracks, key=lambda track: track.slices[-1].last_us)
-    last_ms = track.slices[-1].last_us // 1000
-    # A capture at a relay has each report twice. Its first 16 bytes include the time of a sender report.
-    reports = {report[:16]: report for report in streams.reports_of(track.stream)}.values()
-    counts = [report[20:24] if report[1] == SENDER_REPORT else None for report in reports]
-    has_paused = len(counts) > 1 and any(counts) and counts[-1] in {None, counts[-2]}
-    if not has_paused or talk.end_ms - last_ms > SUPPRESSED_MS_MAX:
-        return talk
-    return talk._replace(pauses=(*talk.pauses, (last_ms, talk.end_ms)))
+def _is_mute(gap: Span, talk: Talk, sent: Sequence[SentReport], packet_us: int) -> bool:
+    """Return whether the sender's reports show that it was silent wherever a gap would be dead air."""
+    spans = talk.dead_air(*gap)
+    return bool(spans) and all(
+        confirms_silence(sent, span, packet_us, is_final=span[1] < gap[1] or span[1] == talk.end_ms) for span in spans
+    )
 
 
 def _read_reports(
@@ -295,4 +296,7 @@ def _with_report(heard: Heard, report: RtcpQuality | None, tracks: Sequence[Trac
         return Heard(heard.observer, report.packets, lost, jitter_us=report.jitter_us, reports=report.reports)
     # A receiver also counts a jump of the sequence numbers, or an outage, as loss. It counts each SSRC separately.
     is_comparable = len(tracks) == len({track.stream.key[2] for track in tracks}) and not heard.dead_ms
+    # The numbers that are missing in the capture too were judged already: those skipped during a hold are no loss.
+    skipped = sum(part.lost_before + part.lost for track in tracks for part in track.slices)
+    lost -= max(skipped - heard.lost, 0)
     return heard._replace(lost=lost) if is_comparable and heard.lost < lost < heard.expected else heard

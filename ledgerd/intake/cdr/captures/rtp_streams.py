@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from ledgerd.intake.cdr.captures.packets import Address
+from ledgerd.intake.cdr.captures.sender_reports import SentReport, add_report
 from ledgerd.intake.cdr.platforms.audio_bands import PAYLOAD_TYPES
 
 STREAMS_MAX: Final = 100_000
@@ -237,6 +238,8 @@ class RtpStreams:
         """The streams by source, and by destination."""
         self._young: deque[RtpStream] = deque()
         self._reports: dict[int, deque[bytes]] = {}
+        self._sent: dict[int, list[SentReport]] = {}
+        """By SSRC. A sender may report before its first audio."""
 
     def __bool__(self) -> bool:
         return bool(self._all)
@@ -248,6 +251,9 @@ class RtpStreams:
             # In RTCP, the sender's SSRC is where RTP has its timestamp.
             if timestamp in self._reports:
                 self._reports[timestamp].append(packet[:256])
+            if timestamp not in self._sent and len(self._sent) >= STREAMS_MAX:
+                del self._sent[next(iter(self._sent))]
+            add_report(self._sent.setdefault(timestamp, []), packet, time_us // 1000)
             return
         octets = length - 12 - 4 * (first & 15)
         if first & 16:
@@ -275,6 +281,10 @@ class RtpStreams:
         """Return the latest RTCP packets of a stream's sender."""
         return list(self._reports.get(stream.key[2], ()))
 
+    def sent_reports_of(self, ssrc: int) -> list[SentReport]:
+        """Return what all reports with an SSRC say about its own audio."""
+        return self._sent.get(ssrc, [])
+
     def forget(self, stream: RtpStream) -> None:
         """Remove a stream, because its call has a record."""
         if stream not in self._all:
@@ -286,6 +296,7 @@ class RtpStreams:
             if not namesakes:
                 del self._current[stream.key]
                 self._reports.pop(stream.key[2], None)
+                self._sent.pop(stream.key[2], None)
         for index, address in zip(self._by_end, stream.key[:2], strict=True):
             del index[address][stream]
             if not index[address]:
