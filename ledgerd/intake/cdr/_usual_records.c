@@ -29,7 +29,7 @@ enum { MOS, LOSS, JITTER, ROUND_TRIP }; /* of each reading */
 enum { OBSERVERS = 3, DURATION = HEARD + OBSERVERS * FIGURES, SIP_REASON = DURATION + 2, LEG = SIP_REASON + 6 };
 /* The same for what the relay knows of one side, from RELAYED on; first the caller, then the callee. */
 enum { CUMULATIVE_LOSS, LAST_RTP, LAST_RTCP, ON_HOLD, RELAYED_FIGURES };
-enum { RELAYED = LEG + 7, FORKED = RELAYED + 2 * RELAYED_FIGURES };
+enum { RELAYED = LEG + 7, FORKED = RELAYED + 2 * RELAYED_FIGURES, NEGOTIATED };
 static const int observers[OBSERVERS] = {3, 1, 2}; /* ledger.cdr.Observer */
 
 static const char *const legs[] = {"originating", "terminating", "transit"}; /* ledger.cdr.Leg, from 1 */
@@ -64,7 +64,7 @@ typedef struct {
     Number setup_ms, answer_ms, end_ms, sip_code, cseq;
     Number packets[2], octets[2]; /* of the caller and of the callee */
     Number figures[OBSERVERS * FIGURES];
-    Number relayed[FORKED + 1 - RELAYED];
+    Number relayed[NEGOTIATED + 1 - RELAYED];
     Number frame_octets; /* of its codec, 0 where unknown */
     const Number *heard; /* the figures that its record has, NULL for none */
 } Call;
@@ -210,7 +210,7 @@ static int read_call(const Maker *self, const Part *values, Call *call) {
     }
     for (int i = 0; i < OBSERVERS * FIGURES; i++)
         if ((call->figures[i] = figure_of(&values[HEARD + i], &known[HEARD + i])) < NONE) return 0;
-    for (int i = RELAYED; i <= FORKED; i++)
+    for (int i = RELAYED; i <= NEGOTIATED; i++)
         if ((call->relayed[i - RELAYED] = figure_of(&values[i], &known[i])) < NONE) return 0;
     return !values[MORE].size || read_more(self, values, call);
 }
@@ -669,7 +669,7 @@ static int begin_maker(Maker *self, PyObject *arguments, PyObject *keywords) {
         return -1;
     own->names.size = sizes[2], own->table.size = sizes[3];
     if (sizes[0] != SIP_CODES || sizes[1] != LEGS * OBSERVERS || sizes[2] + sizes[3] > TAIL_BYTES_MAX / 4 ||
-        self->sample_ms < 1 || self->leg < 1 || self->leg > LEGS || PyTuple_GET_SIZE(fields) <= FORKED) {
+        self->sample_ms < 1 || self->leg < 1 || self->leg > LEGS || PyTuple_GET_SIZE(fields) <= NEGOTIATED) {
         PyErr_SetString(PyExc_ValueError, "not what usual_records gives");
         return -1;
     }

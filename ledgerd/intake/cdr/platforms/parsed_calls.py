@@ -111,6 +111,8 @@ class RelayedAudio(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_on
     """The formula in the source's options."""
     is_forked: bool = False
     """Several branches answered the offer, so the relay may have confused their packets."""
+    negotiated_s: int = 0
+    """When the last offer or answer came, after the first offer."""
 
 
 class SourceStreamingSession(msgspec.Struct, array_like=True, gc=False):

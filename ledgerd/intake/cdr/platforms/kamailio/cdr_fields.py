@@ -15,7 +15,7 @@ from ledger.cdr import OCTETS_MAX, Observer, ReleasedBy
 from ledger.util.time_units import DAY_MS
 from ledgerd.intake.cdr.platforms.base import U32_MAX
 from ledgerd.intake.cdr.platforms.hangup_causes import parse_reason_header, released_by_code
-from ledgerd.intake.cdr.platforms.quality.relayed_audio import FORKED_FIELD, RELAYED_SIDE_FIELDS
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import FORKED_FIELD, NEGOTIATED_FIELD, RELAYED_SIDE_FIELDS
 
 RINGING_MS_MAX: Final = DAY_MS
 """The longest time from INVITE to answer. An earlier setup time belongs to another call."""
@@ -157,6 +157,7 @@ FIELDS: Final = (
         for name, most in RELAYED_SIDE_FIELDS.items()
     ),
     Field(FORKED_FIELD, FieldKind.NUMBER, most=1),
+    Field(NEGOTIATED_FIELD, FieldKind.NUMBER, most=U32_MAX),
 )
 """The fields that a CDR may have. ``cdr/_usual_records.c`` refers to them by their positions in this tuple."""
 

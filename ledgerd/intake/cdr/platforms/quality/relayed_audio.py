@@ -2,7 +2,8 @@
 
 rtpengine's MOS is a mean over the RTCP reports that arrived, so it misses the times without reports. Therefore:
 
-- A direction is rated by its cumulative loss, where that is worse than the relay's MOS.
+- A direction is rated by its cumulative loss, where that is worse than the relay's MOS. Loss that fits into the time
+  before a re-INVITE does not count, because sequence numbers may advance during a hold.
 - Outside hold and forks, a direction is dead if its sender sent no RTP at all, or stopped both RTP and RTCP 15 s before
   the end, while the other side went on. The time for which it was dead counts as loss.
 - Above 15 % loss, where the formula of rtpengine 13 rises again, the MOS falls in a straight line instead.
@@ -45,10 +46,13 @@ PACKET_MS_MIN: Final = 10
 WORST_LOSS_PPM: Final = 400_000
 """The loss at which the falling MOS reaches 1.0. The formula of rtpengine 10 does so at about 35 %."""
 PERCENT_PPM: Final = 10_000
+REINVITE_MS_MIN: Final = 2_000
+"""The relay's times are whole seconds, so an offer or answer sooner after the answer may belong to the first INVITE."""
 
 RELAYED_SIDE_FIELDS: Final = {"cumulative_loss": U32_MAX, "last_rtp": U32_MAX, "last_rtcp": U32_MAX, "on_hold": 1}
 """The fields that both ledger.cfg files write for each side, with ``_a`` or ``_b``, and their largest values."""
 FORKED_FIELD: Final = "media_forked"
+NEGOTIATED_FIELD: Final = "media_negotiated_at"
 
 _NO_FIGURES: Final = SourceQualityReading(0, 0, 0, 0)
 
@@ -63,8 +67,13 @@ def read_relayed_audio(read_number: Callable[[str, int], int | None], method: Qu
         # If the flag is unknown, silence proves nothing.
         return RelayedSide(lost=lost, last_rtp_s=last_rtp_s, last_rtcp_s=last_rtcp_s, is_held=on_hold != 0)
 
-    is_forked = bool(read_number(FORKED_FIELD, 1))
-    return RelayedAudio(caller=read_side("_a"), callee=read_side("_b"), method=method, is_forked=is_forked)
+    return RelayedAudio(
+        caller=read_side("_a"),
+        callee=read_side("_b"),
+        method=method,
+        is_forked=bool(read_number(FORKED_FIELD, 1)),
+        negotiated_s=read_number(NEGOTIATED_FIELD, U32_MAX) or 0,
+    )
 
 
 class _Direction(NamedTuple):
@@ -129,11 +138,19 @@ def _find_missed_audio(call: SourceCall) -> list[_Missed]:
         _Direction(Observer.CALLER, relayed.caller, relayed.callee, call.caller_packets, call.callee_packets),
         _Direction(Observer.CALLEE, relayed.callee, relayed.caller, call.callee_packets, call.caller_packets),
     ):
-        lost_ppm = _cumulative_loss_ppm(direction, call.end_ms - call.setup_ms)
+        may_be_hold = (direction.listener.lost or 0) * PACKET_MS_MIN <= _before_reinvite_ms(call)
+        lost_ppm = 0 if may_be_hold else _cumulative_loss_ppm(direction, call.end_ms - call.setup_ms)
         dead_ms = _dead_ms(direction, talk_ms) if must_flow else 0
         if lost_ppm or dead_ms:
             missed.append(_Missed(direction.observer, lost_ppm, dead_ms))
     return missed
+
+
+def _before_reinvite_ms(call: SourceCall) -> int:
+    """Return the talk time before the last re-INVITE, in which the call may have been on hold; 0 without one."""
+    negotiated_s = call.relayed.negotiated_s if call.relayed else 0
+    before_ms = call.setup_ms + 1000 * negotiated_s - call.answer_ms
+    return before_ms if before_ms >= REINVITE_MS_MIN else 0
 
 
 def _cumulative_loss_ppm(direction: _Direction, duration_ms: int) -> int:
@@ -210,6 +227,12 @@ def _undo_rise(quality: SourceQuality, formula: Formula, call: SourceCall) -> So
     """Return a quality of rtpengine 13 whose reports had heavy loss, rated by its mean loss if that is worse."""
     loss_ppm = quality.average.loss_ppm
     if not quality.average.mos_milli or loss_ppm is None or loss_ppm > PPM:
+        return quality
+    # The report after a hold may count all of it as loss.
+    extremes = filter(None, (quality.lowest, quality.highest))
+    has_good_report = any((reading.loss_ppm or 0) <= FALLING_LOSS_PPM_MAX for reading in extremes)
+    is_one_report = has_good_report and quality.samples is not None and loss_ppm * quality.samples <= PPM
+    if is_one_report and _before_reinvite_ms(call):
         return quality
     return _rate_by_loss(quality, loss_ppm, formula, call)
 

@@ -104,8 +104,13 @@ def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePar
         measured = _qualities(caller.heard if caller else None, callee.heard if callee else None)
         call = _make_call(call_id, raw, caller, callee)
         if caller and callee:
+            signalled_s = fields.optional_number("last signal", U32_MAX)
             call.relayed = RelayedAudio(
-                caller=caller.relayed, callee=callee.relayed, method=method, is_forked=is_forked
+                caller=caller.relayed,
+                callee=callee.relayed,
+                method=method,
+                is_forked=is_forked,
+                negotiated_s=max(signalled_s - created_s, 0) if signalled_s and created_s else 0,
             )
     qualities = tuple(
         replace(quality, samples=min(quality.samples or 0, U32_MAX), method=method) for quality in measured

@@ -26,6 +26,8 @@ class Side:
     last_rtp_s: int = 60
     last_rtcp_s: int | None = 58
     is_held: bool = False
+    offered_s: int = 0
+    """Its last offer or answer."""
 
 
 FINE = Side()
@@ -43,6 +45,7 @@ def signalling(talk_s: int) -> dict[str, str]:
 def flat_fields(sides: tuple[Side, Side], method: QualityMethod, *, is_forked: bool) -> dict[str, str]:
     """Return the fields that both ledger.cfg files write."""
     fields: dict[str, object] = {"media_forked": 1} if is_forked else {}
+    fields["media_negotiated_at"] = 2 + max(side.offered_s for side in sides)
     for suffix, side in zip(("_a", "_b"), sides, strict=True):
         own = {
             "packets": side.packets,
@@ -77,4 +80,5 @@ def random_side(chance: Random) -> Side:
         last_rtp_s=chance.choice((0, 44, 45, 46, 55, 56, 60)),
         last_rtcp_s=chance.choice((None, 1, 44, 45, 46, 60)),
         is_held=chance.random() < 0.15,
+        offered_s=chance.choice((0, 0, 0, 1, 30)),
     )

@@ -69,7 +69,8 @@ def from_answer(sides: tuple[Side, Side], method: QualityMethod, talk_s: int, *,
         tags[tag] = {"medias": [{"type": "video"}, audio]}
     if is_forked:
         tags["a"]["subscriptions"] = [{"tag": "b"}, {"tag": "ringing"}]
-    answer = read_rtpengine_response(method, json.dumps({"call-id": "c", "tags": tags}).encode())
+    times = {"created": ANSWER_S - 2, "last signal": ANSWER_S + max(side.offered_s for side in sides)}
+    answer = read_rtpengine_response(method, json.dumps({"call-id": "c", "tags": tags} | times).encode())
     return add_quality_reports(parse_cdr(signalling(talk_s)), [answer])
 
 
@@ -106,6 +107,20 @@ def test_missed_audio_makes_a_bad_call(listener: Side, sender: Side, loss_percen
         assert quality.mean.mos_milli <= (1_000 if loss_percent > 40 else 2_900)
 
 
+@pytest.mark.parametrize("offered_s", [1, 6])
+def test_outage_counts_if_it_does_not_fit_before_the_last_offer(offered_s: int) -> None:
+    assert rate(Side(lost=1_000, offered_s=offered_s), Side(packets=2_000), OLD).mean.loss_ppm == 330_000
+
+
+@pytest.mark.parametrize(("offered_s", "loss_percent", "mos_milli"), [(30, 22, None), (0, 22, 1_900), (30, 45, 1_000)])
+def test_one_report_after_a_hold_is_no_heavy_loss(offered_s: int, loss_percent: int, mos_milli: int | None) -> None:
+    """The rules do not accept the relay's own MOS for such a mean loss, so the call is left unrated."""
+    cdr = kamailio_cdr((Side(offered_s=offered_s), FINE), NEW, 60, is_forked=False)
+    cdr |= {"loss_avg_a": str(loss_percent), "loss_max_a": "90", "mos_max_a": "4.5"}
+    quality = build_record(parse_cdr(cdr, NEW), CarrierProfile(KEY), SALTS).record.quality
+    assert (quality and quality.mean.mos_milli) == mos_milli
+
+
 def test_dead_directions_are_named_by_their_worst_reading() -> None:
     assert find_audio_fault(rate(UNREPORTED, NO_RTP, OLD)) is AudioFault.ONE_WAY
     assert find_audio_fault(rate(NO_RTP, NO_RTP, OLD)) is AudioFault.DEAD_AIR
@@ -130,6 +145,7 @@ def test_dead_end_of_a_long_call_counts_by_its_length() -> None:
         pytest.param(FINE, NO_RTP, {"is_forked": True}, id="fork"),
         pytest.param(FINE, replace(GONE, last_rtcp_s=57), {}, id="mute or voicemail"),
         pytest.param(FINE, replace(GONE, loss_percent=None, last_rtcp_s=None), {}, id="mute without RTCP"),
+        pytest.param(Side(lost=1_000, offered_s=32), Side(packets=2_000), {}, id="numbers advance on hold"),
         pytest.param(GONE, GONE, {}, id="both stop"),
         pytest.param(FINE, Side(packets=2_300, last_rtp_s=46, last_rtcp_s=44), {}, id="14 seconds"),
         pytest.param(Side(lost=9), Side(packets=60), {}, id="few packets"),
