@@ -13,6 +13,7 @@ import os
 from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
@@ -21,6 +22,7 @@ from ledger.errors import ConfigError, EncodingError
 from ledgerd.base.http.http_server import listen_errors
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.cli.agent.cdr_trial import (
+    ConvertedCall,
     RefusedCdr,
     TrialResult,
     TrialSettings,
@@ -39,6 +41,7 @@ from ledgerd.intake.agent.inputs.document_reader import (
     gunzip_reader,
     read_beginning,
 )
+from ledgerd.intake.agent.inputs.followed_table import find_start_day
 from ledgerd.intake.agent.inputs.hep_options import parse_hep_settings
 from ledgerd.intake.agent.inputs.hep_receiver import sample_calls
 from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
@@ -143,9 +146,27 @@ def _sample_database(
         for result in convert_documents(adapter, [*_number_documents(some), *left_out], trial)
     ]
     watch = {name: {**call_source.watch[name], "database": str(address)}}
-    return CallSample(
-        replace(call_source, watch=watch, found=f"the table {calls.table}, {calls.platform or source}"), results
+    found = replace(call_source, watch=watch, found=f"the table {calls.table}, {calls.platform or source}")
+    start_day = "" if address.begin == "end" else find_start_day(address.begin, trial.now_ms // 1000)
+    return _without_history(CallSample(found, results), start_day)
+
+
+def _without_history(sample: CallSample, start_day: str) -> CallSample:
+    """Return a table's sample without the calls that its first run skips. If it has no others, they are still shown."""
+
+    def is_skipped(result: TrialResult) -> bool:
+        if not isinstance(result, ConvertedCall):
+            return False
+        return datetime.fromtimestamp(result.record.setup_ms // 1000, UTC).date().isoformat() < start_day
+
+    wanted = [result for result in sample.results if not is_skipped(result)]
+    if len(wanted) == len(sample.results):
+        return sample
+    note = (
+        f"calls before {start_day} are skipped ({len(sample.results) - len(wanted):,} of the last "
+        f"{len(sample.results):,} rows). To change that, set begin in the URL"
     )
+    return CallSample(replace(sample.source, notes=(*sample.source.notes, note)), wanted or sample.results)
 
 
 def _sample_topic(

@@ -47,7 +47,7 @@ class TalkSource:
     evidence: str = ""
     """What shows that the unit is right; completes "because ..."."""
     exceeds_times: bool = False
-    """Every duration is longer than its call lasted from start to end."""
+    """Over a fifth of the durations exceed the time from start to end, as when they are rounded up."""
 
     @property
     def is_certain(self) -> bool:
@@ -176,7 +176,7 @@ def _compared(source: TalkSource, spans: Sequence[int | None], slack_ms: int) ->
     if not spans:
         return source
     rests = [span - talk for span, talk in zip(spans, source.durations_ms, strict=True) if span is not None and talk]
-    if not rests or max(rests) >= -slack_ms:
+    if sum(rest >= -slack_ms for rest in rests) >= FITTING_SHARE * len(rests):
         return source
     # If the end is in another time zone, all calls are too long by its offset, less their ringing.
     offset_ms = (median(rests) + slack_ms) // ZONE_STEP_MS * ZONE_STEP_MS

@@ -28,6 +28,7 @@ from ledgerd.file_checks.exports.quality_columns import (
     parse_scaled,
     positive_numbers,
 )
+from ledgerd.intake.cdr.platforms.asterisk.hangup import SIP_AND_CAUSE
 from ledgerd.intake.cdr.platforms.freeswitch.hangup import CAUSES
 from ledgerd.intake.cdr.platforms.hangup_causes import parse_sip_status
 
@@ -58,6 +59,7 @@ _LOSS: Final = re.compile(r"\bloss\b")
 _PERCENT: Final = re.compile(r"%|percent|pct", re.IGNORECASE)
 _NOT_THE_MEAN: Final = re.compile(r"\b(?:min|max|worst|best|minimum|maximum)\b")
 _CAUSE_NUMBER: Final = re.compile(r"([0-9]{1,3})(?:\.0|[ :-]+\D*)?|\D*[(\[]([0-9]{1,3})[)\]]")
+_FAILURE_CODES: Final = {word.replace(" ", ""): code for word, (code, _) in SIP_AND_CAUSE.items() if code >= 400}
 
 
 class _Reader(NamedTuple):
@@ -93,11 +95,13 @@ class DetailColumns:
         statuses = [column for column in self._named(_RESULT) if _has_sip_codes(column)]
         if (status := file.columns.get("status")) is not None and _has_sip_codes(status):
             statuses.insert(0, status)
-        self._add_both_sides("sip_code", "sip_code", statuses, lambda _: _parse_sip_code)
+        self._add_both_sides("sip_code", "sip_code", statuses, lambda _: _parse_response)
         causes = [
             c for c in self._named(_Q850) if c not in statuses and c.mostly(lambda x: _parse_cause(x) is not None)
         ]
         self._add_both_sides("q850_cause", "q850_cause", causes, lambda _: _parse_cause)
+        if not self.columns and not file.switch:
+            self._add_disposition()
         self._add_both_sides("post_dial", "post_dial_ms", self._named(_POST_DIAL), self._post_dial_parser)
         self._add_quality()
         self._add("lrn", "lrn", file.columns.get("lrn"), _parse_text)
@@ -134,6 +138,11 @@ class DetailColumns:
         # A single column describes the whole call.
         for side, column in zip(("", "outgoing_"), filter(None, (own, outgoing)), strict=False):
             self._add(field if column is own else f"outgoing_{field}", side + detail, column, parser_for(column))
+
+    def _add_disposition(self) -> None:
+        """Take the response of a failed call from a word such as BUSY, as for Asterisk's own CDRs."""
+        worded = (column for column in self._named(_RESULT) if any(map(_parse_disposition, column.values)))
+        self._add("sip_code", "sip_code", next(worded, None), _parse_response)
 
     def _add_quality(self) -> None:
         means = {column for column, name in self._names.items() if not _NOT_THE_MEAN.search(name)}
@@ -228,6 +237,14 @@ def _evident_delay_unit(column: Column) -> str:
 def _parse_sip_code(text: str) -> int | None:
     status = parse_sip_status(text.removesuffix(".0").removeprefix("SIP,"))
     return int(status) if status else None
+
+
+def _parse_response(text: str) -> int | None:
+    return _parse_sip_code(text) or _parse_disposition(text)
+
+
+def _parse_disposition(text: str) -> int | None:
+    return _FAILURE_CODES.get(re.sub(r"[ _-]", "", text.upper()))
 
 
 def _parse_cause(text: str) -> int | None:

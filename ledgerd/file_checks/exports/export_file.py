@@ -236,10 +236,10 @@ class ExportFile(PricedFiles):
         if source.column is None or not source.exceeds_times or "talk" in file.own.columns:
             return
         reading = (
-            f"durations in {file.file} are taken from {source.column.name}, {source.description}, although all "
-            "answered calls then last longer than from their start to their end"
+            f"durations in {file.file} are taken from {source.column.name}, {source.description}, although many "
+            "answered calls then last longer than from their start to their end, and are recorded with an earlier start"
         )
-        advice = Text("if that is wrong, choose another column or unit for the duration")
+        advice = Text("if they are rounded up for billing, or wrong, choose another column or unit for the duration")
         yield Guess(COLUMN, reading, confirm=file.column_option("talk", source.column), advice=advice)
 
     def _ringing_guesses(self) -> Iterator[Guess]:

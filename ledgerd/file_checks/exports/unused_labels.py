@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.texts import Setting, Text
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.tables.column_names import normalize_column_name
+from ledgerd.base.tables.column_names import normalize_column_name, split_column_name
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
+from ledgerd.file_checks.calls.call_columns import QUALITY_WORDS
 from ledgerd.file_checks.calls.call_labels import OUTBOUND, direction_of
 from ledgerd.file_checks.calls.call_selection import DIRECTION
 from ledgerd.file_checks.calls.column_roles import LABELS_MAX
@@ -35,6 +36,8 @@ CALLS_PER_VALUE_MIN: Final = 3
 """Values that repeat less often on average are data, and not labels."""
 _DATA: Final = re.compile(rf"[0-9]{{{EXTENSION_DIGITS_MAX + 1}}}|[0-9][.,:][0-9]")
 """Finds telephone numbers, amounts, times and addresses."""
+_FIGURE: Final = re.compile(r"-?[0-9]+ ?(?:%|ms)?|null|n/a|-", re.IGNORECASE)
+_QUALITY: Final = re.compile(rf"\b(?:{QUALITY_WORDS})\b")
 _KNOWN_FIELDS: Final = ("trunk", "account", "cause", "talk", "caller", "called", "charge")
 """A column that is named like one of these has checks of its own."""
 
@@ -71,6 +74,9 @@ def find_unused_labels(db: DuckDBPyConnection, file: CallFile, used: Collection[
         if column in known or normalize_column_name(column.name) in decided or len(column.values) > VALUES_MAX:
             continue
         if not column.filled or column.is_time or any(map(_DATA.search, column.values)):
+            continue
+        is_quality_figure = _QUALITY.search(split_column_name(column.name)) and column.mostly(_FIGURE.fullmatch)
+        if is_quality_figure:
             continue
         query = f"""SELECT coalesce(trim(cells[{place}]), ''), count(*)
             FROM ours JOIN ours_text ON ours_text.rowid = row WHERE answer_ms IS NOT NULL

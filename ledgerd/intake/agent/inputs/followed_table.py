@@ -47,6 +47,18 @@ BEGIN_DAYS: Final = 30
 """How many days back reading begins, unless the address has another date: a chain accepts calls of the last 35 days."""
 
 
+def find_start_day(begin: str, now_s: int) -> str:
+    """Return the first day whose calls are wanted; empty if all are. begin: as in ``DatabaseAddress``."""
+    if begin == "start":
+        return ""
+    if begin not in {"", "end"}:
+        return date.fromisoformat(begin).isoformat()
+    today = datetime.fromtimestamp(now_s, UTC).date()
+    # With ``end``, the day is only needed if the table is empty or was replaced.
+    day = today - timedelta(days=1 if begin == "end" else BEGIN_DAYS)
+    return day.isoformat()
+
+
 @dataclass(slots=True)
 class RowBatch:
     """Rows to be stored next, and the progress to be saved after that."""
@@ -202,22 +214,13 @@ class TableFollower:
         back = recent[0].key if len(recent) == RECENT_ROWS else ""
         # It is unknown which row is at this position.
         mark = ReadPosition(now_s - 2 * max(REREAD_BY_NUMBER_S), max(first, back, key=self._order), b"")
-        self._state.begin_at_key(first, mark, History(self._start_day(now_s), recent[-1].key if recent else ""))
+        self._state.begin_at_key(
+            first, mark, History(find_start_day(self._begin, now_s), recent[-1].key if recent else "")
+        )
 
     def _start_key(self, now_s: int) -> str:
-        day = self._start_day(now_s)
+        day = find_start_day(self._begin, now_s)
         return self._reader.first_key_since(day) if day else ""
-
-    def _start_day(self, now_s: int) -> str:
-        """Return the first day whose calls are wanted; empty if all are."""
-        if self._begin == "start":
-            return ""
-        if self._begin not in {"", "end"}:
-            return date.fromisoformat(self._begin).isoformat()
-        today = datetime.fromtimestamp(now_s, UTC).date()
-        # With ``end``, the day is only needed if the table is empty or was replaced.
-        day = today - timedelta(days=1 if self._begin == "end" else BEGIN_DAYS)
-        return day.isoformat()
 
     def _is_history(self, row: KeyedRow) -> bool:
         """Return whether a row is from before the first day, although its number is higher than a wanted row's."""

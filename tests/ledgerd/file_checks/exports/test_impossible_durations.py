@@ -73,6 +73,26 @@ def test_durations_longer_than_their_calls_are_a_question(tmp_path, cells_of):
     assert read(path, add_options(CHOICES, question.confirm))[1] == []
 
 
+@pytest.mark.parametrize("step_s", [30, 60])
+def test_durations_that_are_rounded_up_beyond_their_calls_are_a_question(tmp_path, step_s):
+    path = timed_calls(tmp_path, lambda seconds: {"billsec": -(-seconds // step_s) * step_s})
+    (question,) = read(path)[1]
+    assert "recorded with an earlier start" in question.reading
+
+
+@pytest.mark.parametrize("name", ["mos_min_mult10", "Jitter (ms)", "packets_lost"])
+def test_quality_figures_are_not_asked_about_as_a_direction(tmp_path, name):
+    rows = [row(serial, seconds=50 + serial, **{name: 39 + serial % 3}) for serial in range(12)]
+    assert read(write(tmp_path / "calls.csv", rows))[1] == []
+
+
+def test_a_disposition_gives_the_response_of_a_failed_call(tmp_path):
+    codes = {"BUSY": 486, "NO ANSWER": 480, "no-answer": 480, "Congestion": 503, "FAILED": 0, "ANSWERED": 200}
+    rows = [row(serial, seconds=50 * (word == "ANSWERED"), disposition=word) for serial, word in enumerate(codes)]
+    with ExportFile(write(tmp_path / "calls.csv", rows), CHOICES) as file:
+        assert [read_row.call.sip_code for read_row in file.rows("switch")] == list(codes.values())
+
+
 @pytest.mark.parametrize("offset_s", [0, 3600, -3600, -19_800])
 def test_an_end_in_another_time_zone_is_no_question(tmp_path, offset_s):
     assert read(timed_calls(tmp_path, lambda seconds: {"billsec": seconds}, offset_s=offset_s)) == (sum(SECONDS), [])
