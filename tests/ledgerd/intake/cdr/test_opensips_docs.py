@@ -29,7 +29,10 @@ RECORDED = (FIXTURES / "cdrs.jsonl").read_bytes().splitlines()
 SCRIPT = re.sub(r"(?m)^\s*#.*$", "", CONFIG)
 BOTH = re.sub(r"(?m)^\s*#.*$", "", CONFIG.replace("# [CALLS] ", "") + CALLS)
 """With what calls.cfg adds."""
-WRITTEN = set(re.findall(r"\$json\(ledger_call/(\w+)\) =", INCLUDE)) - {"time_us"}
+WRITTEN_FOR_SIDES = {
+    name + suffix for name in re.findall(r"\$json\(ledger_side/(\w+)\) =", INCLUDE) for suffix in ("_a", "_b")
+} - {"codec_a", "codec_b"}
+WRITTEN = set(re.findall(r"\$json\(ledger_call/(\w+)\) =", INCLUDE)) - {"time_us"} | WRITTEN_FOR_SIDES
 """The members of a call's line."""
 WORDS = {"route", "if", "while", "exit", "return", "async", "launch", "xlog"}
 CORE_VARIABLES = {
