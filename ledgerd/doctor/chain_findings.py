@@ -256,7 +256,8 @@ def _has_live_node(answers: Answers, member_id: str) -> bool:
 
 
 def _check_slots(best: NodeAnswers) -> Iterator[Finding]:
-    if best.producers is None:
+    # A node that is catching up counts the slots of the blocks that it lacks as missed.
+    if best.producers is None or best.status.sync.state == "syncing":
         return
     missing = [s for s in best.producers.producers if s.missed >= MISSED_MIN and s.missed > s.sealed]
     for seat in missing:

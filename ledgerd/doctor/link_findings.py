@@ -45,11 +45,14 @@ def _check_full_links(node: NodeAnswers) -> Iterator[Finding]:
         return
     members = ", ".join(full_links)
     peers = {peer.member_id for peer in node.peers or ()}
-    if len(peers) > 1 and peers <= set(full_links):
+    if node.status.sync.state == "syncing":
+        what = f"this node is catching up as fast as its link to {members} allows"
+        todo = "Wait. If the node does not gain on the chain, it needs more bandwidth"
+    elif len(peers) > 1 and peers <= set(full_links):
         what = "this node's link is full: data is queued for, or at, all of its peers"
         todo = "Wait if the node is importing or catching up. Otherwise it needs more bandwidth"
     else:
-        what = f"the link to {members} is full"
+        what = f"a link between this node and {members} is full"
         todo = f"Wait if a node is importing or catching up. Otherwise this node or {members} needs more bandwidth"
     if node.status.is_backlogged:
         what += "; large submissions are refused until earlier records are sent"

@@ -55,7 +55,7 @@ function describeLesserFault(status) {
   const bans = describeBans(status);
   if (bans) return ["warn", "A connection is banned.", bans];
   if (status.full_links?.length) {
-    return ["warn", "A network link is full.", `Data to or from ${status.full_links.join(", ")} is queued, so some records become final later.`];
+    return ["warn", "A network link is full.", `Data to or from ${status.full_links.join(", ")} is queued, so some records become final later. The full link is this node's own, or theirs.`];
   }
   if (status.disk_sync_ms > parameters?.slot_ms / SLOW_DISK_DIVISOR) {
     return ["warn", "This node's disk is slow.", `A write takes ${status.disk_sync_ms} ms, so the node's blocks and votes come too late.`];

@@ -171,6 +171,14 @@ def everywhere(answer: Producers) -> list[NodeAnswers]:
 # -- all is well -----------------------------------------------------------------------------------------------------
 
 
+def test_node_that_catches_up_over_a_full_link_blames_nobody_else() -> None:
+    behind = producers(producers=[changed(seat, missed=9, sealed=0) for seat in PRODUCERS.producers])
+    status = {"sync": SyncState("syncing", 23, HEIGHT + 23), "full_links": ("alpha", "gamma")}
+    findings = told(Answers([node("delta", status=status, producers=behind)]))
+    assert {(each.check, each.about.partition(" ")[0]) for each in findings} == {("links", "delta"), ("sync", "delta")}
+    assert any("this node is catching up" in each.what for each in findings)
+
+
 def test_election_that_would_halt_the_chain_is_urgent() -> None:
     soon = producers(next_epoch_ms=NOW_MS + 90_000)
     (finding,) = told(Answers([node("alpha", status={"election_waits_for": ("delta",)}, producers=soon)]))

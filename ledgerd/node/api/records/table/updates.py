@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from typing import Final
 
 from ledger.errors import LedgerError
@@ -76,9 +77,19 @@ def _timed(step: Callable[[], bool]) -> tuple[float, float]:
     return pause_s, time.thread_time() - began_s
 
 
+def _add_blocks(table: RecordTable) -> bool:
+    try:
+        return table.step()
+    except LedgerError:
+        # Closing the table interrupts the step, which is no failure.
+        if table.is_closed:
+            return False
+        raise
+
+
 async def keep_table_updated(table: RecordTable, upkeep: Upkeep) -> None:
     """Add new blocks, maintain the table and archive its partitions, until cancelled."""
-    steps = table.step, *upkeep.steps
+    steps = partial(_add_blocks, table), *upkeep.steps
     with closing(Workers(len(steps))) as workers:
         async with asyncio.TaskGroup() as tasks:
             for step in steps:
