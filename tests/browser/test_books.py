@@ -42,7 +42,7 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     await page.goto(alpha.carrier.api_url)
     await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
     await analyst.press("Sign in")
-    await analyst.sees("Booked balance")
+    await analyst.sees("Balance")
     faults[:] = [fault for fault in faults if "401" not in fault]
     await analyst.sees("from 2026-01-01 00:00:00 UTC to 2026-01-01 01:00:00 UTC")
     await page.get_by_role("link", name="Closing").click()

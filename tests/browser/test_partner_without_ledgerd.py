@@ -126,6 +126,9 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
     await page.keyboard.press("Enter")
     await page.get_by_label("Name").fill("Gamma Łódź Inc.")
+    await page.get_by_label("Price of each call").select_option("4-up")
+    await page.get_by_label("Postal address").fill("Gamma Łódź Inc.\n90-001 Łódź")
+    await page.get_by_label("E-mail addresses").fill("billing@gamma.example")
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
     await page.get_by_label("What the partner charges").set_input_files(deck("Code,Rate EUR,Date\n44,0.02,01/02/2024"))
@@ -140,6 +143,11 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     await expect(main).to_contain_text("Gamma Łódź Inc. was added")
     await expect(main).to_contain_text("Gamma Łódź Inc. charges")
     until(lambda: "Gamma Łódź Inc." in [chain.get("title") for chain in alpha.request("GET", "/v1/chains")["chains"]])
+    assert alpha.request("GET", "/v1/partners/gamma-lodz-inc/settings")["call_rounding"] == "4-up"
+    assert alpha.request("GET", "/v1/contacts")["partners"]["gamma-lodz-inc"] == {
+        "postal_address": "Gamma Łódź Inc.\n90-001 Łódź",
+        "email": ["billing@gamma.example"],
+    }
 
     await page.goto(f"{alpha.carrier.api_url}/#/rates?partner=beta")
     await page.get_by_label("Rate deck (CSV").set_input_files(

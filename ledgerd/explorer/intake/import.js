@@ -109,7 +109,7 @@ function figures(report, { own, partners }) {
     ["Period", report.calls ? `${utcMinute(report.first_ms)} to ${utcMinute(report.last_ms)}` : null],
     ["Partners", lines(report.by_partner, (name, count) => `${f.plural(count, "call")} ${owner(name)}`)],
     ["Imported before", report.repeated ? `${f.plural(report.repeated, "call")}, which will not be billed twice` : null],
-    ["Partial records", report.parts ? `${f.count(report.parts)}, which are joined into calls` : null],
+    ["Partial records", report.parts ? `${f.count(report.parts)}, each a part of a longer call or one of its legs` : null],
     ["Too old", report.too_old ? `${f.plural(report.too_old, "call")} from more than a year ago, skipped` : null],
     ["Too recent", report.too_new ? `${f.plural(report.too_new, "call")}, skipped` : null],
     ["Rejected", lines(report.unreadable, (cause, count) => `${f.plural(count, "row")}: ${cause}`)]);

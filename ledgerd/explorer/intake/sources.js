@@ -73,7 +73,7 @@ function listView({ sources, files, questions }, view) {
 
 function totalsText({ rows, read_ms: readMs }) {
   const parts = COUNTS.slice(1, -1).map((name) => name.toLowerCase()).filter((name) => rows[name]).map((name) => `${f.count(rows[name])} ${name}`);
-  if (rows.other) parts.push(`${f.count(rows.other)} without a partner or joined into calls`);
+  if (rows.other) parts.push(`${f.count(rows.other)} without a partner, or part of another row's call`);
   return `${f.plural(rows.read, "row")} read${parts.length ? `: ${parts.join(", ")}` : ""}.${readMs ? ` The last was read at ${utcMinute(readMs)}.` : ""}`;
 }
 

@@ -39,7 +39,7 @@ export function partnerHeader(chain, partner, current) {
   const links = (entries, marked) => entries.map(([title, href]) => h("a", { href, "aria-current": title === marked && "page" }, title));
   return h("header", { class: "partner-header" },
     h("p", { class: "partner-name" }, h("strong", null, chain.title || displayName(partner) || chain.name),
-      chain.kind === "own" ? [" ", h("span", { class: "tag", title: "The partner has not confirmed these calls or amounts." }, "our records alone")] : null),
+      chain.kind === "own" ? [" ", h("span", { class: "tag", title: "The partner has not confirmed these calls or amounts." }, "without ledgerd")] : null),
     h("div", { class: "sections" }, h("nav", { "aria-label": "Partner" }, links(tabs.map(([title, [[, href]]]) => [title, href]), tab))),
     pages.length > 1 ? h("div", { class: "sections pages-row" }, h("nav", { "aria-label": `${tab} pages` }, links(pages, current))) : null);
 }

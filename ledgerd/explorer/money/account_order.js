@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import { select, textInput } from "../settlement/forms.js";
 import { COLUMNS } from "./positions.js";
 
-const AMOUNTS = new Map([...COLUMNS.map(({ title, fields }) => /** @type {[string, string[]]} */ ([title, fields.map(([name]) => name)])), ["Booked balance", ["balance"]]]);
+const AMOUNTS = new Map([...COLUMNS.map(({ title, fields }) => /** @type {[string, string[]]} */ ([title, fields.map(([name]) => name)])), ["Balance", ["balance"]]]);
 
 /** Return the controls, which call `onChange`, and the function that applies them to partners. */
 export function accountOrder(onChange) {

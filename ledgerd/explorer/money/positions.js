@@ -6,7 +6,7 @@ import { emptyCell } from "../lib/components.js";
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
-import { section, statementPath, utcMinute } from "../settlement/parts.js";
+import { listing, section, statementPath, utcMinute } from "../settlement/parts.js";
 import { headlineAmount, headlineMoney, isZero, periodName, sumAmounts } from "../settlement/settlement_api.js";
 
 const DAY_MS = 86_400_000;
@@ -18,7 +18,7 @@ export const COLUMNS = [
   { title: "Overdue", fields: [["overdue", ""]] },
   { title: "Agreed, unpaid", fields: [["unpaid", ""]] },
   { title: "Awaiting approval", fields: [["awaiting_you", "your approval"], ["awaiting_partner", "their approval"]] },
-  { title: "Running", fields: [["running", ""]] },
+  { title: "Not yet billed", fields: [["running", ""]] },
   { title: "In doubt", fields: [["in_doubt", ""]] },
 ];
 
@@ -74,6 +74,21 @@ export const periodNames = (periods) => periods.split(",").filter(Boolean).map(p
 /** Return the totals of each column that has any, with a figure for each currency. */
 export const totalTiles = ({ totals }) => (!usedColumns(totals, TILES).length ? null : h("section", { class: "tiles money", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` },
   usedColumns(totals, TILES).map((column) => h("div", { class: "tile" }, h("h2", null, column.title), amountsIn(column, totals)))));
+
+/** Return one row of totals for each currency, with the margin of the days in the charts. */
+export function totalsTable({ totals, days }) {
+  const used = usedColumns(totals, TILES);
+  if (!used.length) return null;
+  const marginIn = (currency) => {
+    const rows = days.filter((row) => row.currency === currency);
+    const negated = (amount) => (amount.startsWith("-") ? amount.slice(1) : `-${amount}`);
+    return rows.length ? h("strong", null, headlineMoney(sumAmounts(rows.flatMap((row) => [row.revenue, negated(row.cost)])), currency)) : emptyCell();
+  };
+  const columns = [["Currency"], ...used.map(({ title }) => [title, "long"]), [`Margin, ${CHART_DAYS} days`, "n"]];
+  const rows = totals.map((total) => [total.currency, ...partnerCells(used, [total]), marginIn(total.currency)]);
+  return h("section", { class: "panel totals", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` }, listing("Totals by currency", columns, rows, ""),
+    totals.length > 1 ? h("p", { class: "note" }, "Each margin is revenue less cost in that currency. ", h("a", { href: viewUrl("traffic", {}) }, "Traffic"), " converts them into one.") : null);
+}
 
 /** Return a chart for each currency. */
 export function dayCharts({ days, today }) {

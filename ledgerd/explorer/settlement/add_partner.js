@@ -5,7 +5,9 @@ import { field, pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import { withDisplayNames } from "../lib/service_menu.js";
 import { reviewDecks } from "../rates/deck_review.js";
+import { ROUNDINGS } from "../rates/deck_settings.js";
 import { readUpload, runForm, select, signingForm, textInput } from "./forms.js";
+import { errorText } from "./settlement_api.js";
 
 const CYCLES = [["month", "Monthly"], ["half-month", "Twice a month"], ["week", "Weekly"], ["day", "Daily"]];
 const SHORT_NAME = /^[a-z0-9-]{1,32}$/;
@@ -39,21 +41,35 @@ export function mountAddPartner(page) {
   setContent(page, pageHeading("Add partner"), h("p", null, h("a", { href: "#/add-partners" }, "Add many partners from a spreadsheet")), form, area);
 }
 
+/** Save a new partner's addresses, and return what to say about them. The partner stays if they are refused. */
+async function saveContact(partner, { postal_address: postalAddress, email }) {
+  if (!postalAddress.trim() && !email.trim()) return [];
+  try {
+    const saved = await fetchJson(`v1/contacts/${partner}`, { method: "PUT", body: { postal_address: postalAddress, email } });
+    return saved.warnings;
+  } catch (error) {
+    return [`The addresses were not saved. ${errorText(error)} Enter them under Company details.`];
+  }
+}
+
 function partnerForm(area, done) {
   const submit = (values, form) => runForm(form, async () => {
-    const terms = Object.fromEntries(["first_day", "currency", "their_currency", "billing_timezone", "cycle"].map((name) => [name, values[name].trim()]));
+    const terms = Object.fromEntries(["first_day", "currency", "their_currency", "billing_timezone", "cycle", "call_rounding"].map((name) => [name, values[name].trim()]));
     const trunks = values.trunks.split("\n").map((line) => line.trim()).filter(Boolean);
     const [name, product] = [values.partner.trim(), values.product.trim()];
     const partner = shortNameOf(name);
     const files = [["incoming", values.prices], ["outgoing", values.their_prices]].filter(([, file]) => file.name);
     if (!files.length) throw new Error("At least one rate deck is required.");
     const requests = await Promise.all(files.map(async ([direction, file]) => ({ direction, product, terms, file: await readUpload(file) })));
-    const save = async ({ prices, their_prices: theirs, settings }) => done(await fetchJson("v1/partners",
-      { body: { partner, title: name === partner ? "" : name, product, trunks, terms, payment_days: Number(values.payment_days), prices, their_prices: theirs, settings } }), name);
+    const save = async ({ prices, their_prices: theirs, settings }) => {
+      const saved = await fetchJson("v1/partners",
+        { body: { partner, title: name === partner ? "" : name, product, trunks, terms, payment_days: Number(values.payment_days), prices, their_prices: theirs, settings } });
+      done({ ...saved, notes: [...saved.notes, ...await saveContact(partner, values)] }, name);
+    };
     await reviewDecks(area, { partner, requests, label: "Add partner", save });
   });
   return signingForm("A partner that does not run ledgerd", submit,
-    h("p", { class: "soft" }, "The account is based on your records alone. It includes the calls that are already held for the partner's trunks. One rate deck is enough."),
+    h("p", { class: "soft" }, "The partner does not confirm these calls or amounts. The account includes the calls that are already held for the partner's trunks. One rate deck is enough."),
     h("div", { class: "fields-grid wide" },
       field("Name", textInput("partner", { required: true, maxlength: 60 })),
       field("Trunks (one per line; may be assigned later)", h("textarea", { name: "trunks", rows: 2, placeholder: "e.g. 203.0.113.0/24" })),
@@ -64,6 +80,9 @@ function partnerForm(area, done) {
       field("Time zone (for billing days and time-of-day rates)", textInput("billing_timezone", { value: "UTC", required: true })),
       field("Billing cycle", select("cycle", CYCLES)),
       field("Payment terms, days", h("input", { type: "number", name: "payment_days", value: 30, min: 0, max: 366, required: true })),
-      field("First day (by default, a year ago)", h("input", { type: "date", name: "first_day" }))),
+      field("Price of each call", select("call_rounding", [["", "As the decks specify"], ...ROUNDINGS])),
+      field("First day (by default, a year ago)", h("input", { type: "date", name: "first_day" })),
+      field("Postal address (optional)", h("textarea", { name: "postal_address", rows: 2, maxlength: 1000 })),
+      field("E-mail addresses for statements (optional)", textInput("email", { placeholder: "e.g. billing@example.net" }))),
     h("p", { class: "filter-end" }, h("button", null, "Preview")));
 }

@@ -10,7 +10,7 @@ import { isAboutToken, tokenWith } from "../lib/sign_in.js";
 import { accountOrder } from "../money/account_order.js";
 import { COUNTRY_TASK, firstSteps } from "../money/first_steps.js";
 import { ALARMS_PATH, alarmTasks } from "../money/alarms.js";
-import { balanceCell, dayCharts, missingBanners, moneyTask, partnerCells, totalTiles, usedColumns } from "../money/positions.js";
+import { balanceCell, dayCharts, missingBanners, moneyTask, partnerCells, totalsTable, usedColumns } from "../money/positions.js";
 import { taskList } from "../money/task_groups.js";
 import { isDoubt, FIRST_ROWS, listing, offerPath, section, showAllButton, tag } from "./parts.js";
 import { lacksTrunk, readProposals, reconciliationTasks } from "./reconciliation.js";
@@ -177,7 +177,7 @@ function overview(status, { books, reconciled, proposals, rejected, alarms, mone
     steps,
     section("Needs action", muted(isLoading ? "Loading…" : !isCurrent ? "Updating…" : tasks.length ? f.plural(tasks.length, "item") : ""),
       tasks.length ? taskList(tasks) : !isLoading && isCurrent && h("p", { class: "empty-note" }, closingButton(books) ? "Only the closing is left." : "No action is needed.")),
-    amounts ? totalTiles(amounts) : null,
+    amounts ? totalsTable(amounts) : null,
   ];
 }
 
@@ -190,12 +190,12 @@ function accountTables(status, books, amounts, { arrange, showAll }) {
   const shown = [...new Set([...active, ...positions.keys()])].filter((partner) => !archived.includes(partner));
   const titles = new Map(status.chains.filter((chain) => chain.title).map((chain) => [chain.partners[0], chain.title]));
   const [rows, archivedRows] = [shown, archived].map((partners) => arrange(partners, positions, titles).map(rowOf));
-  const columns = [["Partner", "long"], ...used.map(({ title }) => [title, "long"]), ["Booked balance", "long"]];
+  const columns = [["Partner", "long"], ...used.map(({ title }) => [title, "long"]), ["Balance", "long"]];
   return {
     count: shown.length + archived.length,
     active: [listing("Accounts by partner", columns, showAll ? rows.slice(0, FIRST_ROWS) : rows, shown.length ? "No account matches." : "You have no partners yet."),
       showAll && rows.length > FIRST_ROWS ? showAllButton(rows.length, showAll) : null,
-      rows.length ? h("p", { class: "note" }, "Running: not booked or on a statement yet, based on your records. In doubt: open claims, and what the partner's differing records would change.") : null],
+      rows.length ? h("p", { class: "note" }, "Balance: closed periods, fees and notes, less payments. In doubt: open claims, and what the partner's differing records would change.") : null],
     archived: archivedRows.length ? h("div", { class: "accounts" }, section("Archived", null, listing("Archived accounts", columns, archivedRows, ""))) : null,
   };
 }
@@ -233,7 +233,7 @@ const trunkTasks = ({ without_trunks: partners }) => partners.map((partner) => (
 
 function connectionTag({ kind, state, sync, peers }) {
   if (state !== "running") return tag(state === "failed" ? "stopped" : state, state === "failed" ? "bad" : "");
-  if (kind === "own") return tag("our records alone");
+  if (kind === "own") return tag("without ledgerd");
   if (!peers) return tag("offline", "bad");
   return sync === "in-step" ? tag("connected", "good") : tag({ syncing: "catching up", joining: "awaiting admission" }[sync] ?? "stalled", "warn-tag");
 }

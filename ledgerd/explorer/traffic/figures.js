@@ -42,16 +42,19 @@ function totals({ total, currency, energy: methods, mos_side: side }) {
   const partly = total.lacks_exchange_rate ? "incomplete: exchange rates are missing" : null;
   const perMinute = (price) => partly ?? (price === null ? "no priced calls" : `${price} per minute`);
   const [main, ...otherScales] = total.mos;
+  const hasPrices = total.lacks_exchange_rate || total.revenue_per_minute !== null || total.cost_per_minute !== null;
   return h("section", { class: "tiles", "aria-label": "Totals" },
+    hasPrices ? [
+      tile("Revenue", tileAmount(total.revenue, currency), perMinute(total.revenue_per_minute)),
+      tile("Cost", tileAmount(total.cost, currency), perMinute(total.cost_per_minute)),
+      tile("Margin", tileAmount(total.margin, currency), total.calls_without_margin
+        ? `excludes ${f.count(total.calls_without_margin)} of ${f.plural(total.answered, "answered call")}` : `${percent(total.margin_percent)} of revenue`),
+    ] : null,
     tile("Attempts", f.count(total.attempts), `ASR ${percent(total.asr_percent)}, NER ${percent(total.ner_percent)}, ${minutes(total.seconds)} minutes`),
-    tile(side ? `MOS, ${side}s' side` : "MOS", main?.mean.toFixed(2) ?? "–", [main ? `${scaleName(main.scale)}: ${percent(main.bad_percent)} bad. ` : "",
+    !main ? null : tile(side ? `MOS, ${side}s' side` : "MOS", main.mean.toFixed(2), [`${scaleName(main.scale)}: ${percent(main.bad_percent)} bad. `,
       otherScales.map((each) => `${scaleName(each.scale)}: ${each.mean.toFixed(2)}. `), side && total.whole_call_percent ? `${percent(total.whole_call_percent)} whole call, ` : "",
       `${percent(total.unmeasured_percent)} unmeasured`]),
-    tile("Energy, estimated", total.energy_wh ? energy(total.energy_wh) : "–", total.energy_wh ? `${mass(total.co2e_g)} CO₂e${energyGap}` : "not recorded"),
-    tile("Revenue", tileAmount(total.revenue, currency), perMinute(total.revenue_per_minute)),
-    tile("Cost", tileAmount(total.cost, currency), perMinute(total.cost_per_minute)),
-    tile("Margin", tileAmount(total.margin, currency), total.calls_without_margin
-      ? `excludes ${f.count(total.calls_without_margin)} of ${f.plural(total.answered, "answered call")}` : `${percent(total.margin_percent)} of revenue`));
+    !total.energy_wh ? null : tile("Energy, estimated", energy(total.energy_wh), `${mass(total.co2e_g)} CO₂e${energyGap}`));
 }
 
 function groupTable({ groups, total, mos_side: side }, query) {

@@ -39,7 +39,7 @@ async def test_records_of_both_chains_are_proven(alpha, page, faults):
     await page.goto(alpha.carrier.api_url)
     await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
     await analyst.press("Sign in")
-    await analyst.sees("Booked balance")
+    await analyst.sees("Balance")
     faults[:] = [fault for fault in faults if "401" not in fault]
     for call in alpha.request("GET", CALLS)["calls"]:
         await page.goto(alpha.carrier.api_url + "/chains/{chain}/#/record/{record}".format(**call["supplier"]))

@@ -54,6 +54,38 @@ async def test_a_booked_fee_is_not_also_running(page):
     assert row == totals == ["150.18\xa0EUR", "50.00\xa0EUR"]
 
 
+async def test_totals_have_a_row_for_each_currency_with_its_margin(page):
+    names = (
+        "running",
+        "upcoming_fees",
+        "unpaid",
+        "unstated",
+        "overdue",
+        "awaiting_you",
+        "awaiting_partner",
+        "in_doubt",
+    )
+    nothing = {name: {"receivable": "0", "payable": "0"} for name in names} | {"partner": ""}
+    totals = [
+        nothing | {"currency": "EUR", "running": {"receivable": "30.00", "payable": "12.50"}},
+        nothing | {"currency": "USD", "overdue": {"receivable": "0", "payable": "7.00"}},
+    ]
+    days = [
+        {"currency": "EUR", "revenue": "10.00", "cost": "0.25"},
+        {"currency": "EUR", "revenue": "20.00", "cost": "12.25"},
+    ]
+    await serve_modules(page)
+    script = """async (amounts) => {
+        const table = (await import("/money/positions.js")).totalsTable(amounts).querySelector("table");
+        return [...table.rows].map((row) => [...row.cells].map((cell) => cell.textContent.replaceAll("\xa0", " ")));
+    }"""
+    assert await page.evaluate(script, {"totals": totals, "days": days}) == [
+        ["Currency", "Overdue", "Not yet billed", "Margin, 35 days"],
+        ["EUR", "\u2013", "Owed to you 30.00 EURYou owe 12.50 EUR", "17.50 EUR"],
+        ["USD", "You owe 7.00 USD", "\u2013", "\u2013"],
+    ]
+
+
 async def test_a_service_names_permissions_as_its_team_page_does(page):
     await serve_modules(page)
     script = """async () => {

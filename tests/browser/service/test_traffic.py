@@ -95,7 +95,7 @@ async def test_the_four_questions(alpha, page, faults, tmp_path):
     await page.goto(alpha.carrier.api_url)
     await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
     await analyst.press("Sign in")
-    await analyst.sees("Booked balance")
+    await analyst.sees("Balance")
     faults[:] = [fault for fault in faults if "401" not in fault]
     await click("Traffic")
     await analyst.sees("The cost excludes 5.00 USD", "excludes 2 of 3 answered calls")
