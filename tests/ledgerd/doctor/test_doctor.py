@@ -209,6 +209,8 @@ def test_four_healthy_nodes_produce_only_ok_findings() -> None:
         "archive",
         "billing",
         "books",
+        "certificate",
+        "keys",
         "calls",
         "files",
         "routing",
