@@ -102,6 +102,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     election_waits_for: tuple[str, ...] = ()
     is_key_refused: bool = False
     submit_key_problem: str = ""
+    token_problems: tuple[str, ...] = ()
     head_ahead_ms: int = 0
     sole_relay: str = ""
     has_second_node: bool = False

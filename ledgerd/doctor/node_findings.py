@@ -132,7 +132,8 @@ def check_call_age(about: str, age_ms: int, goal: str) -> Finding:
 
 
 def _check_delivery(node: NodeAnswers) -> Iterator[Finding]:
-    if problem := node.status.submit_key_problem:
+    problem = node.status.submit_key_problem
+    if problem and problem not in node.status.token_problems:
         is_in_step = node.status.sync.state == "in-step"
         todo = "Restart the node with an active submit key (see ledgerctl key list)"
         if not is_in_step:
@@ -233,6 +234,10 @@ def _height_tolerance(first: NodeAnswers, second: NodeAnswers, answers: Answers)
 
 def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
     signing = node.status.signing
+    for problem in node.status.token_problems:
+        yield bad("signing", node.name, problem, "See docs/operate/runbook.md, A hardware token does not sign")
+    if node.status.token_problems:
+        return
     if signing.state == "clear":
         if node.status.is_producer:
             yield good("signing", node.name, "the node is voting and sealing blocks")

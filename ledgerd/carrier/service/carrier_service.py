@@ -137,16 +137,19 @@ class CarrierService:
 
     def reload_certificates(self) -> None:
         """Present the certificates in the files to new connections. An invalid one is logged, and does not apply."""
+        has_failed = False
         for reload in (self.tls.reload_peer_certificate, self.tls.reload_api_certificate):
             try:
                 reload()
             except LedgerError as error:
+                has_failed = True
                 self._log.error("configuration reload failed", error=error.sentence())
         # Each handshake signs the fingerprint of the certificate that its connection has.
         for runner in self.chains.values():
             if runner.running is not None and (transport := runner.running.node.driver.transport) is not None:
                 transport.certificate = self.certificate
-        self._log.info("configuration reloaded")
+        if not has_failed:
+            self._log.info("configuration reloaded")
 
     async def read_router(self, read: Callable[[Router], T]) -> T:
         """Return ``read(router)``, called in a thread. Waits while the router is being replaced."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -71,7 +71,7 @@ def backup(
         raise ConfigError("the name of the backup file is required", where="FILE")
     directories = [*([Path(directory)] if destination else _default_directories(home)), *(include or ())]
     destination = destination or directory
-    KEYS.use_file(passphrase_file)
+    KEYS.use_file(passphrase_file or KEYS.file or _configured_passphrase_file(directories))
     is_unlocked = _unlock(directories)
     with disk_errors(destination, names_file=True), without_prompts():
         contents, write = _plan_backup(directories, destination, with_chain=chain)
@@ -86,6 +86,19 @@ def backup(
         "verified" if is_unlocked and is_complete else "verified except for encrypted data: no passphrase was given"
     )
     typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, {verdict}")
+
+
+def _configured_passphrase_file(directories: list[Path]) -> Path | None:
+    """Return the ``passphrase_file`` in a node's or agent's configuration, if that file is readable."""
+    from ledgerd.intake.config.options import read_toml
+
+    for config in (directory / name for directory in directories for name in ("node.toml", "agent.toml")):
+        # The verification reports a damaged configuration.
+        with suppress(LedgerError):
+            name = read_toml(config).get("passphrase_file") if config.is_file() else None
+            if isinstance(name, str) and os.access(config.parent / name, os.R_OK):
+                return config.parent / name
+    return None
 
 
 def _unlock(directories: list[Path]) -> bool:

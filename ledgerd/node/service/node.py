@@ -26,6 +26,7 @@ from ledger.storage.store import KeySpace, Store, WriteBatch, read_if_available
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor
+from ledgerd.base.runtime.keys.token_key import token_problem
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.node_counters import NodeCounters
 from ledgerd.base.runtime.program_version import program_version
@@ -469,7 +470,8 @@ class Node:
             unrecordable_records=self.counters.unrecordable_records,
             election_waits_for=self._election_waits_for(),
             is_key_refused=self.is_key_refused,
-            submit_key_problem=self.submit_key_problem,
+            submit_key_problem=self.submit_key_problem or token_problem(self.submit_key),
+            token_problems=tuple(filter(None, map(token_problem, (self.identity.connection_key, self.submit_key)))),
             head_ahead_ms=self._head_ahead_ms(time_ms),
             sole_relay=transport.sole_relay(self.member_id or "") if transport is not None else "",
             has_second_node=transport is not None and transport.is_key_in_use_elsewhere,

@@ -114,6 +114,8 @@ def test_calls_become_final_and_pass_both_verifiers(tmp_path, phrases, token):
                         503,
                         "urn:ledgerd:problem:signer-unavailable",
                     )
+                status = get(alpha, "/v1/status")
+                assert status["submit_key_problem"] in status["token_problems"]
                 post(agent, "/v1/ingest/kamailio", cdr("acknowledged"))
                 wait(lambda: "token does not sign" in agent.log.read_text())
                 # The others go on without it.

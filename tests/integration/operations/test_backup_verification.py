@@ -212,3 +212,7 @@ def test_protected_node_is_verified_as_far_as_the_passphrase_is_known(node, inta
     assert ctl("backup", node, tmp_path / "first").output.endswith("no passphrase was given\n")
     phrases.give("a long test phrase")
     assert ctl("backup", node, tmp_path / "second").output.endswith(" MB, verified\n")
+    phrases.give()
+    with (node / "node.toml").open("a") as config:
+        config.write(f'\npassphrase_file = "{phrases.file("a long test phrase")}"\n')
+    assert ctl("backup", node, tmp_path / "third").output.endswith(" MB, verified\n")

@@ -321,6 +321,10 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Level, str, str]]]] = {
         {"status": {"bans": (BanAnswer("ab" * 20, "beta", "invalid signature", 540_000),)}},
         [(Level.WARN, "links", "delta")],
     ),
+    "a token that does not sign": (
+        {"status": {"token_problems": ("no token",), "submit_key_problem": "no token"}},
+        [(Level.BAD, "signing", "delta")],
+    ),
     "is banned": ({"status": {"banned_by": ("beta",)}}, [(Level.WARN, "links", "delta")]),
     "a full link": ({"status": {"full_links": ("beta",)}}, [(Level.WARN, "links", "delta")]),
     "loss with cubic": ({"peers": lossy_peers("cubic", 20)}, [(Level.WARN, "links", "delta")]),

@@ -158,6 +158,13 @@ class TokenKey(PrivateKey):
         return key
 
 
+def token_problem(key: PrivateKey | None) -> str:
+    """Return a sentence if a key is in a token that does not sign at present; else an empty text."""
+    if isinstance(key, TokenKey) and key.problem:
+        return f"the hardware token of {key.uri.name} does not sign: {key.problem}"
+    return ""
+
+
 def _deadline_here() -> float:
     # Imported late: every command imports this module, and few need an event loop.
     import asyncio

@@ -159,6 +159,7 @@ class NodeStatus:
         banned_by: the members whose nodes have banned this one.
         full_links: the members to or from which data has been queued for five seconds or more.
         is_backlogged: whether large submissions are refused, because earlier records wait for full links.
+        token_problems: a sentence for each key whose hardware token does not sign.
         disk_sync_ms: the median duration of the latest durable writes; 0 if there were none in two minutes.
     """
 
@@ -205,3 +206,4 @@ class NodeStatus:
     full_links: tuple[str, ...] = ()
     is_backlogged: bool = False
     disk_sync_ms: int = 0
+    token_problems: tuple[str, ...] = ()
