@@ -89,7 +89,7 @@ def _add_blocks(table: RecordTable) -> bool:
 
 async def keep_table_updated(table: RecordTable, upkeep: Upkeep) -> None:
     """Add new blocks, maintain the table and archive its partitions, until cancelled."""
-    steps = partial(_add_blocks, table), *upkeep.steps
+    steps: list[Callable[[], bool]] = [partial(_add_blocks, table), *upkeep.steps]
     with closing(Workers(len(steps))) as workers:
         async with asyncio.TaskGroup() as tasks:
             for step in steps:
