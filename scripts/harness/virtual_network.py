@@ -102,8 +102,9 @@ class MemorySocket:
     def setsockopt(self, *_):
         """No option has an effect."""
 
-    def getsockopt(self, *_):
-        return 0
+    def getsockopt(self, _level, _option, size=None):
+        """Return nothing in the form of a real socket: bytes if a size is given, else a number."""
+        return 0 if size is None else b""
 
     def _key_of(self, address):
         if self.family != socket.AF_UNIX:
