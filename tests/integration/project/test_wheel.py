@@ -95,7 +95,7 @@ def test_modules_are_imported_from_the_installed_wheel(run: Run, installed: Path
 
 
 def test_wheel_ships_every_documented_template(run: Run, installed: Path) -> None:
-    folders = ("asterisk", "kamailio", "monitoring", "opensips", "systemd")
+    folders = ("asterisk", "kamailio", "kubernetes", "monitoring", "opensips", "systemd")
     files = {f"{folder}/{file.name}": file for folder in folders for file in (ROOT / "docs" / folder).iterdir()}
     del files["monitoring/README.md"], files["monitoring/alerts-test.yml"]
     template = installed / "bin" / "ledgerctl", "template"

@@ -60,7 +60,7 @@ class Pipe:
         return self.unsent
 
     def get_extra_info(self, name: str) -> Any:
-        return {"peername": ("192.0.2.1", 49152)}[name]
+        return {"peername": ("192.0.2.1", 49152), "sslcontext": None}[name]
 
     def can_write_eof(self) -> bool:
         return True
