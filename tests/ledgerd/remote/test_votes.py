@@ -15,7 +15,7 @@ WEIGHTS = {"alpha": 100, "beta": 100, "gamma": 100, "delta": 100}
 
 def proposal(name: str, action: str, member_id: str | None, *keys: str) -> dict[str, Any]:
     content = {"action": action, "member_id": member_id, "weight": 10, "seats": 4, "expires_ms": 9}
-    content["keys"] = [{"public_key": key} for key in keys]
+    content["keys"] = [{"public_key": key.encode().ljust(33).hex(), "roles": 7} for key in keys]
     entry = {"proposal_id": name, "proposer": "alpha", "approvals": ["alpha"], "weight": 100, "weight_needed": 267}
     return entry | {"proposal": content}
 

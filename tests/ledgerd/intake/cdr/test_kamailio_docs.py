@@ -51,9 +51,12 @@ def test_include_uses_only_prefixed_names():
 
 
 def test_include_overrides_no_setting():
-    """It only adds to lists, and configures the dialog module if it has loaded that itself."""
-    own_dialog = re.compile(r"(?ms)^#!ifndef MOD_dialog\n.*?^#!endif")
-    parameters = set(re.findall(r'modparam\("(\w+)", "(\w+)"', own_dialog.sub("", INCLUDE)))
+    """It only adds to lists, and configures the dialog module if it has loaded that itself.
+
+    The authority for HTTPS is set only if the user defines it.
+    """
+    conditional = re.compile(r"(?ms)^#!(?:ifndef MOD_dialog|ifdef LEDGER_CA_FILE)\n.*?^#!endif")
+    parameters = set(re.findall(r'modparam\("(\w+)", "(\w+)"', conditional.sub("", INCLUDE)))
     assert parameters == {("htable", "htable"), ("mqueue", "mqueue"), ("rtimer", "timer"), ("rtimer", "exec")}
     assert re.findall(r"(?m)^\w+ *=.*", INCLUDE) == []
     assert re.findall(r'(?m)^loadmodule "(\w+)', INCLUDE) == re.findall(r"#!ifndef MOD_(\w+)\nloadmodule", INCLUDE)

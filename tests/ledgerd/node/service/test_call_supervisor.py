@@ -114,7 +114,7 @@ async def test_call_process_exits_if_its_service_fails(tmp_path: Path, monkeypat
     await asyncio.get_running_loop().create_unix_connection(lambda: remote, sock=ours)
     config = NodeConfig(data=tmp_path, listen=Address("127.0.0.1", 0), calls_api=Address("127.0.0.1", 0))
     remote.notify(
-        CallProcess.start, bytes(32), PrivateKey.from_seed(b"node 0").to_pem(), CallOptions.from_config(config)
+        CallProcess.start, bytes(32), PrivateKey.from_seed(b"node 0").to_pem(), CallOptions.from_config(config), []
     )
     async with asyncio.timeout(60):
         with suppress(ServiceDown):  # the port may be open before the service fails
