@@ -10,13 +10,13 @@ import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from threading import Event, Lock, get_ident
 from time import sleep
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar, cast
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.storage.durable_files import sync_directory
@@ -47,6 +47,7 @@ from ledgerd.carrier.billing.legs.leg_facts import FACTS_TYPE
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
+T = TypeVar("T")
 MEMORY_MIB: Final = 384
 IDLE_MEMORY_MIB: Final = 8
 CLOSE_RETRIES: Final = 200
@@ -113,8 +114,10 @@ class DatabaseReader(ABC):
         self.as_of_height: int | None = None
         self.awaited = Event()
         self._is_current_format = False
-        self._cached: dict[tuple[object, ...], Any] | None = None
-        """Results of ``fetch_cached``; None if this reader cannot tell when the database changes."""
+        self._cached: dict[Hashable, Any] | None = None
+        """Results of ``remember``; None if this reader cannot tell when the database changes."""
+        self._cached_by_snapshots: dict[Hashable, Any] | None = None
+        """The same for all snapshots of the present contents; also None while these are changing."""
 
     @abstractmethod
     def cursor(self) -> AbstractContextManager[QueryCursor]:
@@ -174,33 +177,41 @@ class DatabaseReader(ABC):
     @contextmanager
     def snapshot(self) -> Iterator[DatabaseReader]:
         """Yield a reader for one thread, all of whose queries see the database as it is now."""
+        shared = self._cached_by_snapshots
         with self._begin() as cursor:
-            yield _Snapshot(cursor, is_current_format=self._is_current_format)
+            # If a commit has begun meanwhile, it is not known on which side of it this snapshot is.
+            cached = shared if shared is not None and shared is self._cached_by_snapshots else {}
+            yield _Snapshot(cursor, cached, is_current_format=self._is_current_format)
 
     def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
         """Return the result of a query."""
         with self.cursor() as cursor:
             return cursor.execute(query, values).fetchall()
 
+    def remember(self, key: Hashable, read: Callable[[], T]) -> T:
+        """Return the result of ``read``, and reuse it until the database changes. Callers must not modify it."""
+        # The writer replaces the cache after each commit, so a result that is outdated by then is discarded with it.
+        cached = self._cached
+        if cached is None:
+            return read()
+        if key not in cached:
+            cached[key] = read()
+        return cast("T", cached[key])
+
     def fetch_cached(self, query: str, *values: str | int) -> Sequence[Any]:
         """Return a small result, and reuse it until the database changes: even a trivial query takes a millisecond."""
-        # The writer replaces the cache after each commit, so a result that is outdated by then is discarded with it.
-        cached, key = self._cached, (query, *values)
-        if cached is None:
-            return self.fetch_rows(query, values)
-        if key not in cached:
-            cached[key] = self.fetch_rows(query, values)
-        return cast("Sequence[Any]", cached[key])
+        return self.remember((query, *values), lambda: self.fetch_rows(query, values))
 
     def fetch_by_partner(self, query: str) -> Mapping[str, Sequence[Any]]:
         """Return the rows of a small result by its first column, the partner; reused as in ``fetch_cached``."""
-        cached, key = {} if self._cached is None else self._cached, ("by partner", query)
-        if key not in cached:
+
+        def read() -> Mapping[str, Sequence[Any]]:
             grouped = defaultdict[str, list[Any]](list)
             for row in self.fetch_rows(query):
                 grouped[row[0]].append(row[1:])
-            cached[key] = dict(grouped)
-        return cast("Mapping[str, Sequence[Any]]", cached[key])
+            return dict(grouped)
+
+        return self.remember(("by partner", query), read)
 
     def fetch_batches(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> Iterator[list[Any]]:
         """Yield the result of a query in parts. A snapshot cannot run other queries meanwhile."""
@@ -236,9 +247,11 @@ class DatabaseReader(ABC):
 class _Snapshot(DatabaseReader):
     """Runs all queries in the transaction of one connection."""
 
-    def __init__(self, cursor: QueryCursor, *, is_current_format: bool) -> None:
+    def __init__(self, cursor: QueryCursor, cached: dict[Hashable, Any], *, is_current_format: bool) -> None:
         super().__init__()
-        self._cursor, self._is_current_format, self._cached = cursor, is_current_format, {}
+        self._cursor = cursor
+        self._cached = cached
+        self._is_current_format = is_current_format
 
     def cursor(self) -> AbstractContextManager[QueryCursor]:
         return nullcontext(self._cursor)
@@ -382,6 +395,7 @@ class CallDatabase(LocalReader):
         self._keys_path = None if path is None else path.with_name(path.name + KEYS_SUFFIX)
         self._duplicates: DuplicateFinder | None = None
         self._cached = {}
+        self._cached_by_snapshots = {}
         self._changed_ms: dict[tuple[str, int], int] = {}
         self._touched, self._versions = set[tuple[str, int]](), Counter[tuple[str, int]]()
         self._closed: defaultdict[str, set[int]] | None = None
@@ -634,18 +648,25 @@ class CallDatabase(LocalReader):
 
     def mark_synced(self, height: int) -> None:
         """Record that the calls reflect all records and messages up to a block."""
-        self.db.execute("UPDATE book.about SET synced_height = $1 WHERE synced_height IS DISTINCT FROM $1", [height])
-        self._cached = {}
+        self._commit("UPDATE book.about SET synced_height = $1 WHERE synced_height IS DISTINCT FROM $1", height)
 
     def skip_empty_blocks(self, height: int, time_ms: int) -> None:
         """Advance a synchronised database over blocks without transactions. Raises StoreError."""
         import duckdb
 
         try:
-            self.db.execute(f"UPDATE book.about SET height = {height}, synced_height = {height}, time_ms = {time_ms}")
+            self._commit(f"UPDATE book.about SET height = {height}, synced_height = {height}, time_ms = {time_ms}")
         except duckdb.Error as error:
             raise StoreError(f"cannot write to the settlement database: {first_line(error)}") from None
-        self._cached = {}
+
+    def _commit(self, statement: str, *values: int) -> None:
+        """Run a statement that makes changes visible, and discard what readers have remembered."""
+        self._cached_by_snapshots = None
+        try:
+            self.db.execute(statement, values)
+        finally:
+            self._cached = {}
+            self._cached_by_snapshots = {}
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -662,8 +683,7 @@ class CallDatabase(LocalReader):
         self._is_used, self._writer = True, get_ident()
         try:
             yield
-            self.db.execute("COMMIT")
-            self._cached = {}
+            self._commit("COMMIT")
             self._versions.update(self._touched)
             self._touched.clear()
         except BaseException as error:
@@ -677,15 +697,9 @@ class CallDatabase(LocalReader):
         finally:
             self._writer = None
 
-    def fetch_cached(self, query: str, *values: str | int) -> Sequence[Any]:
-        """Return a small result. That of an open transaction is not shared with other threads."""
-        return self.fetch_rows(query, values) if self._writer == get_ident() else super().fetch_cached(query, *values)
-
-    def fetch_by_partner(self, query: str) -> Mapping[str, Sequence[Any]]:
-        """Return the rows of a small result by its first column, the partner."""
-        if self._writer == get_ident():
-            return _Snapshot(self.db, is_current_format=True).fetch_by_partner(query)
-        return super().fetch_by_partner(query)
+    def remember(self, key: Hashable, read: Callable[[], T]) -> T:
+        """Return the result of ``read``. That of an open transaction is not shared with other threads."""
+        return read() if self._writer == get_ident() else super().remember(key, read)
 
     def partner_record_due_ms(self) -> int | None:
         """Return when the next waiting record becomes a difference, None if none is waiting."""

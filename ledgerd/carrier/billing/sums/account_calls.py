@@ -74,7 +74,7 @@ def read_calendar(tables: DatabaseReader, partner: str) -> Calendar:
     return Calendar(tuple(tables.fetch_by_partner(_CALENDARS).get(partner, ())))
 
 
-def _calls_sql(tables: DatabaseReader) -> str:
+def calls_sql(tables: DatabaseReader) -> str:
     """Return ``call_row``, or for own accounts the columns of it that statements need, which are faster to plan."""
     has_only_legs = tables.has_legs and not tables.fetch_cached("SELECT 1 FROM book.record LIMIT 1")
     return _OWN_CALL_ROWS if has_only_legs else "book.call_row"
@@ -193,7 +193,7 @@ class ChargedCalls:
         self._calls = f"""(SELECT {day_sql(calendar, days[1])} AS day, start_ms,
                 CASE WHEN {IS_INCOMING} THEN {own} ELSE {1 - own} END AS side, {record} AS record, {NAME_SQL} AS name,
                 {seconds} AS seconds, {units_sql(price)} AS amount
-            FROM {_calls_sql(tables)} WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0)
+            FROM {calls_sql(tables)} WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0)
                 AND {chosen})"""
 
     def batches(self) -> Iterator[list[CallRow]]:
@@ -224,7 +224,7 @@ class ChargedCalls:
 def _split_period(tables: DatabaseReader, partner: str, days: Days) -> list[Days]:
     """Divide a period into spans whose answered calls can be sorted in memory. Days without any may be in none."""
     query = f"""SELECT {day_sql(read_calendar(tables, partner), days[1])}, count(*)
-        FROM {_calls_sql(tables)} WHERE {billable_sql(tables, partner, days)} GROUP BY 1"""
+        FROM {calls_sql(tables)} WHERE {billable_sql(tables, partner, days)} GROUP BY 1"""
     return split_days(dict(tables.fetch_rows(query, {"partner": partner})), SORTED_CALLS_MAX)
 
 
@@ -275,7 +275,7 @@ def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_heigh
         query = f"""SELECT start_ms, {IS_INCOMING}, {NAME_SQL}, seconds_ours, CAST(price_ours * 10000 AS BIGINT),
                 coalesce(currency, ''), record_ours, is_corrected, ltrim(coalesce(prefix, ''), '0'),
                 coalesce(product, ''), coalesce(answer_ms, 0), talk_ms
-            FROM {_calls_sql(tables)} JOIN ({recorded}) ON place = record_ours
+            FROM {calls_sql(tables)} JOIN ({recorded}) ON place = record_ours
             WHERE {billable_sql(tables, partner, (first, last))} AND height_ours > {after_height}
             ORDER BY start_ms, record_ours"""
         for rows in tables.fetch_batches(query, {"partner": partner}):

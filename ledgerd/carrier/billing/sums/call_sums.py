@@ -112,8 +112,15 @@ def read_call_sums(tables: DatabaseReader, breakdown: Breakdown) -> list[CallSum
     all_sums = _flatten(closed)
     for days in _open_runs(closed):
         if _has_calls(tables, breakdown.partner, days):
-            all_sums += [sums for _, _, sums in _sum_days(tables, [breakdown], days)]
+            all_sums += _sum_open_days(tables, breakdown, days)
     return all_sums
+
+
+def _sum_open_days(tables: DatabaseReader, breakdown: Breakdown, days: Days) -> list[CallSums]:
+    """Return the sums of some days in UTC. They are kept, because each review and signature needs them."""
+    hashable = breakdown._replace(cut_offs=frozenset(breakdown.cut_offs), named=frozenset(breakdown.named))
+    rows = tables.remember(("call sums", hashable, days), lambda: _sum_days(tables, [breakdown], days))
+    return [sums for _, _, sums in rows]
 
 
 def _has_calls(tables: DatabaseReader, partner: str, days: Days) -> bool:
@@ -125,7 +132,7 @@ def _has_calls(tables: DatabaseReader, partner: str, days: Days) -> bool:
     query = (
         f"SELECT 1 FROM book.settled WHERE {condition} UNION ALL SELECT 1 FROM book.record WHERE {condition} LIMIT 1"
     )
-    return bool(tables.fetch_rows(query))
+    return bool(tables.fetch_cached(query))
 
 
 def _flatten(by_day: _SumsByDay) -> list[CallSums]:
