@@ -11,6 +11,8 @@ from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
+import msgspec
+
 from ledger.cdr import CO2_UG_MAX, ENERGY_MJ_MAX, OCTETS_MAX, Leg, Observer, QualityMethod
 from ledger.codec import encode
 from ledger.models import carbon
@@ -21,6 +23,7 @@ from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.emergency import is_emergency_call
 from ledgerd.intake.cdr.energy_profile import EnergyProfile
 from ledgerd.intake.cdr.numbers import find_callee, normalize_party
+from ledgerd.intake.cdr.platforms.base import decode_or_none
 from ledgerd.intake.cdr.platforms.codec_names import NAMES_REMEMBERED, find_codecs
 from ledgerd.intake.cdr.platforms.hangup_causes import released_by_code
 from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import (
@@ -30,6 +33,7 @@ from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import (
     Field,
     reason_cause,
 )
+from ledgerd.intake.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.intake.cdr.record_quality import OBSERVER_ORDER
 from ledgerd.intake.cdr.redundant_figures import TOLERANCE_MS
 
@@ -40,6 +44,8 @@ except ImportError:
 else:
     IS_NATIVE = True
 
+COMMITMENT_HEADER: Final = b"\xc4\x10"
+"""The MessagePack header that precedes the 16 bytes of a call's commitment in an encoded record."""
 _CODEC: Final = struct.Struct("=4q")
 
 
@@ -101,6 +107,37 @@ def make_drafter(
         () if profile.energy is None else _encode_energy(profile.energy),
     ).make
     return make
+
+
+class Drafter:
+    """Runs the C code with one profile, and learns the extra fields of the CDRs."""
+
+    def __init__(self, profile: CarrierProfile, method: QualityMethod | None) -> None:
+        self._profile = profile
+        self._method = method
+        self._make = None if method is None else make_drafter(profile, method)
+        self._extra_fields: tuple[Field, ...] = ()
+
+    def draft(self, documents: list[bytes], parties: list[tuple[str, str]]) -> list[DraftRecord | None]:
+        """Return the drafts of documents. If the first unusual one has new extra fields, try again with these."""
+        if self._make is None or self._method is None:
+            return [None] * len(documents)
+        drafts = self._make(documents, parties)
+        if all(drafts):
+            return drafts
+        names = decode_or_none(documents[drafts.index(None)], dict[str, msgspec.Raw]) or ()
+        extra_fields = add_extra_fields(self._extra_fields, names)
+        if extra_fields == self._extra_fields:
+            return drafts
+        self._extra_fields = extra_fields
+        self._make = make_drafter(self._profile, self._method, extra_fields) or self._make
+        return self._make(documents, parties)
+
+
+def record_heads(profile: CarrierProfile) -> dict[int, bytes]:
+    """Return, by leg, the part of an encoded record that precedes its commitments."""
+    # An array of 19 with the record's version, the kind of call, the leg, and the header of a text of 32 bytes.
+    return {leg: b"\xdc\x00\x13\x01" + encode(profile.service) + encode(leg) + b"\xc4\x20" for leg in Leg}
 
 
 @lru_cache(NAMES_REMEMBERED)

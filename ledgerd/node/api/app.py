@@ -24,6 +24,7 @@ from ledgerd.node.api.calls import routing, user_endpoints
 from ledgerd.node.api.chain import streamed_responses, transparency_log
 from ledgerd.node.api.context import CONTEXT, ApiParts, Context
 from ledgerd.node.api.explorer import endpoints as explorer
+from ledgerd.node.api.ingest.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.api.openapi import ROUTES
 from ledgerd.node.api.query_parameters import reject_unknown_parameters
@@ -60,6 +61,7 @@ def make_app(node: Backend, parts: ApiParts) -> web.Application:
         writer,
         ingest,
         Metrics(node),
+        None if parts.profile is None else OrdinaryCdrBuilder(parts.profile),
     )
     app[BODY_MEMORY] = BodyMemory()
     app[streamed_responses.EXPORT_SLOTS] = asyncio.Semaphore(streamed_responses.EXPORTS_MAX)

@@ -18,6 +18,7 @@ from ledgerd.base.runtime.keyfile import Token
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.ingest.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.api.phone_proxy import PhoneProxy
 from ledgerd.node.api.record_intake import RecordIntake, RecordStore, VaultWriter
@@ -73,6 +74,7 @@ class Context:
         reader: makes the proofs that the API returns, such as that a block is final.
         writer: writes to the vault; None without a vault.
         ingest: stores submitted records; None without a vault.
+        cdr_builder: builds the records of posted CDRs; None without a profile.
     """
 
     node: Backend
@@ -82,6 +84,7 @@ class Context:
     writer: VaultWriter | None
     ingest: RecordIntake | None
     metrics: Metrics
+    cdr_builder: OrdinaryCdrBuilder | None
 
 
 CONTEXT: web.AppKey[Context] = web.AppKey("context", Context)

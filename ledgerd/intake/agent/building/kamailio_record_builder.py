@@ -11,10 +11,8 @@ from dataclasses import replace
 from itertools import compress, repeat, zip_longest
 from typing import Final
 
-import msgspec
-
 from ledger.batch_crypto import hmac_each
-from ledger.cdr import CALL_COMMITMENT_BYTES, CallRecord, Leg, QualityMethod, read_records, record_keys_of_calls
+from ledger.cdr import CALL_COMMITMENT_BYTES, CallRecord, Leg, read_records, record_keys_of_calls
 from ledger.codec import decode_noncanonical, encode
 from ledger.partner_references import ORIGIN_SINCE
 from ledger.rules.record_flags import flags_of
@@ -29,21 +27,17 @@ from ledgerd.intake.cdr.call_routes import (
     mark_of_routes,
     stored_route,
 )
-from ledgerd.intake.cdr.kamailio_records import DraftRecord, make_drafter
+from ledgerd.intake.cdr.kamailio_records import COMMITMENT_HEADER, Drafter, DraftRecord, record_heads
 from ledgerd.intake.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
-from ledgerd.intake.cdr.platforms.base import Adapter, decode_or_none
+from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.kamailio import adapter as kamailio
 from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
-from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import Field
-from ledgerd.intake.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.ported_numbers import may_have_lrn
 from ledgerd.intake.cdr.trunks.call_sides import CallSides
 from ledgerd.intake.vault.entries import encode_new_entries
 from ledgerd.intake.vault.keyed_hashes import KeyedHashes
 
-_COMMITMENT: Final = b"\xc4\x10"
-"""The MessagePack header that precedes the 16 bytes of a call's commitment in an encoded record."""
 _read_cdr: Final = KamailioAdapter().read_document
 _Variant = tuple[Leg | None, bool]
 """The leg that a call's trunks show, and whether another of its records has its energy."""
@@ -58,18 +52,14 @@ class KamailioRecordBuilder:
     ) -> None:
         """version: the chain's version of the protocol."""
         self._method = adapter.method if isinstance(adapter, KamailioAdapter) else None
-        self._drafters: dict[_Variant, _Drafter] = {}
+        self._drafters: dict[_Variant, Drafter] = {}
         self._profile = profile
         self._record_key = profile.record_key
         self._linking = profile.linking if version >= LINKS_SINCE_VERSION else None
         self._has_origins = version >= ORIGIN_SINCE
         self._member_id = member_id
         self._names = names
-        # The start of an encoded record: an array of 19 with its version, the kind of call, the leg, and a text of 32
-        # bytes.
-        self._heads: dict[int, bytes] = {
-            leg: b"\xdc\x00\x13\x01" + encode(profile.service) + encode(leg) + b"\xc4\x20" for leg in Leg
-        }
+        self._heads = record_heads(profile)
         self._known_by = content_hash_input(kamailio.NAME, "").encode()
 
     def draft(
@@ -110,7 +100,7 @@ class KamailioRecordBuilder:
             routes=list(map(self._stored_route, routes, private)) or [""] * len(found),
         )
         datas = list(
-            map(b"".join, zip(map(heads.__getitem__, legs), commitments, repeat(_COMMITMENT), known_as, tails))
+            map(b"".join, zip(map(heads.__getitem__, legs), commitments, repeat(COMMITMENT_HEADER), known_as, tails))
         )
         if self._linking is not None:
             known = list(map(_call_for_partner_references, private, setups_ms, routes))
@@ -154,36 +144,12 @@ class KamailioRecordBuilder:
             drafts[variant] = iter(own)
         return [next(drafts[variant]) for variant in variants]
 
-    def _drafter_for(self, variant: _Variant) -> _Drafter:
+    def _drafter_for(self, variant: _Variant) -> Drafter:
         if variant not in self._drafters:
             (leg, is_further_side), profile = variant, self._profile
             profile = replace(profile, leg=leg or profile.leg, energy=None if is_further_side else profile.energy)
-            self._drafters[variant] = _Drafter(profile, self._method)
+            self._drafters[variant] = Drafter(profile, self._method)
         return self._drafters[variant]
-
-
-class _Drafter:
-    """Runs the C code with one profile, and learns the extra fields of the CDRs."""
-
-    def __init__(self, profile: CarrierProfile, method: QualityMethod | None) -> None:
-        self._profile, self._method = profile, method
-        self._make = None if method is None else make_drafter(profile, method)
-        self._extra_fields: tuple[Field, ...] = ()
-
-    def draft(self, documents: list[bytes], parties: list[tuple[str, str]]) -> list[DraftRecord | None]:
-        """Return the drafts of documents. If the first unusual one has new extra fields, try again with these."""
-        if self._make is None or self._method is None:
-            return [None] * len(documents)
-        drafts = self._make(documents, parties)
-        if all(drafts):
-            return drafts
-        names = decode_or_none(documents[drafts.index(None)], dict[str, msgspec.Raw]) or ()
-        extra_fields = add_extra_fields(self._extra_fields, names)
-        if extra_fields == self._extra_fields:
-            return drafts
-        self._extra_fields = extra_fields
-        self._make = make_drafter(self._profile, self._method, extra_fields) or self._make
-        return self._make(documents, parties)
 
 
 def _routes_unless_transit(

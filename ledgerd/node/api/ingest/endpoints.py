@@ -72,15 +72,15 @@ async def post_kamailio(request: web.Request) -> web.Response:
     await wait_while_busy(request)
     body = await read_body(request, content_type="application/json", bytes_max=CDR_BODY_BYTES_MAX)
     ingest, writer = require_intake(context)
-    profile = context.parts.profile
-    if profile is None:
+    builder = context.cdr_builder
+    if builder is None:
         raise NotConfigured("this node has no member secret for computing call commitments", where="member_secret")
 
     def parse(document: object) -> IncomingRecord | None:
         return parse_kamailio_record(
             document,
             node=context.node,
-            profile=profile,
+            builder=builder,
             content_hash=writer.vault.content_hash,
             now_ms=context.parts.now_ms(),
             is_routed=CDR_INTAKE in request.app,

@@ -21,7 +21,7 @@ from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.http.errors import CallEndsInFuture
 from ledgerd.base.schemas.chain import PrivateShown, ShreddedField
 from ledgerd.base.schemas.submissions import PrivateField, RecordIn, RecordRoute
-from ledgerd.intake.cdr.builder import CarrierProfile, build_record, fresh_salts
+from ledgerd.intake.cdr.builder import BuiltRecord, CarrierProfile, build_record, fresh_salts
 from ledgerd.intake.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, encode_routes
 from ledgerd.intake.cdr.joining import with_second_identity
 from ledgerd.intake.cdr.platforms.base import can_encode_utf8
@@ -33,6 +33,7 @@ from ledgerd.intake.cdr.record_checks import EndsInFuture, TooLate, check_valid
 from ledgerd.intake.cdr.sensitive_calls import parse_stored
 from ledgerd.intake.vault.private_parts import KEY_MISSING, PrivateView
 from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.ingest.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.record_intake import IncomingRecord
 
 _PRIVATE_FIELD_KEYS: Final = frozenset(PrivateField.__struct_fields__)
@@ -105,7 +106,7 @@ def parse_kamailio_record(
     document: object,
     *,
     node: Backend,
-    profile: CarrierProfile,
+    builder: OrdinaryCdrBuilder,
     content_hash: ContentHash,
     now_ms: int,
     is_routed: bool = False,
@@ -115,29 +116,48 @@ def parse_kamailio_record(
     Returns None for a failed attempt, whose record would count as a further call, unless the CDR ``is_routed`` to its
     partner. Raises FieldError, RuleViolation or UnusableTransaction.
     """
-    try:
-        call = kamailio.parse_cdr(document)
-    except EncodingError as error:
-        raise mask_values(error) from None
-    if call.is_attempt and not is_routed:
-        return None
-    cdr = call.raw.encode()
-    if profile.sensitive.is_sensitive(call):
-        call = profile.sensitive.remove_parties(call)
-    content = content_hash(b"kamailio/" + call.raw.encode())
+    profile = builder.profile
+    version = node.rules.version
+    built = builder.build(document, fresh_salts(), version)
+    if built is not None:
+        cdr = _raw_of(built)
+    else:
+        call = _parse_call(document)
+        if call.is_attempt and not is_routed:
+            return None
+        cdr = call.raw.encode()
+        built = build_record(_without_sensitive_parties(call, profile), profile, fresh_salts(), version=version)
+    content = content_hash(b"kamailio/" + _raw_of(built))
 
-    def check(call: SourceCall) -> IncomingRecord:
-        record, private, warnings = build_record(call, profile, fresh_salts(), version=node.rules.version)
+    def check(built: BuiltRecord) -> IncomingRecord:
+        record, private, warnings = built
         return _check_record(record, encode(record), private, content, tuple(warnings), node, now_ms)
 
     def after_conflict(earlier: bytes) -> IncomingRecord | None:
         with suppress(LedgerError):
             recorded = parse_stored(kamailio.KamailioAdapter(), earlier)
             if isinstance(recorded, SourceCall) and not recorded.answer_ms:
-                return check(with_second_identity(call))
+                call = with_second_identity(_without_sensitive_parties(_parse_call(document), profile))
+                return check(build_record(call, profile, fresh_salts(), version=node.rules.version))
         return None
 
-    return replace(check(call), after_conflict=after_conflict if call.answer_ms else None, cdr=cdr)
+    return replace(check(built), after_conflict=after_conflict if built.record.answer_ms else None, cdr=cdr)
+
+
+def _parse_call(document: object) -> SourceCall:
+    try:
+        return kamailio.parse_cdr(document)
+    except EncodingError as error:
+        raise mask_values(error) from None
+
+
+def _without_sensitive_parties(call: SourceCall, profile: CarrierProfile) -> SourceCall:
+    return profile.sensitive.remove_parties(call) if profile.sensitive.is_sensitive(call) else call
+
+
+def _raw_of(built: BuiltRecord) -> bytes:
+    """Return the document that the vault keeps for a record."""
+    return built.private.fields[PRIVATE_FIELDS.index("raw")].value
 
 
 def parse_private_part(document: object) -> PrivatePart:

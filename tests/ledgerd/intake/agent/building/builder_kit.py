@@ -6,11 +6,11 @@ import pytest
 
 from ledger.cdr import DeviceClass, EnergyBoundary, EnergyMethod, Leg, Service
 from ledger.rules.ruleset import RuleSet
-from ledgerd.intake.agent.building import kamailio_record_builder
 from ledgerd.intake.agent.building.build_results import BuildResult
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.intake.agent.spool.frames import Frame
+from ledgerd.intake.cdr import kamailio_records
 from ledgerd.intake.cdr.builder import CarrierProfile, EnergyProfile
 from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.intake.cdr.platforms.registry import Adapters
@@ -48,7 +48,7 @@ def makers(profile: CarrierProfile, monkeypatch: pytest.MonkeyPatch) -> tuple[Re
 
     usual = maker()
     with monkeypatch.context() as patched:
-        patched.setattr(kamailio_record_builder, "make_drafter", lambda *_: None)
+        patched.setattr(kamailio_records, "make_drafter", lambda *_: None)
         return usual, maker()
 
 
