@@ -24,9 +24,9 @@ from ledgerd.node.api.calls import routing, user_endpoints
 from ledgerd.node.api.chain import streamed_responses, transparency_log
 from ledgerd.node.api.context import CONTEXT, ApiParts, Context
 from ledgerd.node.api.explorer import endpoints as explorer
-from ledgerd.node.api.ingest.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.api.openapi import ROUTES
+from ledgerd.node.api.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.query_parameters import reject_unknown_parameters
 from ledgerd.node.api.record_follower import RecordFollower
 from ledgerd.node.api.record_intake import RecordIntake, VaultWriter

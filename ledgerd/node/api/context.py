@@ -18,8 +18,8 @@ from ledgerd.base.runtime.keyfile import Token
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.backend import Backend
-from ledgerd.node.api.ingest.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.metrics import Metrics
+from ledgerd.node.api.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.phone_proxy import PhoneProxy
 from ledgerd.node.api.record_intake import RecordIntake, RecordStore, VaultWriter
 from ledgerd.node.api.settlement_api import AskSettlement, SettlementApi

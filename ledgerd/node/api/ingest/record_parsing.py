@@ -33,7 +33,7 @@ from ledgerd.intake.cdr.record_checks import EndsInFuture, TooLate, check_valid
 from ledgerd.intake.cdr.sensitive_calls import parse_stored
 from ledgerd.intake.vault.private_parts import KEY_MISSING, PrivateView
 from ledgerd.node.api.backend import Backend
-from ledgerd.node.api.ingest.ordinary_cdrs import OrdinaryCdrBuilder
+from ledgerd.node.api.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.record_intake import IncomingRecord
 
 _PRIVATE_FIELD_KEYS: Final = frozenset(PrivateField.__struct_fields__)

@@ -187,7 +187,8 @@ def test_a_statement_is_signed_only_on_complete_and_unchanged_figures(pair: Carr
     with pytest.raises(StatementMismatch, match="changed since you reviewed"):
         send(pair, pair.beta, DAY, digest=reviewed)
     # Wrong figures are caught by themselves, whatever difference between the records is accepted.
-    pair.beta.tables.db.execute("UPDATE book.settled SET price_ours = 1.5")
+    with pair.beta.tables.transaction():
+        pair.beta.tables.db.execute("UPDATE book.settled SET price_ours = 1.5")
     send_statement(pair.beta.client, pair.beta.tables, "alpha", days, Approval())
     with pytest.raises(Obstructed, match=r"own records by 0\.50 EUR"):
         agree(pair, pair.alpha, DAY, force=True)

@@ -14,7 +14,7 @@ from ledgerd.intake.cdr.kamailio_records import IS_NATIVE
 from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.intake.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD
 from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
-from ledgerd.node.api.ingest.ordinary_cdrs import OrdinaryCdrBuilder
+from ledgerd.node.api.ordinary_cdrs import OrdinaryCdrBuilder
 from tests.ledgerd.intake.agent.building.builder_kit import PROFILES
 from tests.ledgerd.intake.agent.building.test_kamailio_record_builder import ODD
 

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from typing import Final, get_args
+
 import msgspec
 
 from ledger.batch_crypto import hmac_each
 from ledger.cdr import CALL_COMMITMENT_BYTES, CallRecord, QualityMethod
 from ledger.codec import decode_noncanonical
-from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivatePart, party_commitment
+from ledger.commitment import PrivateField, PrivateName, PrivatePart, party_commitment
 from ledgerd.intake.cdr.builder import BuiltRecord, CarrierProfile, fit_protocol_version
 from ledgerd.intake.cdr.kamailio_records import COMMITMENT_HEADER, Drafter, DraftRecord, record_heads
+
+_NAMES: Final[tuple[PrivateName, ...]] = get_args(PrivateName)
 
 
 class OrdinaryCdrBuilder:
@@ -33,7 +37,7 @@ class OrdinaryCdrBuilder:
             return None
         # The C code returns plain tuples.
         draft = DraftRecord(*fields)
-        private = PrivatePart(list(map(PrivateField, PRIVATE_FIELDS, salts, draft.private)))
+        private = PrivatePart(list(map(PrivateField, _NAMES, salts, draft.private)))
         (known_as,) = hmac_each(self.profile.record_key, b"", [draft.known_as], CALL_COMMITMENT_BYTES)
         item = self._heads[draft.leg] + party_commitment(private) + COMMITMENT_HEADER + known_as + draft.tail
         record = decode_noncanonical(item, CallRecord)
