@@ -63,7 +63,7 @@ async function show() {
     const shared = status.chains.flatMap((chain) => (chain.kind === "own" ? [] : chain.partners));
     const unshared = partners.filter((name) => !shared.includes(name));
     const mayEdit = session?.roles.includes("settle") ?? true;
-    if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit, unshared, only: partner, proposed: query.assign });
+    if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit, unshared, query });
     else if (title === "Payments") await mountPayments(page, { partner: partner ?? "", mayEdit }, signal);
     else if (title === "Statement of account") await mountAccount(page, { query, mayEdit }, signal);
     else if (title === "Closing") mountClosing(page, { own: status.member, partners, chains: status.chains, mayEdit, lastDay: query.until, gap: status.tasks.find((task) => task.kind === "restore")?.text }, signal);

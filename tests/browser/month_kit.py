@@ -193,12 +193,12 @@ class Analyst:
             await self.page.get_by_role("dialog").get_by_role("button", name=button).click()
 
     async def assign(self, trunk: str, owner: str) -> None:
-        """Assign a suggested trunk."""
-        row = self.region("Seen in recent calls").get_by_role("row", name=trunk)
+        """Assign an unknown trunk to a partner that runs ledgerd, or to none."""
+        row = self.region("Trunks").get_by_role("row", name=trunk)
         await row.get_by_role("combobox").select_option(label=owner)
         await row.get_by_role("button", name="Assign").click()
         await self.page.get_by_role("dialog").get_by_role("button", name="Assign").click()
-        await expect(self.region("Assigned").get_by_role("row", name=trunk)).to_contain_text(owner, timeout=CHAIN_MS)
+        await expect(row.get_by_role("cell", name=owner, exact=True)).to_be_visible(timeout=CHAIN_MS)
 
     def region(self, name: str) -> Locator:
         return self.page.get_by_role("region", name=name, exact=True).first

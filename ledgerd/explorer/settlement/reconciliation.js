@@ -39,8 +39,8 @@ export function remedyLink(kind, chainRoot, serviceRoot, partner) {
   if (kind in UNKNOWN_SIDES) return [`${serviceRoot}#/trunks`, "Assign"];
   if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
   if (kind === "dead_letters") return [`${serviceRoot}#/`, "Review"];
-  if (kind === "moving") return [`${serviceRoot}#/trunks`, "Apply"];
-  if (["misrouted", "unstored", "uncomparable"].includes(kind)) return [`${serviceRoot}#/trunks`, "Decide"];
+  if (kind === "moving") return [`${serviceRoot}#/trunks?show=earlier`, "Apply"];
+  if (["misrouted", "unstored", "uncomparable"].includes(kind)) return [`${serviceRoot}#/trunks?show=earlier`, "Decide"];
   if (SOURCE_KINDS.includes(kind)) return [`${serviceRoot}#/import`, "Review"];
   if (["remainder", "expired", "unbilled_side"].includes(kind)) return [`${serviceRoot}#/import`, "Import"];
   if (kind === "no_agreement") return [`${chainRoot}#/settlement/agreements`, "Propose"];

@@ -1,7 +1,9 @@
-// The form that assigns a trunk. It shows recent calls as dialled, understood and priced before it saves.
+// The form that adds or edits a trunk. It shows recent calls as dialled, understood and priced before it saves.
 
 import { fetchJson } from "../lib/api.js";
 import { field, muted } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
+import { parseTime } from "../lib/dates.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
@@ -11,9 +13,18 @@ import { listing, tag } from "./parts.js";
 const NATIONAL = "national";
 const FORMATS = [["", "Inferred from traffic"], ["international", "International, with or without +"], ["00", "International, after 00"], ["011", "International, after 011"], [NATIONAL, "National"]];
 const DIRECTIONS = [["incoming", "Incoming: from the partner"], ["outgoing", "Outgoing: to the partner"], ["", "Both"]];
+const NAME_LENGTH_MAX = 64;
 
 /** @param {string} name */
 export const trunkPath = (name) => `v1/declared-trunks/${encodeURIComponent(name)}`;
+
+/** Return a name for a partner's trunk. It has no address, because names are logged. @param {string} partner @param {(name: string) => boolean} isTaken */
+export function unusedName(partner, isTaken) {
+  const stem = partner.replace(/^-+/, "") || "trunk";
+  let name = stem;
+  for (let number = 2; isTaken(name); number += 1) name = `${stem}-${number}`;
+  return name;
+}
 
 export function formatName(numberFormat = "") {
   const [kind, country] = numberFormat.toLowerCase().split(":");
@@ -23,25 +34,50 @@ export function formatName(numberFormat = "") {
 /** @param {any} reading */
 export const priceText = (reading) => (reading.amount === null ? "no rate" : `${reading.amount} ${reading.currency}${reading.destination && `, ${reading.destination}`}`);
 
-/** @param {Record<string, string>} values those of the form */
-function trunkOf(values) {
+/** Return a stored time as its control shows it: in UTC, to the minute. */
+function minuteOf(time = "") {
+  const ms = parseTime(time.replace(" ", "T"));
+  return Number.isNaN(ms) ? "" : new Date(ms).toISOString().slice(0, 16);
+}
+
+/** @param {Record<string, string>} values those of the form @param {any} stored the trunk as it was before */
+function trunkOf(values, stored) {
+  // A time that was not changed keeps its seconds and its offset.
+  const timeOf = (name) => (values[name] === minuteOf(stored[name]) ? stored[name] ?? "" : values[name] && `${values[name]}Z`);
   const patterns = values.fields.split("\n").filter((line) => line.trim()).map((line) => {
     const [name, ...pattern] = line.split("=");
     return [name.trim(), pattern.join("=").trim()];
   });
   const fields = Object.fromEntries(patterns);
-  if (Object.keys(fields).length < patterns.length) throw new Error("Each CDR field can have only one pattern. Assign a trunk for each.");
+  if (Object.keys(fields).length < patterns.length) throw new Error("Each CDR field can have only one pattern. Add a trunk for each.");
   return {
     partner: values.partner, direction: values.direction, product: values.product.trim(), address: values.address.split(/[\s,;]+/).filter(Boolean),
     port: Number(values.port), tech_prefix: values.tech_prefix.trim(), fields,
-    since: values.since.trim(), until: values.until.trim(), was_assigned: Boolean(values.was_assigned),
+    since: timeOf("since"), until: timeOf("until"), was_assigned: Boolean(stored.was_assigned),
     number_format: values.number_format === NATIONAL ? `${NATIONAL}:${values.country.trim().toUpperCase()}` : values.number_format,
   };
 }
 
+const fetchPreview = (name, trunk) => fetchJson(`${trunkPath(name)}/preview`, { method: "POST", body: trunk });
+
+/** @param {any} preview @param {boolean} isPriced */
+const warningsOf = (preview, isPriced) => [
+  isPriced && preview.in_doubt && `The number of ${f.plural(preview.in_doubt, "call")} is in doubt. Check the tech prefix and the number format.`,
+  preview.taken_from.length && `Some of these calls match ${preview.taken_from.join(", ")} today. Calls that are already in an account stay there.`,
+  preview.ties_with.length && `Some calls match ${preview.ties_with.join(", ")} equally well, and would be held. Add a condition.`,
+].filter(Boolean);
+
+/** Return a line with one call of a partner's trunk, as understood and priced, and any warnings. */
+export async function shortPreview(name, trunk) {
+  const preview = await fetchPreview(name, trunk);
+  const call = preview.calls.find(({ seconds }) => seconds) ?? preview.calls[0];
+  const readings = call?.readings.map((reading) => `${reading.number}: ${priceText(reading)}`).join(" or ");
+  return [readings ? h("span", { class: "second" }, `e.g. ${f.count(call.seconds)} s to ${readings}`) : null,
+    warningsOf(preview, true).map((text) => h("span", { class: "second warn" }, text))];
+}
+
 /** @param {any} preview @param {boolean} isPriced */
 function previewContent(preview, isPriced) {
-  const warning = (/** @type {unknown} */ applies, /** @type {string} */ text) => (applies ? h("p", { class: "banner warn" }, text) : null);
   const rows = preview.calls.map((/** @type {any} */ call) => [
     [h("code", null, call.dialled || "no number"), h("span", { class: "second" }, call.direction)],
     [call.readings.map((/** @type {any} */ reading) => reading.number).join(" or "), call.is_in_doubt ? [" ", tag("in doubt", "warn-tag")] : null],
@@ -51,9 +87,7 @@ function previewContent(preview, isPriced) {
   return [
     h("p", null, `This trunk matches ${f.count(preview.matched)} of ${f.plural(preview.examined, "held or recent call")}.`),
     listing("Sample calls", [["As dialled"], ["As understood"], ["Duration", "n"], ["As priced", "long"]], rows, "Check the conditions, unless the trunk has not carried calls yet."),
-    warning(isPriced && preview.in_doubt, `The number of ${f.plural(preview.in_doubt, "call")} is in doubt. Check the tech prefix and the number format.`),
-    warning(preview.taken_from.length, `Some of these calls match ${preview.taken_from.join(", ")} today. Calls that are already in an account stay there.`),
-    warning(preview.ties_with.length, `Some calls match ${preview.ties_with.join(", ")} equally well, and would be held. Add a condition.`),
+    warningsOf(preview, isPriced).map((text) => h("p", { class: "banner warn" }, text)),
   ];
 }
 
@@ -66,75 +100,87 @@ async function productWarning({ partner, product, direction }) {
   return h("p", { class: "banner warn", role: "alert" }, `${displayName(partner)} has no rates for ${named(product)}, so these calls would have no price. It has rates for ${[...products].map(named).join(" and for ")}.`);
 }
 
-/** @param {string[][]} owners */
-const controls = (owners) => h("div", { class: "fields-grid wide" },
-  field("Belongs to", Object.assign(select("partner", owners), { required: true })),
-  field("Name", textInput("name", { required: true, maxlength: 64, placeholder: "e.g. beta-premium" })),
-  field("Direction", select("direction", DIRECTIONS)),
-  field("Product (optional)", textInput("product", { maxlength: 32, placeholder: "e.g. premium" })),
-  field("IP addresses or networks", textInput("address", { placeholder: "e.g. 203.0.113.0/24" })),
-  field("Port (optional)", textInput("port", { type: "number", min: 1, max: 65_535 })),
-  field("Tech prefix (optional)", textInput("tech_prefix", { maxlength: 20, placeholder: "e.g. 9901" })),
-  field("CDR fields (optional, one per line)", h("textarea", { name: "fields", rows: 1, placeholder: "e.g. dstchannel=PJSIP/beta-*" })),
-  field("Number format", select("number_format", FORMATS)),
-  field("Country (of national numbers)", textInput("country", { required: true, disabled: true, pattern: "[A-Za-z]{2}", maxlength: 2, placeholder: "e.g. DE" })),
-  field("In use since (optional)", textInput("since", { maxlength: 40, placeholder: "e.g. 2027-01-15 (UTC)" })),
-  field("In use until (optional)", textInput("until", { maxlength: 40, placeholder: "e.g. 2027-02-01T00:00+01:00" })),
-  h("input", { type: "hidden", name: "was_assigned" }));
+/** @param {string[][]} owners @param {string} [chosen] */
+export const ownerSelect = (owners, chosen) => Object.assign(select("partner", owners, chosen), { required: true });
+
+/** Return the controls. The rare ones are folded, unless the trunk uses one. @param {string[][]} owners @param {string} name @param {any} trunk */
+function controls(owners, name, trunk) {
+  const [numberFormat, country] = (trunk.number_format ?? "").split(":");
+  const patterns = Object.entries(trunk.fields ?? {}).map((pair) => pair.join("=")).join("\n");
+  const usesRareOnes = Boolean(trunk.port || patterns || trunk.since || trunk.until);
+  return [
+    h("div", { class: "fields-grid wide" },
+      field("Belongs to", ownerSelect(owners, trunk.partner)),
+      field("IP addresses or networks", textInput("address", { value: trunk.address?.join(", "), placeholder: "e.g. 203.0.113.0/24" })),
+      field("Direction", select("direction", DIRECTIONS, trunk.direction ?? "")),
+      field("Product (optional)", textInput("product", { value: trunk.product, maxlength: 32, placeholder: "e.g. premium" })),
+      field("Tech prefix (optional)", textInput("tech_prefix", { value: trunk.tech_prefix, maxlength: 20, placeholder: "e.g. 9901" })),
+      field("Number format", select("number_format", FORMATS, numberFormat.toLowerCase())),
+      field("Country (of national numbers)", textInput("country", { value: country, required: true, pattern: "[A-Za-z]{2}", maxlength: 2, placeholder: "e.g. DE" }))),
+    h("details", { open: usesRareOnes }, h("summary", null, "Name, port, CDR fields and dates"), h("div", { class: "fields-grid wide" },
+      field("Name", textInput("name", { value: name, maxlength: NAME_LENGTH_MAX, placeholder: "Automatic" })),
+      field("Port", textInput("port", { value: trunk.port || null, type: "number", min: 1, max: 65_535 })),
+      field("CDR fields (one per line)", h("textarea", { name: "fields", rows: 1, placeholder: "e.g. dstchannel=PJSIP/beta-*" }, patterns)),
+      field("In use since (UTC)", dateInput("since", { unit: "minute", value: minuteOf(trunk.since) })),
+      field("In use until (UTC)", dateInput("until", { unit: "minute", value: minuteOf(trunk.until) })))),
+  ];
+}
 
 /**
- * Return the form, and a function that fills it with a trunk. One that has a name is replaced.
- * @param {{owners: string[][], own: string, unshared: string[], isTaken: (name: string) => boolean, onSaved: (name: string) => Promise<void>}} options
+ * Return the form for a trunk of a carrier's service. A trunk that has a name is replaced.
+ * @param {{name: string, trunk: any, owners: string[][], own: string, unshared: string[], isTaken: (name: string) => boolean,
+ *   onSaved: (name: string) => Promise<void>}} options
  */
-export function declarationForm({ owners, own, unshared, isTaken, onSaved }) {
-  const [preview, button] = [h("div"), h("button", null, "Preview")];
-  let [editedName, isPreviewed] = ["", false];
-  let suggestedName = "";
+export function declarationForm({ name: editedName, trunk, owners, own, unshared, isTaken, onSaved }) {
+  const preview = h("div");
+  const button = h("button", { class: "primary" });
+  let isPreviewed = false;
 
   function clearPreview() {
+    const { country, number_format: numberFormat } = form.elements;
     isPreviewed = false;
-    form.elements.country.disabled = form.elements.number_format.value !== NATIONAL;
+    country.disabled = numberFormat.value !== NATIONAL;
+    country.closest("label").hidden = country.disabled;
     setContent(preview);
     setContent(button, "Preview");
   }
 
   /** @param {Record<string, string>} values */
   async function submit(values) {
-    const [name, body] = [values.name.trim(), trunkOf(values)];
+    const name = values.name.trim() || editedName || unusedName(values.partner, isTaken);
+    const body = trunkOf(values, trunk);
     if (name !== editedName && isTaken(name)) throw new Error("A trunk with this name already exists. Choose another name.");
     if (isPreviewed) {
       await fetchJson(trunkPath(name), { method: name === editedName ? "PUT" : "POST", body });
-      fill("", {});
       await onSaved(name);
       return;
     }
-    const sample = await fetchJson(`${trunkPath(name)}/preview`, { method: "POST", body });
+    const sample = await fetchPreview(name, body);
     setContent(preview, unshared.includes(body.partner) ? await productWarning(body) : null, previewContent(sample, body.partner !== own));
     setContent(button, "Save trunk");
     isPreviewed = true;
   }
 
-  /** @param {string} name @param {any} trunk */
-  function fill(name, trunk) {
-    const [numberFormat, country] = (trunk.number_format ?? "").split(":");
-    const fields = Object.entries(trunk.fields ?? {}).map((pair) => pair.join("=")).join("\n");
-    const values = { ...trunk, name, country, fields, number_format: numberFormat.toLowerCase(), address: trunk.address?.join(", ") };
-    for (const control of form.querySelectorAll("[name]")) control.value = values[control.name] ?? "";
-    editedName = name;
-    clearPreview();
-  }
-
   /** @type {any} */
-  const form = signingForm("Assign a trunk", (/** @type {any} */ values) => runForm(form, () => submit(values)), controls(owners), preview,
+  const form = signingForm(editedName ? `Edit ${editedName}` : "Add a trunk", (/** @type {any} */ values) => runForm(form, () => submit(values)),
+    controls(owners, editedName, trunk), preview,
     h("p", { class: "filter-end" }, button, muted("A call must meet all conditions. Saving adds the held calls to the partner's account.")));
   form.addEventListener("input", clearPreview);
-  form.elements.partner.addEventListener("change", () => {
-    const { partner, name, address, tech_prefix: prefix, fields } = form.elements;
-    if (name.value && name.value !== suggestedName) return;
-    const stem = [partner.value, address.value || fields.value.split("=")[1], prefix.value].join(" ").trim().replace(/[^\w-]+/g, "-").slice(0, name.maxLength);
-    suggestedName = stem;
-    for (let number = 2; isTaken(suggestedName); number += 1) suggestedName = `${stem.slice(0, name.maxLength - `-${number}`.length)}-${number}`;
-    name.value = suggestedName;
-  });
-  return { form, fill };
+  clearPreview();
+  return form;
+}
+
+/**
+ * Return the form for a node whose agents run separately. Its trunks are only an address or a CDR field.
+ * @param {string[][]} owners
+ * @param {(partner: string, source: import("./trunk_list.js").Source) => unknown} assign
+ */
+export function sourceForm(owners, assign) {
+  const submit = ({ partner, name, value, direction }) => assign(partner, { field: name.trim() || "address", value: value.trim(), direction });
+  return signingForm("Add a trunk", submit,
+    h("div", { class: "fields-grid wide" }, field("Belongs to", ownerSelect(owners)),
+      field("IP address, network or trunk name", textInput("value", { required: true, maxlength: 500, placeholder: "e.g. 203.0.113.0/24 or beta-*" })),
+      field("CDR field (trunk names only)", textInput("name", { maxlength: 200, placeholder: "e.g. dstchannel" })),
+      field("Direction (trunk names only)", select("direction", [["", "unknown"], ["incoming", "incoming"], ["outgoing", "outgoing"]]))),
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Save trunk"), muted("In a trunk name, * matches any text.")));
 }

@@ -1,29 +1,23 @@
-// Assigns trunks and addresses to partners, and suggests those that recent calls have used.
+// The Trunks page: one list, in which an unknown address is assigned by choosing its partner.
 
-import { ApiError, fetchJson, serviceUrl } from "../lib/api.js";
-import { field, muted, pageHeading } from "../lib/components.js";
+import { fetchJson, serviceUrl } from "../lib/api.js";
+import { pageHeading } from "../lib/components.js";
 import { ask, h, link, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
-import { declaredTrunks } from "./declared_trunks.js";
 import { earlierCallsForm } from "./earlier_calls.js";
-import { readOnlyNote, select, signingForm, textInput } from "./forms.js";
+import { readOnlyNote, select } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { capitalised, listing, longListing, section, tag } from "./parts.js";
+import { capitalised, tag } from "./parts.js";
+import { proposalName } from "./reconciliation.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
+import { declarationForm, shortPreview, sourceForm, trunkPath, unusedName } from "./trunk_form.js";
+import { ADDRESS, keyOf, labelOf, lacksDirection, listEntries, trunkList } from "./trunk_list.js";
+import { oneSidedNote, questionBanners } from "./trunk_questions.js";
 import { transferForm } from "./trunk_transfer.js";
 
-const LISTED_TRUNKS = 50;
-const ADDRESS = "address";
-
-/** @typedef {{field: string, value: string, direction: string}} Trunk */
-
-/** @param {Trunk} trunk An address applies to both ends of a call. */
-const keyOf = ({ field: name, value, direction }) => JSON.stringify([name, value, name === ADDRESS ? "" : direction]);
-/** @param {Trunk} trunk */
-const trunkCell = (trunk) => [h("code", null, trunk.value), h("span", { class: "second" }, trunk.field === ADDRESS ? "IP address" : `CDR field ${trunk.field}`)];
-/** @param {Trunk} trunk */
-const lacksDirection = (trunk) => trunk.field !== ADDRESS && !trunk.direction;
+/** @typedef {import("./trunk_list.js").Entry} Entry */
+/** @typedef {import("./trunk_list.js").Source} Source */
 
 /** The page of a node whose agents run separately. A carrier's service has one such page for all its chains. */
 export const showTrunks = settlementPage("Trunks", async (page, { session }, signal) => {
@@ -39,155 +33,202 @@ export const showTrunks = settlementPage("Trunks", async (page, { session }, sig
 /**
  * Show the trunks in `page`.
  * @param {HTMLElement} page
- * @param {{path: string, own: string, partners: string[], mayEdit: boolean, unshared?: string[], only?: string, proposed?: string}} options `own` stands for
- *   "not a partner", and `unshared` are the partners that see no calls. `only` hides the trunks of other partners. `proposed` names a proposed trunk to assign.
+ * @param {{path: string, own: string, partners: string[], mayEdit: boolean, unshared?: string[], query?: Record<string, string>}} options
+ *   `own` stands for "not a partner", and `unshared` are the partners that see no calls. In `query`, `partner` hides the trunks of
+ *   other partners, `assign` names the proposed trunk to list first, and `show=earlier` opens the form for earlier calls.
  */
-export async function mountTrunks(page, { path, own, partners, mayEdit, unshared = [], only = "", proposed = "" }) {
+export async function mountTrunks(page, { path, own, partners, mayEdit, unshared = [], query = {} }) {
+  let state = await fetchJson(path);
+  // Only a carrier's service holds calls, and has trunks with names.
+  const isService = Boolean(state.declared);
   const ownerName = (name) => (name === own ? "Not a partner" : displayName(name));
   const owners = [["", "Choose…"], ...[...partners, own].map((name) => [name, ownerName(name)])];
-  const [summary, seen, assigned, status] = [h("div"), h("div"), h("div"), h("p", { class: "unseen", role: "status" })];
+  const isTaken = (name) => Object.hasOwn(state.declared, name);
+  /** The partners chosen in rows that are not assigned yet. They outlast the assignment of another row. */
+  const choices = new Map();
+  const summary = h("p", { class: "lead soft" });
   const notice = h("div", { role: "status" });
-  const filter = h("input", { type: "search", "aria-label": "Filter trunks", placeholder: "Filter", oninput: () => draw() });
-  let state = await fetchJson(path);
-  // Only a carrier's service has declared trunks.
-  const isShown = (partner) => !only || !partner || partner === only;
-  const readDeclared = () => Object.fromEntries(Object.entries(state.declared).filter(([, trunk]) => isShown(trunk.partner)));
-  const declared = state.declared && declaredTrunks({ owners, own, unshared, mayEdit, proposed, readDeclared, readUnnamed, readPolicy: () => state.one_sided_calls, onChanged });
-  const earlier = declared && mayEdit && partners.length ? earlierCallsForm(partners) : null;
+  const editor = h("div");
+  const questions = h("div");
+  const footnote = h("div");
+  const list = trunkList({ own, ownerName, choiceCell, actionsCell });
+  const earlier = isService && mayEdit && partners.length ? withCancel(earlierCallsForm(partners)) : null;
 
-  async function onChanged(done, former) {
-    state = await fetchJson(path);
-    draw();
-    setContent(status, done);
-    setContent(notice, former ? earlierCallsBanner(former, own, earlier) : proposed && h("p", { class: "banner done" }, `${done} `, link("closing", "Go to Closing")));
+  function action(text, subject, run) {
+    const onclick = () => Promise.resolve(run()).catch(showError);
+    return mayEdit ? h("button", { type: "button", class: "plain", "aria-label": `${text} ${subject}`, onclick }, text) : null;
   }
 
-  async function onTransferred(trunk, isBackdated) {
-    await onChanged(`Transferred ${trunk}.`);
-    if (isBackdated) setContent(notice, h("p", { class: "banner warn" }, "Calls that are already in an account stay there. ", earlier && earlierCallsButton(earlier)));
+  function open(form, focused = "partner") {
+    setContent(editor, form);
+    form.scrollIntoView({ block: "nearest" });
+    form.elements[focused].focus();
   }
 
-  /** Replace a partner's trunks with `edit(trunks)`; return whether that succeeded. */
-  async function change(partner, edit, done) {
-    try {
-      // Read the list again, because somebody else may have changed it.
-      const trunks = edit((await fetchJson(path)).assigned[partner] ?? []);
-      state = await fetchJson(`${path}/${partner}`, { method: "PUT", body: { trunks } });
-    } catch (error) {
-      await notify(error instanceof ApiError ? capitalised(error.message.replace(/^(partners\.\S+|Authorization): /, "")) : errorText(error));
-      return false;
-    }
-    draw();
-    setContent(status, done);
-    return true;
+  function edit(name, trunk) {
+    const former = state.declared[name]?.partner;
+    const onSaved = (saved) => onChanged(`Saved ${saved}.`, earlierCallsBanner(former));
+    open(withCancel(declarationForm({ name, trunk, owners, own, unshared, isTaken, onSaved })));
   }
 
-  async function assign(partner, { field: name, value, direction }) {
-    const effect = partner === own ? `Mark ${value} as not belonging to a partner?`
-      : unshared.includes(partner) ? `Assign ${value} to ${partner}? Its new and held calls are added to that account.`
-        : `Assign ${value} to ${partner}? ${partner} will see the calls that use it${state.held ? ", including those that are being held" : " from now on"}. Once a call has been shared, this cannot be undone.`;
-    const assumed = partner === own || !lacksDirection({ field: name, value, direction }) ? ""
-      : " No direction is set for this trunk. Unless a CDR shows that a call is incoming, the call is treated as " +
-        `outgoing and you pay ${partner} for it. If the trunk only carries calls from ${partner}, cancel and add it ` +
-        "as an incoming trunk in the form below.";
-    const former = Object.keys(state.assigned).find((owner) => state.assigned[owner].some((trunk) => trunk.field === name && trunk.value === value));
-    const isDone = await ask(effect + assumed, "Assign") && await change(partner, (trunks) => [...trunks, { field: name, value, direction }], `Assigned ${value}.`);
-    if (isDone && former) setContent(notice, earlierCallsBanner(former, own, earlier));
-    return isDone;
+  function add() {
+    if (isService) edit("", { partner: query.partner });
+    else open(withCancel(sourceForm(owners, (partner, source) => assign(partner, { source }).catch(showError))));
   }
 
-  async function remove(partner, trunk) {
-    const isOther = (other) => keyOf(other) !== keyOf(trunk);
-    if (!await ask(`Remove the assignment of ${trunk.value}? This affects new calls only.`, "Remove")) return;
-    const isDone = await change(partner, (trunks) => trunks.filter(isOther), `Removed ${trunk.value}.`);
-    if (isDone) setContent(notice, earlierCallsBanner(partner, own, earlier));
-    if (isDone && !(state.assigned[partner] ?? []).every(isOther)) await notify("This assignment is defined in a " +
-      "configuration file. Ask your operator to remove it from that file.");
+  /** @param {string} trunk A name or an address. */
+  function transfer(trunk) {
+    const backdated = h("p", { class: "banner warn" }, "Calls that are already in an account stay there. ", earlierCallsButton());
+    const onTransferred = (name, isBackdated) => onChanged(`Transferred ${name}.`, isBackdated ? backdated : null);
+    open(withCancel(transferForm({ trunk, owners, onTransferred })));
   }
 
-  function ownerCell(trunk) {
-    if (trunk.partner || !mayEdit) return trunk.partner ? tag(ownerName(trunk.partner), trunk.partner === own ? "" : "good") : tag("unassigned", "warn-tag");
-    const choice = Object.assign(select("partner", owners), { required: true, ariaLabel: `Partner for ${trunk.value}` });
-    const onsubmit = (event) => {
-      event.preventDefault();
-      assign(choice.value, trunk);
+  function earlierCallsButton() {
+    const onclick = () => {
+      earlier.elements.partner.value = "";
+      open(earlier, "reason");
     };
-    return h("form", { class: "assign", onsubmit }, choice, h("button", null, "Assign"));
+    return earlier && h("button", { type: "button", onclick }, "Apply to earlier calls");
   }
 
-  /** Return the rows of the trunks that have only an address or a field. */
-  function readUnnamed() {
-    const removeButton = (partner, trunk) => mayEdit && h("button", { type: "button", class: "plain", "aria-label": `Remove ${trunk.value}`, onclick: () => remove(partner, trunk) }, "Remove");
-    const directionCell = (partner, trunk) => (partner !== own && lacksDirection(trunk) ? tag("outgoing assumed", "warn-tag") : trunk.direction || "both");
-    return Object.entries(state.assigned).filter(([partner]) => isShown(partner)).flatMap(([partner, trunks]) =>
-      trunks.map((trunk) => [ownerName(partner), trunkCell(trunk), directionCell(partner, trunk), removeButton(partner, trunk)]));
+  /** Say what becomes of the calls on a trunk that was assigned to `former`, if it was assigned at all. */
+  function earlierCallsBanner(former) {
+    if (!former) return null;
+    const resend = earlier ? "import their CDRs" : "ask your operator to send their CDRs";
+    return h("p", { class: "banner warn" }, former === own
+      ? `Earlier calls on this trunk were not stored. If they belong to a partner, assign the trunk and ${resend} again.`
+      : [`Earlier calls on this trunk stay with ${displayName(former)}, in the same direction and at the same prices. `, earlierCallsButton()
+        ?? `If that is wrong, assign the trunk correctly, then use “Apply your current trunks” on the Corrections page of your account with ${displayName(former)}.`]);
   }
 
-  function draw() {
-    declared?.refresh().catch((error) => setContent(notice, h("p", { class: "banner warn" }, errorText(error))));
-    setContent(summary, explanation(state.held));
-    setContent(seen, seenTable(state.seen.filter((trunk) => isShown(trunk.partner)), filter.value, ownerCell));
-    if (declared) return;
-    setContent(assigned, longListing("Assigned trunks", [["Partner"], ["Trunk", "long"], ["Direction"], ["Action", "n"]], readUnnamed(), "No trunks are assigned yet."));
+  /** Replace the addresses and fields that are assigned to a partner with `change(sources)`. */
+  async function changeSources(partner, change) {
+    // Read the list again, because somebody else may have changed it.
+    const trunks = change((await fetchJson(path)).assigned[partner] ?? []);
+    await fetchJson(`${path}/${partner}`, { method: "PUT", body: { trunks } });
   }
 
-  draw();
-  setContent(page, pageHeading("Trunks"), summary, status, notice, declared?.sections, section("Seen in recent calls", h("span", null, filter), seen), declared ? null : section("Assigned", null, assigned),
-    !mayEdit ? readOnlyNote() : declared ? [transferForm({ owners, onTransferred }), earlier] : trunkForm(owners, assign));
+  /** Return what to ask before an assignment. Empty for the ordinary one, which can be corrected afterwards. */
+  function assignmentQuestion(partner, label, source) {
+    const name = displayName(partner);
+    if (partner === own) return `Mark ${label} as not belonging to a partner? Calls that have no partner at either side are not stored.`;
+    const disclosure = unshared.includes(partner) ? ""
+      : ` ${name} will see the calls that use it${isService ? ", including those that are being held" : " from now on"}. Once a call has been shared, this cannot be undone.`;
+    const assumption = !source || !lacksDirection(source) ? ""
+      : ` No direction is set for this trunk. Unless a CDR shows that a call is incoming, the call is treated as outgoing and you pay ${name} for it. ` +
+        `If the trunk only carries calls from ${name}, cancel and add it as an incoming trunk with “Add a trunk”.`;
+    return disclosure || assumption ? `Assign ${label} to ${name}?${disclosure}${assumption}` : "";
+  }
+
+  /** @param {string} partner @param {any} entry A proposed trunk, or one with a source. */
+  async function assign(partner, entry) {
+    const { source, trunk } = entry;
+    const question = assignmentQuestion(partner, labelOf(entry), source);
+    if (question && !await ask(question, "Assign")) return;
+    const isSame = (other) => other.field === source?.field && other.value === source.value;
+    const former = Object.keys(state.assigned).find((owner) => state.assigned[owner].some(isSame));
+    if (source) await changeSources(partner, (sources) => [...sources, source]);
+    else await fetchJson(trunkPath(unusedName(partner, isTaken)), { method: "POST", body: { ...trunk, partner } });
+    await onChanged(partner === own ? `Marked ${labelOf(entry)} as not a partner.` : `Assigned ${labelOf(entry)} to ${displayName(partner)}.`, earlierCallsBanner(former));
+  }
+
+  /** @param {Entry} entry */
+  async function remove(entry) {
+    const { name, source, trunk: { partner } } = entry;
+    const isRemoved = (other) => source && keyOf(other) === keyOf(source);
+    if (!await ask(`Remove the trunk ${labelOf(entry)}? This affects new calls only.`, "Remove")) return;
+    if (name) await fetchJson(trunkPath(name), { method: "DELETE" });
+    else await changeSources(partner, (sources) => sources.filter((other) => !isRemoved(other)));
+    await onChanged(`Removed ${labelOf(entry)}.`, earlierCallsBanner(partner));
+    if (!state.assigned[partner]?.some(isRemoved)) return;
+    setContent(notice, h("p", { class: "banner warn" }, "This assignment is defined in a configuration file. Ask your operator to remove it from that file."));
+  }
+
+  /** Return the form that assigns an unknown trunk. Choosing a partner shows how one of its calls would be priced. @param {Entry} entry */
+  function choiceCell(entry) {
+    if (!mayEdit) return tag("unassigned", "warn-tag");
+    const key = JSON.stringify(entry.trunk);
+    const choice = Object.assign(select("partner", owners, choices.get(key)), { required: true, ariaLabel: `Partner for ${labelOf(entry)}` });
+    const button = h("button", null, "Assign");
+    const preview = h("div", { role: "status" });
+    const showPreview = async () => {
+      const partner = choice.value;
+      setContent(preview);
+      if (!entry.waiting || !partner || partner === own) return;
+      const content = await shortPreview(unusedName(partner, isTaken), { ...entry.trunk, partner }).catch((error) => h("span", { class: "second warn" }, errorText(error)));
+      if (partner === choice.value) setContent(preview, content);
+    };
+    const onchange = () => {
+      choices.set(key, choice.value);
+      showPreview();
+    };
+    const onsubmit = async (event) => {
+      event.preventDefault();
+      button.disabled = true;
+      await assign(choice.value, entry).then(() => choices.delete(key), showError);
+      button.disabled = false;
+    };
+    showPreview();
+    return [h("form", { class: "assign", onchange, onsubmit }, choice, button), preview];
+  }
+
+  /** @param {Entry} entry */
+  function actionsCell(entry) {
+    const { name, source, trunk } = entry;
+    const label = labelOf(entry);
+    if (!trunk.partner) return isService ? action("Edit", label, () => edit("", { ...trunk, partner: choices.get(JSON.stringify(trunk)) })) : null;
+    if (!entry.isAssigned) return null;
+    const isTransferable = isService && (name || source?.field === ADDRESS);
+    return h("span", { class: "row-actions" }, name ? action("Edit", label, () => edit(name, trunk)) : null,
+      isTransferable ? action("Transfer", label, () => transfer(label)) : null, action("Remove", label, () => remove(entry)));
+  }
+
+  /** @param {string} done @param {HTMLElement | null} warning */
+  async function onChanged(done, warning = null) {
+    state = await fetchJson(path);
+    setContent(editor);
+    setContent(notice, h("p", { class: "banner done" }, done, query.assign ? [" ", link("closing", "Go to Closing")] : null), warning);
+    await draw();
+    if (warning) notice.scrollIntoView({ block: "nearest" });
+  }
+
+  async function draw() {
+    const needs = isService ? await fetchJson("v1/trunk-proposals").catch((error) => {
+      notice.append(h("p", { class: "banner warn" }, errorText(error)));
+    }) : undefined;
+    const { unknown, assigned, others } = listEntries(state, needs?.proposals);
+    const isShown = ({ trunk }) => !query.partner || !trunk.partner || trunk.partner === query.partner;
+    const isWanted = ({ trunk }) => proposalName(trunk) === query.assign;
+    list.show({
+      unknown: unknown.toSorted((a, b) => Number(isWanted(b)) - Number(isWanted(a))),
+      assigned: assigned.filter(isShown).sort((a, b) => ownerName(a.trunk.partner).localeCompare(ownerName(b.trunk.partner), "en", { numeric: true })),
+      others: others.filter(isShown),
+    });
+    setContent(summary, explanation(state.held, unknown.length));
+    setContent(questions, needs && questionBanners(needs, state.one_sided_calls, { action, edit, onChanged }));
+    setContent(footnote, oneSidedNote(state.one_sided_calls, { action, edit, onChanged }));
+  }
+
+  await draw();
+  if (earlier && query.show === "earlier") setContent(editor, earlier);
+  const buttons = mayEdit && [earlier && h("button", { type: "button", onclick: () => open(earlier) }, "Earlier calls"), h("button", { type: "button", onclick: add }, "Add a trunk")];
+  setContent(page, pageHeading("Trunks"), summary, notice, editor, questions,
+    h("section", { class: "panel trunks" }, h("div", { class: "panel-head" }, h("span", null, list.filter), h("span", { class: "buttons" }, buttons)), list.content),
+    footnote, mayEdit ? null : readOnlyNote());
 }
 
-function earlierCallsButton(form) {
-  const onclick = () => {
-    form.elements.partner.value = "";
-    form.elements.reason.focus();
-  };
-  return h("button", { type: "button", onclick }, "Apply to earlier calls");
+const showError = (error) => notify(capitalised(errorText(error).replace(/^partners\.\S+: /i, "")));
+
+/** Add a button that closes a form. */
+function withCancel(form) {
+  form.querySelector(".filter-end > button").after(h("button", { type: "button", onclick: () => form.remove() }, "Cancel"));
+  return form;
 }
 
-/** Say what becomes of the calls on a trunk that was assigned to `former`. `form` corrects them, if this page has it. */
-function earlierCallsBanner(former, own, form) {
-  const resend = form ? "import their CDRs" : "ask your operator to send their CDRs";
-  return h("p", { class: "banner warn" }, former === own
-    ? `Earlier calls on this trunk were not stored. If they belong to a partner, assign the trunk and ${resend} again.`
-    : [`Earlier calls on this trunk stay with ${former}, in the same direction and at the same prices. `,
-      form ? earlierCallsButton(form)
-        : `If that is wrong, assign the trunk correctly, then use “Apply your current trunks” on the Corrections page of your account with ${former}.`]);
-}
-
-function explanation(held) {
-  const earlier = !held ? "Assignments apply only to new calls. To settle earlier calls, ask your operator to reassign them."
-    : held.unassigned ? `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held. Calls are held for 35 days after they arrive, and are settled once you assign their trunk.` : "";
-  return h("p", { class: "lead soft" }, "Each call is settled with the partner that its trunk or IP address is " +
-    `assigned to. ${earlier}`);
-}
-
-/**
- * Return the trunks of recent calls that contain `text`, the unassigned ones first.
- * @param {(Trunk & {partner: string, calls: number, last_ms: number})[]} seen
- */
-function seenTable(seen, text, ownerCell) {
-  const matches = seen.filter((trunk) => `${trunk.field} ${trunk.value} ${trunk.partner}`.toLowerCase().includes(text.trim().toLowerCase()));
-  const sum = (ends) => ends.reduce((calls, end) => calls + end.calls, 0);
-  const rows = [...Map.groupBy(matches, keyOf).values()].sort((a, b) => Number(!!a[0].partner) - Number(!!b[0].partner) || sum(b) - sum(a));
-  const hasTimes = seen.some((trunk) => trunk.last_ms);
-  const usage = (ends) => ends.map((end) => end.direction).filter(Boolean).sort().join(" and ") || "unknown";
-  return [
-    listing("Trunks used by recent calls", [["Trunk", "long"], ["Direction"], ["Calls", "n"], ...(hasTimes ? [["Last seen, UTC"]] : []), ["Partner", "long"]], rows.slice(0, LISTED_TRUNKS).map((ends) => [
-      trunkCell(ends[0]), usage(ends), f.count(sum(ends)), ...(hasTimes ? [f.utcHour(Math.max(...ends.map((end) => end.last_ms)))] : []), ownerCell(ends[0]),
-    ]), seen.length ? "No trunks match this filter." : "No trunks have been seen yet. They will appear here once " +
-      "your platform starts sending CDRs."),
-    rows.length > LISTED_TRUNKS ? h("p", { class: "note" }, `Showing ${LISTED_TRUNKS} of ${f.count(rows.length)}. Use the filter to find the others.`) : null,
-  ];
-}
-
-function trunkForm(owners, assign) {
-  const submit = async ({ partner, name, value, direction }, form) => {
-    if (await assign(partner, { field: name.trim() || ADDRESS, value: value.trim(), direction })) form.reset();
-  };
-  return signingForm("Assign another address or trunk", submit,
-    h("div", { class: "fields-grid wide" }, field("Belongs to", Object.assign(select("partner", owners), { required: true })),
-      field("IP address, network or trunk name", textInput("value", { required: true, maxlength: 500, placeholder: "e.g. 203.0.113.0/24 or beta-*" })),
-      field("CDR field (trunk names only)", textInput("name", { maxlength: 200, placeholder: "e.g. dstchannel" })),
-      field("Direction (trunk names only)", select("direction", [["", "unknown"], ["incoming", "incoming"], ["outgoing", "outgoing"]]))),
-    h("p", { class: "filter-end" }, h("button", null, "Add"), muted("In a trunk name, * matches any text.")));
+/** @param {{unassigned: number} | undefined} held @param {number} unknownTrunks */
+function explanation(held, unknownTrunks) {
+  const rule = "Each call is settled with the partner that its trunk is assigned to.";
+  if (!held) return `${rule} Assignments apply only to new calls. To settle earlier calls, ask your operator to reassign them.`;
+  if (!held.unassigned || !unknownTrunks) return rule;
+  return `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held, for up to 35 days. Choose the partner of each address to settle them.`;
 }

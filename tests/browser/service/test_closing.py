@@ -65,10 +65,8 @@ async def test_a_cause_is_shown_once_and_its_button_leads_to_the_fix(alpha, page
     await expect(causes).to_have_text([re.compile(text)], timeout=CHAIN_MS)
 
     await causes.get_by_role("link", name="Assign").click()
-    await expect(page.get_by_label("IP addresses or networks")).to_have_value(UNKNOWN)
-    await page.get_by_label("Belongs to").select_option(label="<b>Beta</b> Ltd")
-    await analyst.press("Preview")
-    await analyst.press("Save trunk")
+    await page.get_by_label(f"Partner for {UNKNOWN}").select_option(label="<b>Beta</b> Ltd")
+    await analyst.press("Assign")
     await asyncio.to_thread(until_equal, lambda: states(alpha), ["ready"] * 5)
     await page.get_by_role("link", name="Go to Closing").click()
     await check(analyst)

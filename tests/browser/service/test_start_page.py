@@ -68,9 +68,9 @@ async def test_tasks_are_grouped_and_accounts_are_searched_and_sorted(alpha, pag
     trunks = alpha.request("GET", "/v1/trunks") | {"assigned": assigned}
     await page.route("**/v1/trunks", lambda route: route.fulfill(json=trunks))
     await page.get_by_role("link", name="Trunks", exact=True).click()
-    rows = page.get_by_role("table", name="Assigned trunks").locator("tbody td:first-child")
+    rows = page.get_by_role("table", name="Trunks").locator("tbody td:nth-child(5)")
     await expect(rows).to_have_count(25)
-    await page.get_by_label("Filter assigned trunks").fill("2.177")
+    await page.get_by_label("Filter trunks").fill("2.177")
     await expect(rows).to_have_text(["partner-177"])
     await page.unroute_all(behavior="ignoreErrors")
 

@@ -20,7 +20,7 @@ def alpha(tmp_path, monkeypatch):
         yield service
 
 
-async def test_proposal_is_previewed_and_saved(alpha, page, faults):
+async def test_unknown_address_is_assigned_in_its_row_and_trunks_are_changed(alpha, page, faults):
     await page.goto(alpha.carrier.api_url)
     await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
     await page.keyboard.press("Enter")
@@ -29,40 +29,50 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     faults.clear()
     await page.get_by_role("link", name="Answer").click()
 
-    form = page.get_by_role("form", name="Assign a trunk")
-    await page.get_by_role("button", name=f"Review {BETA} 7702").click()
-    await form.get_by_label("Belongs to").select_option("beta")
-    await form.get_by_label("Name", exact=True).fill("beta-in")
-    await form.get_by_role("button", name="Preview").click()
-    await expect(form.get_by_role("row", name=f"+{FRENCH}")).to_contain_text("1.0000 EUR, France mobile")
+    trunks = page.get_by_role("table", name="Trunks")
+    unknown = trunks.locator("tbody tr").first
+    await expect(unknown).to_contain_text("1 waiting")
+    await unknown.get_by_label(f"Partner for {BETA} with the prefix 7702").select_option("beta")
+    await expect(unknown).to_contain_text(f"+{FRENCH}: 1.0000 EUR, France mobile")
     assert alpha.request("GET", "/v1/trunks")["declared"] == {}
-    await form.get_by_role("button", name="Save trunk").click()
-    await expect(page.get_by_role("region", name="Proposed from held calls")).to_be_hidden()
+    await unknown.get_by_role("button", name="Assign").click()
+    await expect(page.get_by_role("button", name="Edit beta", exact=True)).to_be_visible()
+    saved = alpha.request("GET", "/v1/trunks")["declared"]["beta"]
+    assert saved == {
+        "partner": "beta",
+        "direction": "incoming",
+        "address": [BETA],
+        "tech_prefix": "7702",
+        "number_format": "00",
+    }
     await page.get_by_role("button", name=f"Choose +{DANISH}").click()
     await expect(page.get_by_role("region", name="Which number")).to_be_hidden()
     until_equal(alpha.amounts, [1, 1.5])
 
+    await page.get_by_role("button", name=f"Transfer {GAMMA}").click()
     transfer = page.get_by_role("form", name="Transfer a trunk")
-    await transfer.get_by_label("Trunk name or IP address").fill(GAMMA)
+    await expect(transfer.get_by_label("Trunk name or IP address")).to_have_value(GAMMA)
     await transfer.get_by_label("New partner").select_option("beta")
     await transfer.get_by_label("From (UTC)").fill(f"{call_noon().date()}T23:00")
     await transfer.get_by_role("button", name="Transfer").click()
-    await expect(page.get_by_role("region", name="Assigned trunks")).to_contain_text(
-        f"since {call_noon().date()}T23:00:00Z"
-    )
+    await expect(trunks).to_contain_text(f"since {call_noon().date()}T23:00:00Z")
     before = alpha.request("GET", "/v1/trunks")["declared"]["gamma"]
     await page.get_by_role("button", name="Edit gamma", exact=True).click()
+    form = page.get_by_role("form", name="Edit gamma")
+    await expect(form.get_by_label("In use until")).to_have_value(f"{call_noon().date()}T23:00")
     await form.get_by_label("Product").fill("premum")
     await form.get_by_role("button", name="Preview").click()
     await expect(form).to_contain_text("gamma has no rates for “premum”")
     await form.get_by_label("Product").fill("premium")
     await form.get_by_role("button", name="Preview").click()
     await form.get_by_role("button", name="Save trunk").click()
-    await expect(page.get_by_role("region", name="Assigned trunks")).to_contain_text("premium")
+    await expect(trunks).to_contain_text("premium")
     assert alpha.request("GET", "/v1/trunks")["declared"]["gamma"] == before | {"product": "premium"}
 
+    await page.get_by_role("button", name="Add a trunk").click()
+    form = page.get_by_role("form", name="Add a trunk")
     await form.get_by_label("Belongs to").select_option("gamma")
-    await expect(form.get_by_label("Name", exact=True)).to_have_value("gamma-2")
+    await form.get_by_text("Name, port").click()
     await form.get_by_label("Name", exact=True).fill("gamma")
     await form.get_by_role("button", name="Preview").click()
     await expect(page.get_by_text("already exists")).to_have_count(1)
@@ -75,7 +85,8 @@ async def test_proposal_is_previewed_and_saved(alpha, page, faults):
     await expect(page.get_by_role("button", name="Ask again")).to_be_visible()
     until_equal(alpha.tasks, {})
 
-    await page.get_by_role("button", name="Remove beta-in").click()
+    await page.get_by_role("button", name="Remove beta", exact=True).click()
     await page.get_by_role("dialog").get_by_role("button", name="Remove").click()
-    await expect(page.get_by_role("region", name="Assigned trunks")).not_to_contain_text("beta-in")
+    await expect(page.get_by_role("button", name="Edit beta", exact=True)).to_be_hidden()
+    assert "beta" not in alpha.request("GET", "/v1/trunks")["declared"]
     await page.goto("about:blank")
